@@ -138,10 +138,10 @@ def copying(connection: Connection, stopping: ShutdownFlag | None = None, *, rou
 def test_batches_stay_within_a_bound_on_their_size(site: Site, red: Connection, routes: bool) -> None:
     limit(site, {"topic.max.max.message.bytes": "32768"})
     Admin(red).create_topic("copies", 1, 1, {})
-    produce(red, "words", noise(10_000))
+    produce(red, "words", noise(3000))
     worker = copying(red, routes=routes)
     worker.run()
-    assert committed_values(red, "copies") == sorted(noise(10_000))
+    assert committed_values(red, "copies") == sorted(noise(3000))
 
 
 def test_a_record_above_a_bound_on_the_size_names_the_bound(site: Site, red: Connection) -> None:

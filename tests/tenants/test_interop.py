@@ -56,7 +56,7 @@ def passed_as(broker: str, tests: list[str], without: list[str]) -> int:
     return int(passed[1]) if passed else 0
 
 
-@pytest.mark.slow
+@pytest.mark.external
 def test_a_selection_of_interop_tests_passes_inside_a_tenant(result: Result) -> None:
     result(passed=passed_as(TenantBroker.name, SELECTION, []))
 

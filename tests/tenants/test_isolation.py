@@ -111,7 +111,7 @@ def plant(world: World, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..
     forget_endpoints()
 
 
-@pytest.mark.slow
+@pytest.mark.prove
 @pytest.mark.parametrize(
     ("api", "side", "path", "finding"),
     [
@@ -131,7 +131,7 @@ def test_a_missing_mapping_is_found(
         world.own_requests(world.first, api, world.served[api][-1])
 
 
-@pytest.mark.slow
+@pytest.mark.prove
 @pytest.mark.parametrize("api", ["Metadata", "Produce", "OffsetCommit", "DeleteTopics"])
 def test_a_missing_check_of_topic_ids_is_found(world: World, plant: Callable[..., None], api: str) -> None:
     """The authorizer still denies the topic, but that tells the tenant that it exists."""
@@ -140,7 +140,7 @@ def test_a_missing_check_of_topic_ids_is_found(world: World, plant: Callable[...
         world.foreign_requests(api, world.served[api][-1], thorough=False)
 
 
-@pytest.mark.slow
+@pytest.mark.prove
 def test_a_share_session_that_reveals_topic_ids_is_found(world: World, plant: Callable[..., None]) -> None:
     plant(share_requests, "denial_of", lambda _ctx, _id: ErrorCode.TOPIC_AUTHORIZATION_FAILED)
     for api in ("ShareFetch", "ShareAcknowledge"):
@@ -148,7 +148,7 @@ def test_a_share_session_that_reveals_topic_ids_is_found(world: World, plant: Ca
             world.foreign_requests(api, world.served[api][-1], thorough=False)
 
 
-@pytest.mark.slow
+@pytest.mark.prove
 def test_a_change_to_another_tenant_is_found(world: World, plant: Callable[..., None]) -> None:
     plant(TenantScope, "is_foreign", lambda _scope, _id: False)
     plant(TenantAuthorizer, "allows", lambda *_: True)

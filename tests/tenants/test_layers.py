@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -62,14 +61,6 @@ def logins(site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[
     }
 
 
-def at_once(logins: dict[str, list[str]], *words: str) -> None:
-    """Run a command in every tenant."""
-    commands = [[sys.executable, "-m", "moldau", *words, *login] for login in logins.values()]
-    processes = [subprocess.Popen(command, stderr=subprocess.PIPE, text=True) for command in commands]
-    messages = [process.communicate()[1] for process in processes]
-    assert [process.returncode for process in processes] == [0, 0], messages
-
-
 def file_source(file: Path, topic: str) -> dict[str, str]:
     source = {"connector.class": "FileStreamSource", "file": str(file), "value.converter": "StringConverter"}
     return {"name": "logs", "topic": topic, **source}
@@ -85,7 +76,7 @@ def has_offset(connection: Connection) -> bool:
     return Admin(connection).has_topic("connect-offsets") and bool(committed_values(connection, "connect-offsets"))
 
 
-@pytest.mark.prove
+@pytest.mark.large
 def test_distributed_workers_of_two_tenants_can_use_the_same_names(site: Site, tmp_path: Path) -> None:
     """With the names of Kafka's sample configuration."""
     topics = {
@@ -108,7 +99,7 @@ def test_distributed_workers_of_two_tenants_can_use_the_same_names(site: Site, t
             assert f"{name}.log" in json.dumps(offset)
 
 
-@pytest.mark.prove
+@pytest.mark.large
 def test_a_worker_alone_does_not_start_the_connectors_of_another_tenant(
     site: Site, logins: dict[str, list[str]], tmp_path: Path
 ) -> None:
@@ -134,7 +125,16 @@ def test_stream_programs_of_two_tenants_keep_separate_state(
         with Path("words").open() as words:
             monkeypatch.setattr(sys, "stdin", words)
             assert run(["produce", "words", *login]) == Exit.OK
-    at_once(logins, "streams", "run", "--once", "--http", "127.0.0.1:0", "counted_words:app")
+
+    def streams(tenant: str, *words: str) -> None:
+        try:
+            assert run(["streams", *words, "counted_words:app", *logins[tenant]]) == Exit.OK
+        finally:
+            sys.modules.pop("counted_words", None)  # each command gets its own App, as in its own process
+
+    monkeypatch.syspath_prepend(tmp_path)
+    for name in TENANTS:
+        streams(name, "run", "--once", "--http", "127.0.0.1:0")
     for name in TENANTS:
         counts = dict(json.loads(row).values() for row in committed_values(site.connection(f"{name}/admin"), "counts"))
         assert counts == {name: 2, "same": 1}
@@ -143,8 +143,7 @@ def test_stream_programs_of_two_tenants_keep_separate_state(
         return {path.parent.name for path in (tmp_path / "state").rglob("*.snapshot")}
 
     assert snapshots() == {"counted-words@red", "counted-words@blue"}
-    reset = [sys.executable, "-m", "moldau", "streams", "reset", "counted_words:app", "--yes", *logins["red"]]
-    subprocess.run(reset, check=True, capture_output=True)
+    streams("red", "reset", "--yes")
     assert snapshots() == {"counted-words@blue"}
     assert "counted-words" in [group.name for group in Admin(site.connection("blue/admin")).groups()]
 

@@ -33,7 +33,7 @@ def lines_in(audit: Path) -> list[bytes]:
 
 def test_a_kill_loses_only_the_last_events_of_a_run(tmp_path: Path) -> None:
     audit = tmp_path / "audit"
-    runs = amount("audit_kills", test=2, prove=50)
+    runs = amount("audit_kills", test=1, prove=50)
     with MoldauBroker(tmp_path / "broker", {"moldau.audit.dir": str(audit)}) as broker:
         for run in range(runs):
             with Wire(broker.host, broker.port) as wire:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import random
 import shutil
+import sys
 import time
 from collections.abc import Sequence
 from contextlib import ExitStack
@@ -34,7 +35,7 @@ from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
 from tests.support.clients.transformer import GROUP, INPUT, OUTPUT, OUTPUT_PARTITIONS, attempts
 from tests.support.clients.transformer_processes import Transformer, programs, read_outputs
-from tests.support.scale import amount
+from tests.support.scale import amount, proving
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads import log_history, transaction_history
@@ -52,6 +53,7 @@ from tests.support.workloads.transaction_history import Attempt, History, Outcom
 pytestmark = pytest.mark.slow
 
 PARTITIONS, READERS = 4, "readers-of-orders"
+PYTHON_TRANSFORMER = [sys.executable, "-m", "tests.support.clients.transformer"]
 USER, PASSWORD = "alice", "pencil"
 RIGHTS = {"authorizer.class.name": STANDARD_AUTHORIZER, "super.users": "User:ANONYMOUS"}
 # Small segments and frequent checkpoints: segments are closed, and files change, while they are taken.
@@ -91,7 +93,7 @@ class Load:
         self.members = [CommittingConsumer(broker, INPUT, READERS, f"member-{n}") for n in range(2)]
         self.transformers = [
             Transformer(broker, program, f"transformer-{number}", [2 * number, 2 * number + 1])
-            for number, program in enumerate(programs())
+            for number, program in enumerate(programs() if proving() else [PYTHON_TRANSFORMER] * 2)
         ]
         for worker in (*self.producers, *self.members):
             worker.start()
@@ -200,8 +202,12 @@ def broken_promises(
     return broken, sum(map(len, inputs.values())), len(seen)
 
 
+@pytest.mark.prove
 def test_all_nodes_of_a_cluster_are_restored(tmp_path: Path) -> None:
-    """Each has its own instant: what was acknowledged before the first one is there."""
+    """Each has its own instant: what was acknowledged before the first one is there.
+
+    The test above checks the same on one node, and the test below restores a cluster without load.
+    """
     cluster = Cluster(tmp_path, {"min.insync.replicas": "2", **RIGHTS})
     with cluster:
         make_topic(cluster.bootstrap, INPUT, PARTITIONS, replicas=[(1, 2, 3), (2, 3, 1), (3, 1, 2), (1, 3, 2)])
@@ -237,6 +243,7 @@ def test_all_nodes_of_a_cluster_are_restored(tmp_path: Path) -> None:
         assert [acl_text.format_acl(each) for each in acls(connection)] == [f"allow User:{USER} read on topic {INPUT}"]
 
 
+@pytest.mark.large
 def test_a_replica_that_moved_between_the_backups_is_not_taken_for_complete(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, {})
 

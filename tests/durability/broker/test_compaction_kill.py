@@ -17,7 +17,7 @@ from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.slow
 
-KILLS = scale.amount("compaction_kills", test=2, prove=40)
+KILLS = scale.amount("compaction_kills", test=1, prove=40)
 KEYS = 400
 CONFIGS = {
     "cleanup.policy": "compact",
@@ -77,15 +77,23 @@ def test_nothing_is_lost_by_kills_while_logs_are_compacted(tmp_path: Path, resul
     model: Model = {}
     mid_round = 0
     # Slow enough that a kill finds a compaction under way.
-    throttle = {"log.cleaner.backoff.ms": "50", "log.cleaner.io.max.bytes.per.second": str(4 << 20)}
+    rate = 4 << 20 if scale.proving() else 512 << 10
+    throttle = {"log.cleaner.backoff.ms": "50", "log.cleaner.io.max.bytes.per.second": str(rate)}
     broker = MoldauBroker(tmp_path, throttle)
+
+    def is_compacting() -> bool:
+        return any((broker.data_dir / "killed-0").glob("*.cleaned"))
+
     broker.start()
     try:
         make_topic(broker.bootstrap, "killed", 1, CONFIGS)
         for _ in range(KILLS):
             write(broker, model, dice)
-            time.sleep(dice.random() * 1.5)
-            mid_round += bool(list((broker.data_dir / "killed-0").glob("*.cleaned")))
+            if scale.proving():
+                time.sleep(dice.random() * 1.5)
+            else:  # a single kill at a random moment would usually miss the compaction
+                wait_until(is_compacting)
+            mid_round += is_compacting()
             cleaners = children(broker.pid)
             broker.kill()
             wait_until(lambda cleaners=cleaners: all(map(ended, cleaners)), "the cleaners end with their broker")

@@ -33,12 +33,12 @@ from tests.support.wire import batches
 from tests.support.wire.connection import Wire
 from tests.support.wire.topic_admin import make_topic
 
-pytestmark = [pytest.mark.slow, pytest.mark.alone, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.slow, pytest.mark.large, pytest.mark.timeout(3600), *scale.alone_in_prove()]
 
-RECORDS = scale.amount("compaction_records", test=200_000, prove=10_000_000)
+RECORDS = scale.amount("compaction_records", test=50_000, prove=10_000_000)
 KEYS = RECORDS // 5
 MEMORY_MAX_MB = 256
-BEFORE_S = 5 if not scale.proving() else 20
+BEFORE_S = 20 if scale.proving() else 0
 TOPIC = "large"
 CHILD = b"cleaner_child"
 VALUE = b"v" * 70

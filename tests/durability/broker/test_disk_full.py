@@ -24,7 +24,7 @@ from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.log_history import Send, problems
 from tests.support.workloads.producer_load import IdempotentProducer, produce_request, read_all
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 TOPIC = "full"
 DISK_BYTES = 64 << 20
@@ -119,8 +119,15 @@ def test_a_full_disk_refuses_and_recovers_without_a_restart(small_disk: Path, tm
         result(refused=codes.count(ErrorCode.KAFKA_STORAGE_ERROR), resumed_after_s=round(resumed_s, 2))
 
 
-@pytest.mark.parametrize("disk", ["small_disk", "small_ext4"])
-@pytest.mark.parametrize("end", ["stop", "kill"])
+@pytest.mark.parametrize(
+    ("disk", "end"),
+    [
+        ("small_disk", "stop"),
+        ("small_ext4", "kill"),
+        pytest.param("small_disk", "kill", marks=pytest.mark.prove),
+        pytest.param("small_ext4", "stop", marks=pytest.mark.prove),
+    ],
+)
 def test_a_start_on_a_full_disk_lets_topics_be_deleted(
     request: pytest.FixtureRequest, tmp_path: Path, disk: str, end: str
 ) -> None:

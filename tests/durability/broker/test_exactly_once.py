@@ -29,7 +29,7 @@ from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.producer_load import IdempotentProducer, read_all
 from tests.support.workloads.transaction_history import History, Outcome, problems
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 PARTITIONS = 4
 CONFIGS = {"offsets.topic.num.partitions": "4", "transaction.state.log.num.partitions": "4"}

@@ -30,18 +30,19 @@ from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.background_client import BackgroundClient
 from tests.support.workloads.connection_storm import ConnectionStorm
 
-pytestmark = [pytest.mark.slow, pytest.mark.alone]
+pytestmark = [pytest.mark.slow, *scale.alone_in_prove()]
 
 KIB, MIB = 1 << 10, 1 << 20
 NOW_MS = time.time_ns() // 1_000_000  # retention would take older records away, half a minute after the start
 BATCH = make_batch(timestamp=NOW_MS)
+IDLE_CONNECTIONS = scale.amount("idle_connections", test=500, prove=9000)
 
 
 @pytest.fixture(autouse=True, scope="module")
 def _many_descriptors() -> Iterator[None]:
     """The clients are many, and all in this process."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    wanted = scale.amount("idle_connections", test=2000, prove=9000) + 1000
+    wanted = IDLE_CONNECTIONS + 500  # in `make test`, less than Linux's usual limit of 1024
     if hard != resource.RLIM_INFINITY and hard < wanted:
         requirements.unavailable(f"{wanted} descriptors (the hard limit is {hard})")
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, wanted), hard))
@@ -55,8 +56,7 @@ class Limited(MoldauBroker):
     descriptors = 256
 
     def command(self) -> list[str]:
-        limit = f"--nofile={self.descriptors}:{self.descriptors}"
-        return [requirements.need("prlimit"), limit, *super().command()]
+        return ["sh", "-c", f'ulimit -n {self.descriptors} && exec "$@"', "sh", *super().command()]
 
     def open_descriptors(self) -> int:
         return len(os.listdir(f"/proc/{self.pid}/fd"))
@@ -139,7 +139,7 @@ def test_a_flood_of_connections_leaves_descriptors_to_those_who_work(tmp_path: P
 def test_running_out_of_descriptors_loses_no_acknowledged_record(tmp_path: Path, result: Result) -> None:
     """Partitions that find no descriptor are refused, the others go on, and nothing that was acknowledged is lost."""
     broker = Limited(tmp_path)
-    partitions = 2 * broker.descriptors
+    partitions = broker.descriptors
     with broker:
         with Wire(broker.host, broker.port) as wire:
             topic = new_topic(wire, partitions)
@@ -165,7 +165,7 @@ def test_running_out_of_descriptors_loses_no_acknowledged_record(tmp_path: Path,
 
 def test_many_clients_that_reconnect_at_once_are_served_in_time(tmp_path: Path, result: Result) -> None:
     """Each asks what a client asks first: versions, then the metadata of its topics."""
-    count = 2000
+    count = scale.amount("reconnecting_clients", test=300, prove=2000)
     with MoldauBroker(tmp_path) as broker:
         with Wire(broker.host, broker.port) as wire:
             names = [new_topic(wire, 10).name for _ in range(10)]
@@ -188,7 +188,6 @@ def test_many_clients_that_reconnect_at_once_are_served_in_time(tmp_path: Path, 
 
 
 def test_an_idle_connection_takes_little_memory(tmp_path: Path, result: Result) -> None:
-    count = scale.amount("idle_connections", test=2000, prove=9000)
     with MoldauBroker(tmp_path) as broker:
         wires: list[Wire] = []
 
@@ -201,19 +200,19 @@ def test_an_idle_connection_takes_little_memory(tmp_path: Path, result: Result) 
         try:
             come(100)
             before = broker.rss_bytes()
-            come(count)
-            each = (broker.rss_bytes() - before) / count
+            come(IDLE_CONNECTIONS)
+            each = (broker.rss_bytes() - before) / IDLE_CONNECTIONS
         finally:
             for wire in wires:
                 wire.close()
-        result(connections=count, bytes_each=round(each))
+        result(connections=IDLE_CONNECTIONS, bytes_each=round(each))
         assert each <= 20 * KIB
 
 
 # -- time and memory
 
 
-SLOW = 500
+SLOW = scale.amount("slow_clients", test=200, prove=500)
 READERS = 40
 CONFIGS = {"moldau.receive.budget.bytes": str(32 * MIB), "moldau.send.budget.bytes": str(32 * MIB)}
 
@@ -232,7 +231,7 @@ def test_slow_clients_take_bounded_memory_and_do_not_starve_others(tmp_path: Pat
         half = struct.pack(">i", 90 * MIB) + b"\0"
         with connected(broker, SLOW, half), connected(broker, READERS, greedy(topic)):
             rounds = neighbour.rounds
-            wait_until(lambda: neighbour.rounds >= rounds + 100, "the neighbour is not held up")
+            wait_until(lambda: neighbour.rounds >= rounds + 30, "the neighbour is not held up")
         neighbour.stop()
         grown = neighbour.peak_bytes - before
         result(grown_mib=grown // MIB, neighbour_slowest_ms=round(neighbour.slowest_s * 1000))

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
-from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.in_process import InProcessBroker
 from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.slow
@@ -48,23 +48,27 @@ def read(bootstrap: str, topic: str, start: int) -> tuple[list[bytes], str]:
 
 
 @pytest.mark.parametrize("where", ["records", "offset"])
-def test_a_flipped_bit_in_a_closed_segment_is_reported_and_not_served(tmp_path: Path, where: str) -> None:
+def test_a_flipped_bit_in_a_closed_segment_is_reported_and_not_served(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, where: str
+) -> None:
     """In the middle of a batch's records, or in its offset, which no checksum covers."""
-    with MoldauBroker(tmp_path) as broker:
-        make_topic(broker.bootstrap, "t", configs={"segment.bytes": "1048576"})
-        produce(broker.bootstrap, "t")
-    segments = sorted((broker.data_dir / "t-0").glob("*.log"))
+    with InProcessBroker(tmp_path) as broker:
+        bootstrap = f"{broker.host}:{broker.port}"
+        make_topic(bootstrap, "t", configs={"segment.bytes": "1048576"})
+        produce(bootstrap, "t")
+    segments = sorted((tmp_path / "t-0").glob("*.log"))
     assert len(segments) > 3
     victim, following = segments[1], int(segments[2].stem)
     content = bytearray(victim.read_bytes())
     second = int.from_bytes(content[8:12], "big") + 12  # where its second batch begins
     content[second + (300 if where == "records" else 6)] ^= 0x10
     victim.write_bytes(content)
-    with MoldauBroker(tmp_path) as broker:
-        values, error = read(broker.bootstrap, "t", 0)
+    with InProcessBroker(tmp_path) as broker:
+        bootstrap = f"{broker.host}:{broker.port}"
+        values, error = read(bootstrap, "t", 0)
         assert [int(value[:6]) for value in values] == list(range(len(values))), "only what was written, in order"
         assert int(victim.stem) < len(values) < following
         assert error == "INVALID_MSG"
-        rest, error = read(broker.bootstrap, "t", following)
+        rest, error = read(bootstrap, "t", following)
         assert (len(rest), error) == (RECORDS - following, ""), "other segments are served"
-        assert f"{victim.name}: at byte {second}" in broker.log_tail(1000)
+        assert f"{victim.name}: at byte {second}" in caplog.text

@@ -27,7 +27,7 @@ from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.producer_load import PATIENCE_S, IdempotentProducer
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 NAME, PARTITIONS, KEYS = "sums", 2, 4
 CONFIGS = {"offsets.topic.num.partitions": "4", "transaction.state.log.num.partitions": "4"}

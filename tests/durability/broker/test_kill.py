@@ -10,7 +10,7 @@ import pytest
 
 from tests.conftest import Result
 from tests.support.brokers.broker_under_test import chosen
-from tests.support.scale import amount
+from tests.support.scale import amount, proving
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.log_history import group_problems, problems
@@ -29,6 +29,7 @@ pytestmark = pytest.mark.slow
 
 Producer = IdempotentProducer | OtherProducer | RawProducer
 TOPIC, GROUP, PARTITIONS = "orders", "readers", 4
+LONGEST_RUN_S = 2.0 if proving() else 0.5  # between two kills
 # Every few batches: the files of some checkpoints are older than their points.
 OFTEN = {"moldau.log.checkpoint.bytes": "20000"}
 
@@ -47,13 +48,11 @@ def acknowledged(producers: list[Producer]) -> int:
 # kafka-python leaves the sockets of connections that broke to the collector.
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 @pytest.mark.timeout(7200)
-@pytest.mark.parametrize(
-    ("mode", "test", "configs"), [("synced", 2, {}), ("page-cache", 1, OFTEN)], ids=["synced", "page-cache"]
-)
+@pytest.mark.parametrize(("mode", "configs"), [("synced", {}), ("page-cache", OFTEN)], ids=["synced", "page-cache"])
 def test_nothing_acknowledged_is_lost_reordered_or_doubled_by_kill_9(
-    tmp_path: Path, result: Result, mode: str, test: int, configs: dict[str, str]
+    tmp_path: Path, result: Result, mode: str, configs: dict[str, str]
 ) -> None:
-    rounds = amount("kills", test=test, prove=200)
+    rounds = amount("kills", test=1, prove=200)
     seed = random.randrange(1 << 32)
     moments = random.Random(seed)
     with chosen(tmp_path, {"offsets.topic.num.partitions": "4", **configs}) as broker:
@@ -73,12 +72,13 @@ def test_nothing_acknowledged_is_lost_reordered_or_doubled_by_kill_9(
         wait_until(lambda: at_work(producers, members), "everybody is at work")
         slowest = 0.0
         for _ in range(rounds):
-            time.sleep(moments.uniform(0.3, 2.0))
+            time.sleep(moments.uniform(0.3, LONGEST_RUN_S))
             broker.kill()
             begun = time.monotonic()
             broker.start()
             slowest = max(slowest, time.monotonic() - begun)
-        wait_until(lambda: acknowledged(producers) > rounds * 20, "enough is acknowledged")
+        before = acknowledged(producers)
+        wait_until(lambda: acknowledged(producers) > before + 100, "more is acknowledged after the last start")
         # The producers first: what they still hold must go through.
         for producer in producers:
             producer.stop()

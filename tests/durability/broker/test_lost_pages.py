@@ -20,7 +20,7 @@ from tests.support.wire.connection import Closed, Wire
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.producer_load import read_all
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 TOPIC, PARTITIONS = "orders", 20
 

@@ -18,7 +18,7 @@ from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.log_history import problems
 from tests.support.workloads.producer_load import IdempotentProducer, RawProducer, read_all
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 TOPIC, PARTITIONS = "orders", 3
 
@@ -29,7 +29,7 @@ def acknowledged(producers: Iterable[IdempotentProducer | RawProducer]) -> int:
 
 @pytest.mark.timeout(7200)
 def test_nothing_acknowledged_is_lost_by_power_loss(tmp_path: Path, result: Result) -> None:
-    rounds = amount("power", test=2, prove=100)
+    rounds = amount("power", test=1, prove=100)
     seed = random.randrange(1 << 32)
     moments = random.Random(seed)
     with PowerCutDisk(tmp_path) as disk:

@@ -1,4 +1,7 @@
-"""Back within two seconds after kill -9 with 1 GB of log in 16 partitions, whether batches hold one record or many."""
+"""Back within two seconds after kill -9 with 1 GB of log in 16 partitions, whether batches hold one record or many.
+
+That a start after a kill scans little is tested in tests/core/log/recovery/test_recovery_checkpoints.py.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +27,7 @@ from tests.support.wire import batches
 from tests.support.wire.connection import Wire, frame
 from tests.support.wire.topic_admin import end_offsets, make_topic
 
-pytestmark = [pytest.mark.slow, pytest.mark.alone]
+pytestmark = [pytest.mark.prove, pytest.mark.alone]
 
 TOPIC, PARTITIONS = "big", 16
 BYTES = 1 << 30
@@ -64,7 +67,7 @@ def first_acknowledgement_s(broker: BrokerProcess, client: Path) -> float:
 
 
 @pytest.mark.timeout(1200)
-@pytest.mark.parametrize("records", [pytest.param(1, marks=pytest.mark.prove), 500], ids=["one record", "many records"])
+@pytest.mark.parametrize("records", [1, 500], ids=["one record", "many records"])
 def test_the_first_acknowledgement_after_a_kill_comes_within_the_limit(
     records: int, tmp_path: Path, result: Result
 ) -> None:

@@ -1,4 +1,4 @@
-"""One node grown large: many partitions under a sparse load, a long topic, hours in minutes. Small in `make test`."""
+"""One node grown large: many partitions under a sparse load, a long topic, a long run. `make prove` has the sizes."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from moldau.core.protocol.messages.produce import ProduceResponse
 from tests.conftest import Result
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.log.log_batches import make_batch
-from tests.support.scale import amount
+from tests.support.scale import alone_in_prove, amount
 from tests.support.wire.connection import Wire
 from tests.support.wire.simple_requests import new_topic
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.producer_load import CommittingConsumer, IdempotentProducer, RawProducer, produce_request
 
-pytestmark = [pytest.mark.slow, pytest.mark.alone, pytest.mark.timeout(7200)]
+pytestmark = [pytest.mark.slow, pytest.mark.large, pytest.mark.timeout(7200), *alone_in_prove()]
 
 KIB, MIB = 1 << 10, 1 << 20
 PER_TOPIC = 500
@@ -34,7 +34,7 @@ def descriptors_of(broker: MoldauBroker) -> int:
 
 
 def test_many_sparsely_used_partitions_take_little_memory_each(tmp_path: Path, result: Result) -> None:
-    partitions = amount("partitions", test=3000, prove=10_000)
+    partitions = amount("partitions", test=2000, prove=10_000)
     used = max(50, partitions // 50)
     dice = random.Random(1)
     with MoldauBroker(tmp_path) as broker:
@@ -93,7 +93,7 @@ def test_a_broker_with_a_long_topic_stays_within_its_memory_bound(tmp_path: Path
 
 def test_memory_does_not_grow_under_a_long_mixed_load(tmp_path: Path, result: Result) -> None:
     """Memory and the slowest answers of the last third are those of the first: nothing grows."""
-    seconds = amount("soak_seconds", test=6, prove=1800)
+    seconds = amount("soak_seconds", test=3, prove=1800)
     configs = {"offsets.topic.num.partitions": "4", "log.retention.check.interval.ms": "1000"}
     with MoldauBroker(tmp_path, configs) as broker:
         topic = {"segment.bytes": str(MIB), "retention.bytes": str(8 * MIB)}

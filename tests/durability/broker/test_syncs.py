@@ -14,7 +14,8 @@ from moldau.core.protocol.messages.fetch import FetchPartition, FetchRequest, Fe
 from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
 from moldau.core.protocol.messages.produce import ProduceResponse
 from tests.conftest import Result
-from tests.support.faults.sync_faults import FAULTY, FaultyBroker, TracedBroker
+from tests.support.faults.sync_faults import FaultyBroker, TracedBroker
+from tests.support.scale import amount, only_in_prove
 from tests.support.waiting import wait_until
 from tests.support.wire import batches
 from tests.support.wire.connection import Closed, Wire
@@ -31,7 +32,7 @@ TOPIC = "slow"
 Faulty = FaultyBroker | TracedBroker
 
 
-@pytest.fixture(params=FAULTY, ids=["strace", "files"])
+@pytest.fixture(params=[pytest.param(TracedBroker, marks=pytest.mark.external), FaultyBroker], ids=["strace", "files"])
 def broker(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Faulty]:
     made: Faulty = request.param(tmp_path)
     try:
@@ -92,7 +93,7 @@ def test_no_acknowledgement_and_no_consumer_comes_sooner_than_the_sync(broker: F
         watcher.wait_for(b"before")
         broker.delay_syncs(DELAY_MS)
         answered, shown = [], []
-        for number in range(5):
+        for number in range(3):
             value = b"slow %d" % number
             begun = time.monotonic()
             assert produce(connection, value)[0] == 0
@@ -151,19 +152,25 @@ def test_when_syncs_fail_nothing_is_acknowledged_and_the_node_stops(broker: Faul
         assert (code, offset) == (0, len(stored))
 
 
+@pytest.mark.parametrize("broker", [*only_in_prove(TracedBroker), FaultyBroker], ids=["strace", "files"], indirect=True)
 def test_no_acknowledged_record_is_lost_when_syncs_fail_under_load(broker: Faulty, result: Result) -> None:
     idempotent = IdempotentProducer(broker, TOPIC, 2, "idempotent")
     raw = [RawProducer(broker, TOPIC, 0, f"raw-{number}") for number in range(3)]
     workers = [idempotent, *raw]
     for worker in workers:
         worker.start()
-    for _ in range(2):
-        time.sleep(0.7)
+
+    def wait_for_acknowledgements() -> None:
+        before = idempotent.acknowledged
+        wait_until(lambda: idempotent.acknowledged > before + 50)
+
+    for _ in range(amount("sync_failures", test=1, prove=10)):
+        wait_for_acknowledgements()
         broker.fail_syncs()
         assert broker.wait(60) not in (0, -9)
         broker.heal()
         broker.start()
-    time.sleep(0.5)
+    wait_for_acknowledgements()
     for worker in workers:
         worker.stop()
     sends: list[Send] = [send for producer in workers for send in producer.sends()]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
@@ -28,13 +29,14 @@ from tests.support.wire.connection import Closed, Wire
 from tests.support.wire.simple_requests import Place, Topic, produce
 from tests.support.wire.topic_admin import make_topic
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.large]
 
 TRIPLE, SINGLE = "triple", "single"
 PARTITIONS = range(4)
-RATE = 1_000_000
-AHEAD = 3000  # records of a kilobyte in each partition before the first move
-FETCH_BYTES = 100_000
+RATE = 300_000
+AHEAD = 1000  # records of a kilobyte in each partition before the first move
+FETCH_BYTES = 30_000
+BATCH_PREFIX_BYTES = 12  # the offset and the length
 NEW = 4
 CONFIGS = {
     ENABLE: "true",
@@ -57,7 +59,7 @@ def load(bootstrap: str, topic: str, ahead: Event, stop: Event) -> int:
         if number == AHEAD * len(PARTITIONS):
             assert producer.flush(60) == 0
             ahead.set()
-        if ahead.is_set() and stop.wait(0.02):
+        if ahead.is_set() and stop.wait(0.1):
             break
         producer.produce(
             topic,
@@ -74,7 +76,7 @@ def load(bootstrap: str, topic: str, ahead: Event, stop: Event) -> int:
 def probe(cluster: Cluster, stop: Event) -> Counter[ErrorCode]:
     """The results of writes to the moving partitions of one replica. A client library would hide rejections."""
     results: Counter[ErrorCode] = Counter()
-    while not stop.wait(0.05):
+    while not stop.wait(0.2):
         for index in PARTITIONS:
             with suppress(OSError, Closed):  # of the node that is killed
                 state = cluster.partition(SINGLE, index)
@@ -144,12 +146,20 @@ def set_throttle(cluster: Cluster, rate: int) -> None:
         alter_broker_configs(brokers, None, {THROTTLE: str(rate)})
 
 
+def written_bytes(segment: Path) -> int:
+    """Return the size of a segment's batches, without the preallocated space after them."""
+    with segment.open("rb", buffering=0) as file:
+        while length := int.from_bytes(file.read(BATCH_PREFIX_BYTES)[8:]):
+            file.seek(length, os.SEEK_CUR)
+        return max(file.tell() - BATCH_PREFIX_BYTES, 0)
+
+
 def copy_rate(node: MoldauBroker) -> float:
     """Of a few seconds' worth of bytes. A busy machine can only lower it."""
 
     def stored() -> int:
         paths = (path for topic in (TRIPLE, SINGLE) for index in PARTITIONS for path in segments(node, topic, index))
-        return sum(len(path.read_bytes().rstrip(b"\0")) for path in paths)  # without preallocated space
+        return sum(map(written_bytes, paths))
 
     wait_until(lambda: stored() > RATE, "the throttle's first credit is spent")
     began, before = time.monotonic(), stored()
@@ -176,7 +186,7 @@ def test_a_new_node_gets_its_share_and_a_killed_controller_is_replaced_under_loa
             cluster.nodes[controller].kill()
             wait_until(lambda: bool(moving & running_moves(cluster)), "the next controller continues a move")
             cluster.nodes[controller].start()
-            set_throttle(cluster, 5 * RATE)
+            set_throttle(cluster, 20 * RATE)
             shares = {TRIPLE: dict.fromkeys(cluster.nodes, 3), SINGLE: dict.fromkeys(cluster.nodes, 1)}
             wait_until(lambda: {t: counts(cluster, t) for t in shares} == shares, "each node has its share")
             stop_probe.set()

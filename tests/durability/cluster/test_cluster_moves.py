@@ -18,20 +18,21 @@ from moldau.core.protocol.messages.alter_partition_reassignments import (
     ReassignableTopic,
 )
 from tests.support.brokers.cluster import Cluster
+from tests.support.scale import amount
 from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
+from tests.support.workloads.producer_load import PAUSE_S
 
 pytestmark = pytest.mark.slow
 
 TOPIC = "parcels"
 PARTITIONS = range(3)
-AHEAD = 20_000  # records of a kilobyte that are there before the first move
+AHEAD = amount("moved_records", test=3000, prove=20_000)  # records of a kilobyte that are there before the first move
 
 
 def load(bootstrap: str, ahead: Event, stop: Event) -> int:
     """Produce numbers, the next one to the next partition, until `stop`; how many were sent, all acknowledged."""
-    settings = {"bootstrap.servers": bootstrap, "enable.idempotence": True, "linger.ms": 5}
-    producer = Producer({**settings, "queue.buffering.max.messages": 2 * AHEAD})
+    producer = Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True, "linger.ms": 5})
     failures: list[str] = []
 
     def delivered(error: object, _message: object) -> None:
@@ -41,7 +42,8 @@ def load(bootstrap: str, ahead: Event, stop: Event) -> int:
     for number in count():
         if number >= AHEAD:
             ahead.set()
-            producer.poll(0.001)
+            producer.poll(0)
+            stop.wait(PAUSE_S)
         if stop.is_set():
             break
         value = b"%010d" % number + bytes(1000)

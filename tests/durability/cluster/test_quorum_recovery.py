@@ -5,8 +5,6 @@ from __future__ import annotations
 import os
 import signal
 import socket
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -21,6 +19,7 @@ from tests.support.brokers.cluster import CLUSTER_ID, Cluster, Nodes
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import clean_environment
+from tests.support.cli.in_process import run_in_process
 from tests.support.security.certificates import Site
 from tests.support.waiting import wait_until
 
@@ -31,11 +30,9 @@ FAST = {"moldau.leader.recovery.wait.ms": "1500", "broker.heartbeat.interval.ms"
 
 
 def moldau(*arguments: str, expected: int = Exit.OK, env: dict[str, str] | None = None) -> str:
-    command = [sys.executable, "-m", "moldau", *arguments]
-    env = env or clean_environment()
-    done = subprocess.run(command, capture_output=True, text=True, env=env, stdin=subprocess.DEVNULL)
-    assert done.returncode == expected, done.stdout + done.stderr
-    return done.stdout + done.stderr
+    code, out, err = run_in_process(arguments, env or clean_environment())
+    assert code == expected, out + err
+    return out + err
 
 
 def options_of(node: MoldauBroker) -> list[str]:
@@ -82,6 +79,7 @@ def kill_all(cluster: Nodes[MoldauBroker]) -> None:
         node.kill()
 
 
+@pytest.mark.large
 def test_a_static_quorum_is_recovered_from_a_lagging_survivor_and_grows_back(tmp_path: Path) -> None:
     with Cluster(tmp_path, FAST) as cluster:
         survivor, second, third = cluster.nodes.values()
@@ -187,6 +185,7 @@ class Controller(MoldauBroker):
         return command[:at] + command[at + 2 :]
 
 
+@pytest.mark.large
 def test_a_controller_recovers_with_the_longer_log_of_a_broker_and_running_brokers_follow(tmp_path: Path) -> None:
     with separate_roles(tmp_path) as cluster:
         survivor, second, third, running, stopped = cluster.nodes.values()
@@ -226,6 +225,7 @@ def test_a_running_broker_with_dropped_metadata_stops_and_deletes_nothing(tmp_pa
         kill_all(cluster)
 
 
+@pytest.mark.large
 def test_the_other_controllers_are_asked_with_the_nodes_login(tmp_path: Path) -> None:
     with Cluster(tmp_path, {**LOGINS, **Site(tmp_path / "site").keys(), **FAST}) as cluster:
         survivor, second, _ = cluster.nodes.values()

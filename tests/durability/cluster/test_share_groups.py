@@ -11,7 +11,7 @@ from moldau.core.metadata.configs import dead_letters
 from tests.support.brokers import share_cluster
 from tests.support.brokers.cluster import Cluster
 from tests.support.brokers.share_cluster import PATIENCE_S, ROLES, SETTINGS
-from tests.support.scale import amount
+from tests.support.scale import amount, proving
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.producer_load import read_all
@@ -19,6 +19,7 @@ from tests.support.workloads.share_workers import ACCEPTED, ACCEPTING, CLIENT, R
 
 LETTERS, PARTITIONS = "dlq.jobs", 2
 ROUNDS = amount("share_kills", test=4, prove=200)
+PAUSE_S = 0.01 if proving() else 0.1  # between two batches of ten jobs
 # A killed worker keeps its partitions until its session ends.
 SHORT_SESSIONS = {"group.share.session.timeout.ms": "4000", "group.share.min.session.timeout.ms": "4000"}
 GROUP_SETTINGS = {
@@ -39,7 +40,7 @@ class Jobs(threading.Thread):
         self.start()
 
     def run(self):
-        while not self._closed.wait(0.01):
+        while not self._closed.wait(PAUSE_S):
             for job in range(self.sent, min(self.sent + 10, self.finished + 2000)):
                 self._producer.produce(TOPIC, b"%d" % job, partition=job % PARTITIONS)
                 self.sent += 1
@@ -83,7 +84,7 @@ def kill_nodes(cluster, number, workers, jobs):
         cluster.wait_in_sync(*place)
 
 
-@pytest.mark.slow
+@pytest.mark.large
 @pytest.mark.timeout(300 + 60 * ROUNDS)
 def test_every_record_is_accepted_or_a_dead_letter_and_a_confirmation_is_final(tmp_path):
     with Cluster(tmp_path, {**SETTINGS, **SHORT_SESSIONS, "min.insync.replicas": "2"}) as cluster:
@@ -91,7 +92,9 @@ def test_every_record_is_accepted_or_a_dead_letter_and_a_confirmation_is_final(t
         # Its leader is another node for partition 0, and the same for partition 1.
         make_topic(cluster.bootstrap, LETTERS, configs={dead_letters.ENABLE: "true"}, replicas=[(2, 1, 3)])
         share_cluster.configure(cluster, GROUP_SETTINGS)
-        with closing(Workers(cluster.bootstrap, tmp_path / "journal", 3)) as workers:
+        with closing(
+            Workers(cluster.bootstrap, tmp_path / "journal", amount("share_workers", test=2, prove=3))
+        ) as workers:
             with closing(Jobs(cluster.bootstrap)) as jobs:
                 for number in range(ROUNDS):
                     wait_for_progress(workers, jobs)

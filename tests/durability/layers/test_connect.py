@@ -28,6 +28,7 @@ pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[3]
 PARTITIONS = 3
+SMALL = {"offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1"}
 
 
 SOURCES = {"one by one": "tests.support.apps.connectors:Lines", "in bulk": "FileStreamSource"}
@@ -42,7 +43,7 @@ def test_no_line_is_lost_or_doubled(tmp_path: Path, result: Result, source: str)
     lines = 0
     log, out = tmp_path / "log", tmp_path / "out"
     log.touch()
-    with chosen(tmp_path / "broker") as broker:
+    with chosen(tmp_path / "broker", SMALL) as broker:
         make_topic(broker.bootstrap, "lines", PARTITIONS)
         command = [sys.executable, "-m", "moldau", "connect", "run", *configured(tmp_path, SOURCES[source], log, out)]
 

@@ -50,7 +50,7 @@ class Pipeline:
         self.await_shared()
 
     def _write(self) -> None:
-        while not self._stops.wait(0.05):
+        while not self._stops.wait(0.2):
             self.files.grow("abc", 2)
 
     def stop_writing(self) -> None:
@@ -126,7 +126,7 @@ def test_tasks_move_and_each_record_is_written_once(tmp_path: Path, result: Resu
     result(killed_s=killed_s, frozen_s=frozen_s, stopped_s=stopped_s)
 
 
-@pytest.mark.prove
+@pytest.mark.large
 @pytest.mark.timeout(600)
 def test_workers_without_a_broker_stop_their_tasks(tmp_path: Path) -> None:
     def has_tasks(worker: WorkerProcess) -> bool:

@@ -28,7 +28,7 @@ ROOT = Path(__file__).parents[3]
 
 @pytest.mark.timeout(7200)
 def test_acknowledged_events_survive_kill_9(tmp_path: Path, result: Result) -> None:
-    rounds = amount("event_kills", test=3, prove=200)
+    rounds = amount("event_kills", test=2, prove=200)
     seed = random.randrange(1 << 32)
     dice = random.Random(seed)
     journal, database = tmp_path / "journal", tmp_path / "view.db"
@@ -44,13 +44,13 @@ def test_acknowledged_events_survive_kill_9(tmp_path: Path, result: Result) -> N
 
         writers = start()
         try:
-            for _ in range(rounds):
+            for number in range(rounds):
                 size = journal.stat().st_size
                 wait_until(
                     lambda before=size: journal.stat().st_size > before, "something is acknowledged", timeout_s=120
                 )
-                time.sleep(dice.uniform(0, 0.7))
-                if dice.random() < 0.5:
+                time.sleep(dice.uniform(0, 0.3))
+                if number == 0 or (number > 1 and dice.random() < 0.5):  # two rounds kill one of each
                     writers.kill()
                     writers.wait()
                     writers = start()

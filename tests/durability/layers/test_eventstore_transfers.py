@@ -1,4 +1,4 @@
-"""32 writers transfer money between hot accounts while clients and leaders are killed and frozen.
+"""Writers transfer money between hot accounts while clients and leaders are killed and frozen.
 
 The total never changes, no acknowledged transfer is lost or doubled, and the history has a serial order.
 """
@@ -20,15 +20,15 @@ import pytest
 
 from moldau.eventstore import Recorded, Store, Transaction
 from tests.conftest import Result
-from tests.support import peer
+from tests.support import requirements
 from tests.support.apps import bank
 from tests.support.brokers.cluster import Cluster, KafkaCluster, Nodes
-from tests.support.scale import amount
+from tests.support.scale import amount, proving
 from tests.support.waiting import wait_until
 from tests.support.workloads.transfer_writers import TOPIC, until_known
 
 ROOT = Path(__file__).parents[3]
-PROCESSES, WRITERS, ACCOUNTS = 4, 8, 8
+PROCESSES, WRITERS, ACCOUNTS = (4, 8, 8) if proving() else (2, 3, 4)
 FAULTS = ("kill leader", "kill client", "freeze client", "freeze leader")
 SETTINGS = {
     "min.insync.replicas": "2",
@@ -97,7 +97,7 @@ def inflict(fault: str, cluster: Nodes[Any], clients: Clients, partition: int, d
 @pytest.mark.parametrize(
     ("brokers", "partitions", "rounds"),
     [
-        pytest.param("moldau", 3, 2, marks=pytest.mark.slow),
+        pytest.param("moldau", 3, 2, marks=pytest.mark.large),
         pytest.param("moldau", 3, None, marks=pytest.mark.prove),
         pytest.param("moldau", 1, None, marks=pytest.mark.prove),
         pytest.param("kafka", 3, None, marks=pytest.mark.prove),
@@ -106,8 +106,8 @@ def inflict(fault: str, cluster: Nodes[Any], clients: Clients, partition: int, d
 def test_transfers_survive_faults(
     brokers: str, partitions: int, rounds: int | None, tmp_path: Path, result: Result
 ) -> None:
-    if brokers == "kafka" and (missing := peer.missing()) is not None:
-        pytest.skip(f"missing: {missing}")
+    if brokers == "kafka":
+        requirements.need_peer()
     transfers = 0 if rounds or brokers == "kafka" else amount("transfers", test=0, prove=100_000)
     rounds = rounds or amount("transfer_faults", test=4, prove=40)
     seed = random.randrange(1 << 32)

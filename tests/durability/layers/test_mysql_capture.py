@@ -28,7 +28,7 @@ from tests.support.scale import amount
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 TOPIC = "db.shop.items"
 WRITERS = 3

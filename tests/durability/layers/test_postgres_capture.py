@@ -27,7 +27,7 @@ from tests.support.brokers.ports import free_port
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 WRITERS = 3
 TOPIC = "db.public.accounts"

@@ -27,8 +27,8 @@ from tests.support.scale import amount
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
-# `make test` kills the two halves apart: test_postgres_capture.py and test_sql_connectors.py.
-pytestmark = [pytest.mark.slow, pytest.mark.prove]
+# `make test-all` kills the two halves apart: test_postgres_capture.py and test_sql_connectors.py.
+pytestmark = pytest.mark.prove
 
 WRITERS = 4
 TOPIC = "db.public.things"

@@ -26,9 +26,9 @@ from tests.support.scale import amount
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
-WRITERS = 8
+WRITERS = amount("sql_connector_writers", test=3, prove=8)
 
 
 @contextmanager
@@ -95,7 +95,7 @@ class Worker:
 
 @pytest.mark.timeout(7200)
 def test_each_row_is_copied_once_whenever_the_worker_is_killed(tmp_path: Path, result: Result) -> None:
-    kills = amount("sql_connector_kills", test=2, prove=100)
+    kills = amount("sql_connector_kills", test=1, prove=100)
     seed = random.randrange(1 << 32)
     moments = random.Random(seed)
     committed: list[int] = []

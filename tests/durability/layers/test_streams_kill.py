@@ -25,9 +25,10 @@ pytestmark = pytest.mark.slow
 
 APP = "tests.support.apps.page_view_counter:app"
 USERS = 20
-LEAST = 10_000  # records, in any case
+LEAST = amount("streams_records", test=3000, prove=10_000)  # records, in any case
 LEAD = 100_000  # else slow programs would have millions left to do at the end
 BEGIN = 1_700_000_000_000
+SMALL = {"offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1"}
 OUTPUTS = ("windowed", "totals", "joined")
 
 
@@ -49,7 +50,8 @@ class Views(Worker):
                 value = msgspec.json.encode(View(user, self.sent))
                 producer.produce("views", value, user, timestamp=BEGIN + self.sent)
                 self.sent += 1
-            producer.poll(0.05)
+            producer.poll(0)
+            self._stopping.wait(0.05)
             while self.sent - self._joined() > LEAD and not self._stopping.wait(0.05):
                 producer.poll(0)
         # In each partition a last one that closes all windows.
@@ -66,11 +68,11 @@ class Sums(NamedTuple):
 
 @pytest.mark.timeout(7200)
 def test_each_record_counts_once_across_kill_9(tmp_path: Path, result: Result) -> None:
-    rounds = amount("streams_kills", test=2, prove=200)
+    rounds = amount("streams_kills", test=1, prove=200)
     seed = random.randrange(1 << 32)
     dice = random.Random(seed)
     begun = time.monotonic()
-    with MoldauBroker(tmp_path / "broker", BROKER) as broker:
+    with MoldauBroker(tmp_path / "broker", BROKER | SMALL) as broker:
         connection = Connection.build(broker.bootstrap, "")
         for topic in ("views", "users", *OUTPUTS):
             make_topic(broker.bootstrap, topic, PARTITIONS, {"retention.ms": "-1"})  # the views are of long ago
@@ -85,11 +87,12 @@ def test_each_record_counts_once_across_kill_9(tmp_path: Path, result: Result) -
             Program(APP, broker.bootstrap, tmp_path / f"program{number}.log") for number in range(2)
         ]
         try:
-            for _ in range(rounds):
+            for number in range(rounds):
                 shown = len(outputs.rows["joined"])
                 outputs.until(lambda shown=shown: len(outputs.rows["joined"]) > shown)
                 time.sleep(dice.uniform(0, 0.7))
-                for victim in dice.sample([*programs, broker], dice.choice([1, 1, 2])):
+                drawn = dice.sample([*programs, broker], dice.choice([1, 1, 2]))
+                for victim in drawn if number else (programs[0], broker):  # a single round kills one of each kind
                     victim.kill()
                     victim.start()
             outputs.until(lambda: len(outputs.rows["joined"]) >= LEAST)

@@ -27,7 +27,7 @@ from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.producer_load import PATIENCE_S
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.large]
 
 PARTITIONS = 2
 CHANGED = 5_000  # of the groups, before each kill
@@ -71,8 +71,8 @@ class Sums:
 
 @pytest.mark.parametrize("budget", [1 << 30, pytest.param(1 << 20, marks=pytest.mark.prove)], ids=["memory", "spilled"])
 def test_large_state_survives_kill_9_and_comes_back_from_snapshots(budget: int, tmp_path: Path, result: Result) -> None:
-    groups = amount("stream_groups", test=60_000, prove=1_000_000)
-    kills = amount("streams_state_kills", test=2, prove=50)
+    groups = amount("stream_groups", test=30_000, prove=1_000_000)
+    kills = amount("streams_state_kills", test=1, prove=50)
     seed = random.randrange(1 << 32)
     dice = random.Random(seed)
     state, log = tmp_path / "state", tmp_path / "program.log"

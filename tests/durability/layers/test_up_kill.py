@@ -8,9 +8,9 @@ import pytest
 
 from moldau.cli.main import run
 from tests.support.apps.platform_project import BROKER, PIPELINE, PROGRAM, Project
-from tests.support.scale import amount, seed_range
+from tests.support.scale import amount, proving, seed_range
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(amount("UP_TIMEOUT_S", test=300, prove=3600))]
+pytestmark = [pytest.mark.slow, pytest.mark.large, pytest.mark.timeout(amount("UP_TIMEOUT_S", test=300, prove=3600))]
 
 SERVERS = """
 "group.min.session.timeout.ms" = 1000
@@ -34,7 +34,7 @@ def test_every_line_arrives_once_and_no_process_is_left(tmp_path):
     stopping = threading.Event()
 
     def load():
-        while not stopping.wait(0.02):
+        while not stopping.wait(0.02 if proving() else 0.25):
             project.append(10)
 
     def flows():

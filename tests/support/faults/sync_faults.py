@@ -100,6 +100,3 @@ def _traced(thread: int) -> bool:
         return "TracerPid:\t0\n" not in Path(f"/proc/{thread}/status").read_text()
     except (FileNotFoundError, ProcessLookupError):
         return True  # it has ended meanwhile
-
-
-FAULTY: tuple[type[FaultyBroker] | type[TracedBroker], ...] = (TracedBroker, FaultyBroker)
