@@ -24,7 +24,7 @@ def follow(page):
     return done
 
 
-@pytest.mark.slow
+@pytest.mark.external
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
 def test_the_page_runs_as_shown(page):
@@ -32,7 +32,7 @@ def test_the_page_runs_as_shown(page):
     assert done.returncode == 0, done.stdout
 
 
-@pytest.mark.slow
+@pytest.mark.external
 @pytest.mark.parametrize(
     ("text", "problem"),
     [

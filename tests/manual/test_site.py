@@ -12,7 +12,7 @@ import pytest
 from tests.support.console.browser import PHONE, Chromium
 from tools.manual.pages import ROOT
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 
 @pytest.fixture(scope="module")

@@ -9,7 +9,7 @@ from confluent_kafka import Producer
 
 from moldau.client.config import Connection
 from moldau.sql import Database, Limits, QueryError
-from tests.support.brokers.in_process import InProcessBroker
+from tests.streams.brokers import small_broker
 from tests.support.sql_views import TABLES, assert_same_rows, changes, view_app, view_rows
 from tests.support.wire.topic_admin import make_topics
 
@@ -45,7 +45,7 @@ RECORDS = [
 
 @pytest.fixture(scope="module")
 def connection(tmp_path_factory):
-    with InProcessBroker(tmp_path_factory.mktemp("broker")) as broker:
+    with small_broker(tmp_path_factory.mktemp("broker")) as broker:
         address = f"127.0.0.1:{broker.port}"
         make_topics(address, sorted({record[0] for record in RECORDS}))
         producer = Producer({"bootstrap.servers": address})

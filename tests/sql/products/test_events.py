@@ -12,7 +12,7 @@ import pytest
 from moldau.client.config import Connection
 from moldau.eventstore import Personal, SyncStore, event_context
 from moldau.sql import Database, QueryError
-from tests.support.brokers.in_process import InProcessBroker
+from tests.streams.brokers import small_broker
 from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.slow
@@ -30,7 +30,7 @@ class Paid(msgspec.Struct, tag="paid"):
 @pytest.fixture(scope="module")
 def database(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Database]:
     with (
-        InProcessBroker(tmp_path_factory.mktemp("events")) as broker,
+        small_broker(tmp_path_factory.mktemp("events")) as broker,
         Database(Connection.build(f"127.0.0.1:{broker.port}", "")) as database,
     ):
         yield database

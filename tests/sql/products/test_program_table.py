@@ -20,7 +20,7 @@ from moldau.streams.runtime.status import described
 from moldau.worker.access import anyone
 from moldau.worker.rest import route
 from moldau.worker.rest_server import RestServer
-from tests.support.brokers.in_process import InProcessBroker
+from tests.streams.brokers import small_broker
 
 pytestmark = pytest.mark.slow
 
@@ -66,7 +66,7 @@ def database(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Database]:
     routes = http_routes(lambda: driver._engine, stream_metrics(lambda: driver._engine, "harbour"))
     status = route("GET", "/status", lambda _: msgspec.to_builtins(described(app.plan())), anyone)
     with (
-        InProcessBroker(tmp_path_factory.mktemp("programs")) as broker,
+        small_broker(tmp_path_factory.mktemp("programs")) as broker,
         closing(RestServer("127.0.0.1", 0, [status, *routes])) as server,
     ):
         server.start()

@@ -19,7 +19,6 @@ from moldau.streams.columnar.grouping import find_groups, first_rows, groups_of,
 from moldau.streams.columnar.keys import group_keys
 from moldau.streams.columnar.serde import key_of
 
-pytest.importorskip("numba")
 pytestmark = pytest.mark.slow  # it compiles kernels
 
 BEGIN_MS = 1_700_000_000_000

@@ -20,8 +20,8 @@ from moldau.streams.runtime.edits.cluster_storage import ClusterStorage
 from moldau.streams.runtime.edits.edit_guard import EditPolicy
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
+from tests.streams.brokers import small_broker
 from tests.streams.editing.test_edits import Account, large, totals
-from tests.support.brokers.in_process import InProcessBroker
 from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.slow
@@ -51,8 +51,9 @@ class Cluster:
 
 
 @pytest.fixture
-def cluster(tmp_path):
-    with InProcessBroker(tmp_path / "broker") as broker:
+def cluster(tmp_path, monkeypatch):
+    monkeypatch.setattr("moldau.streams.runtime.session.ONCE_IDLE_S", 0.2)  # each run ends with this wait
+    with small_broker(tmp_path / "broker") as broker:
         connection = Connection.build(f"127.0.0.1:{broker.port}", "")
         make_topic(connection.bootstrap, "in", 2)
         make_topic(connection.bootstrap, "out", 1)

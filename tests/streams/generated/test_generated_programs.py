@@ -12,12 +12,12 @@ from pathlib import Path
 
 import pytest
 
+from tests.streams.brokers import small_broker
 from tests.streams.generated.checking import Checker
 from tests.streams.generated.operators import OPERATORS
 from tests.streams.generated.runners import BrokerRunner, DriverRunner, Stopped
 from tests.streams.generated.scenarios import Scenario, random_scenario
 from tests.streams.generated.shrinking import shrink
-from tests.support.brokers.in_process import InProcessBroker
 from tests.support.simulation.seeds import Seeds
 
 IN_DRIVER = Seeds("stream_program_seeds", test=19, prove=3000, piece=10)
@@ -61,7 +61,7 @@ def test_outputs_equal_duckdb(first: int, tmp_path: Path) -> None:
 def test_outputs_equal_duckdb_on_a_broker(first: int, tmp_path: Path) -> None:
     def play(seed: int) -> None:
         scenario = random_scenario(seed, on_broker=True)
-        with InProcessBroker(tmp_path / f"broker-{seed}") as broker:
+        with small_broker(tmp_path / f"broker-{seed}") as broker:
             try:
                 Checker(scenario, BrokerRunner(scenario, tmp_path, f"127.0.0.1:{broker.port}")).play()
             except Exception as error:

@@ -13,7 +13,7 @@ from moldau.streams import App, StateMismatch, count
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.errors import MissingSourceTopic, NotCopartitioned
 from moldau.streams.runtime.internal_topics import ensure_topic, prepare_topics, reset
-from tests.support.brokers.in_process import InProcessBroker
+from tests.streams.brokers import small_broker
 from tests.support.wire.topic_admin import make_topic
 
 
@@ -21,7 +21,7 @@ def test_internal_topics_are_created_and_checked_against_their_input(tmp_path: P
     app = App("test")
     app.stream("words", value=str).group_by("value").aggregate("counts", n=count())
     plan = app.plan()
-    with InProcessBroker(tmp_path) as broker:
+    with small_broker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         cluster = Admin(Connection.build(address, ""))
         with pytest.raises(MissingSourceTopic, match="moldau topic create words"):
@@ -49,7 +49,7 @@ def joining(*, stream_stays: bool, table_stays: bool) -> ExecutionPlan:
 
 
 def test_a_repartitioned_join_side_gets_the_partition_count_of_the_other(tmp_path: Path) -> None:
-    with InProcessBroker(tmp_path) as broker:
+    with small_broker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         cluster = Admin(Connection.build(address, ""))
         make_topic(address, "views", 3)
@@ -71,7 +71,7 @@ def test_a_repartitioned_join_side_gets_the_partition_count_of_the_other(tmp_pat
 def test_a_topic_that_another_process_has_just_created_is_awaited(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with InProcessBroker(tmp_path) as broker:
+    with small_broker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         make_topic(address, "new", 3)
         cluster = Admin(Connection.build(address, ""))

@@ -13,7 +13,7 @@ from moldau.streams.errors import KeysMoved, SourceTopicRecreated
 from moldau.streams.runtime.offset_metadata import OffsetMetadataCodec
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
-from tests.support.brokers.in_process import InProcessBroker
+from tests.streams.brokers import small_broker
 from tests.support.wire.topic_admin import make_topic
 
 
@@ -34,7 +34,7 @@ def test_an_offset_names_its_topic_and_its_state(topic: str) -> None:
 
 @pytest.mark.slow
 def test_state_notices_a_recreated_input_whose_offsets_are_gone(tmp_path: Path) -> None:
-    with InProcessBroker(tmp_path) as broker:
+    with small_broker(tmp_path) as broker:
         connection = Connection.build(f"127.0.0.1:{broker.port}", "")
         make_topic(connection.bootstrap, "in", 1)
         producer = connection.producer({})

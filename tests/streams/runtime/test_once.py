@@ -16,7 +16,7 @@ from moldau.streams import App, count, tumbling
 from moldau.streams.runtime import process, session
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
-from tests.support.brokers.in_process import InProcessBroker
+from tests.streams.brokers import small_broker
 from tests.support.wire.topic_admin import make_topic
 
 
@@ -35,7 +35,7 @@ def test_it_waits_for_a_broker_that_stalls_after_a_commit(tmp_path: Path, monkey
 
     monkeypatch.setattr(BulkReader, "read", stalling)
     monkeypatch.setattr(session, "ONCE_IDLE_S", 0.0)
-    with InProcessBroker(tmp_path) as broker:
+    with small_broker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         make_topic(address, "words", 1)
         make_topic(address, "counts", 1)
@@ -59,7 +59,7 @@ def test_it_ends_with_a_summary_of_its_dropped_records(
 ) -> None:
     for tuning in ("keep_freed_memory", "reduce_gc_frequency"):  # they would outlast the test
         monkeypatch.setattr(process, tuning, lambda: None)
-    with InProcessBroker(tmp_path / "broker") as broker:
+    with small_broker(tmp_path / "broker") as broker:
         address = f"127.0.0.1:{broker.port}"
         make_topic(address, "views", 1)
         producer = Producer({"bootstrap.servers": address})
@@ -99,7 +99,7 @@ def test_it_ends_although_stream_times_are_repeated_within_its_commit_interval(t
     app = App("test")
     words = app.stream("words", value=str).group_by("value")
     words.window(tumbling(timedelta(minutes=1))).aggregate("counts", n=count())
-    with InProcessBroker(tmp_path) as broker:
+    with small_broker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         make_topic(address, "words", 1)
         producer = Producer({"bootstrap.servers": address})

@@ -10,8 +10,8 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.streams import App
 from moldau.streams.runtime.output_partitions import OutputPartitionWatch
+from tests.streams.brokers import small_broker
 from tests.streams.runtime.test_start_offsets import Cluster
-from tests.support.brokers.in_process import InProcessBroker
 from tests.support.wire.topic_admin import make_topic
 
 
@@ -30,7 +30,7 @@ def test_a_start_reports_only_the_table_whose_keys_have_moved(tmp_path: Path, ca
     rows.to("grown")
     rows.to("unchanged")
     app.stream("in").to("events")
-    with InProcessBroker(tmp_path / "broker") as broker:
+    with small_broker(tmp_path / "broker") as broker:
         connection = Connection.build(f"127.0.0.1:{broker.port}", "")
         cluster = Cluster(connection, Admin(connection))
         cluster.create("in", *range(1, 20))

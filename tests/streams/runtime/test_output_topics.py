@@ -15,7 +15,7 @@ from moldau.streams.runtime.internal_topics import require_inputs
 from moldau.streams.runtime.output_topics import prepare_outputs
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
-from tests.support.brokers.in_process import InProcessBroker
+from tests.streams.brokers import small_broker
 from tests.support.wire.topic_admin import make_topic
 
 
@@ -28,7 +28,7 @@ def plan(table_topic, stream_topic, retention=None):
 
 @pytest.mark.slow
 def test_outputs_are_created_and_a_policy_that_loses_results_is_rejected(tmp_path, caplog):
-    with InProcessBroker(tmp_path) as broker:
+    with small_broker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         make_topic(address, "items", 3)
         cluster = Admin(Connection.build(address, ""))
@@ -49,7 +49,7 @@ def test_outputs_are_created_and_a_policy_that_loses_results_is_rejected(tmp_pat
 def test_diff_rejects_the_policy_that_would_stop_the_program(tmp_path, capsys):
     script = tmp_path / "shop.sql"
     script.write_text("CREATE TABLE items (n INT); CREATE MATERIALIZED VIEW events AS FROM items")
-    with InProcessBroker(tmp_path / "broker") as broker:
+    with small_broker(tmp_path / "broker") as broker:
         address = f"127.0.0.1:{broker.port}"
         make_topic(address, "items", 1)
         assert run(["streams", "diff", str(script), "-b", address]) == 0
@@ -60,7 +60,7 @@ def test_diff_rejects_the_policy_that_would_stop_the_program(tmp_path, capsys):
 
 @pytest.mark.slow
 def test_only_the_first_start_warns_of_rows_that_an_output_already_has(tmp_path, caplog):
-    with InProcessBroker(tmp_path / "broker") as broker:
+    with small_broker(tmp_path / "broker") as broker:
         address = f"127.0.0.1:{broker.port}"
         make_topic(address, "items", 1)
         connection = Connection.build(address, "", overrides={"state.dir": str(tmp_path / "state")})
@@ -86,7 +86,7 @@ def test_added_partitions_of_a_windowed_view_get_a_warning(tmp_path, caplog):
         SELECT window_start, count(*) AS n FROM tumble(bids, placed, INTERVAL '1 hour') GROUP BY ALL;
         """
     )
-    with InProcessBroker(tmp_path) as broker:
+    with small_broker(tmp_path) as broker:
         make_topic(address := f"127.0.0.1:{broker.port}", "bids", 2)
         cluster = Admin(Connection.build(address, ""))
         for _ in range(2):

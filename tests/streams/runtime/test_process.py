@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 from confluent_kafka import Producer
 
-from tests.support.brokers.in_process import InProcessBroker
+from tests.streams.brokers import small_broker
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
@@ -58,7 +58,7 @@ def ask(address: str, path: str) -> Any:
 def test_any_process_answers_for_all(tmp_path: Path) -> None:
     words = [f"w{number}" for number in range(20)]
     with ExitStack() as stack:
-        broker = stack.enter_context(InProcessBroker(tmp_path / "data"))
+        broker = stack.enter_context(small_broker(tmp_path / "data"))
         bootstrap = f"127.0.0.1:{broker.port}"
         make_topic(bootstrap, "lines", 4, {"retention.ms": "-1"})  # the records are of long ago
         producer = Producer({"bootstrap.servers": bootstrap, "partitioner": "murmur2_random"})
@@ -104,7 +104,7 @@ def has_some(address: str) -> bool:
 
 @pytest.mark.slow
 def test_a_program_serves_its_status_and_ends_on_sigterm(tmp_path: Path) -> None:
-    with InProcessBroker(tmp_path / "data") as broker:
+    with small_broker(tmp_path / "data") as broker:
         make_topic(f"127.0.0.1:{broker.port}", "lines", 1)
         command = [sys.executable, "-c", PROGRAM, f"127.0.0.1:{broker.port}"]
         process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)

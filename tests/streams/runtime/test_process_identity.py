@@ -14,7 +14,7 @@ import pytest
 from moldau.client.config import Connection
 from moldau.client.groups.group_admin import CLASSIC, describe_group
 from moldau.streams.runtime.process_identity import ProcessIdentity
-from tests.support.brokers.in_process import InProcessBroker
+from tests.streams.brokers import small_broker
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
@@ -64,7 +64,7 @@ def test_of_several_killed_processes_the_last_one_to_join_is_replaced(tmp_path: 
 
 
 def test_a_killed_process_is_fenced_and_removed_from_its_group(tmp_path: Path) -> None:
-    with InProcessBroker(tmp_path / "broker") as broker:
+    with small_broker(tmp_path / "broker") as broker:
         connection = Connection.build(f"127.0.0.1:{broker.port}", "")
         make_topic(connection.bootstrap, "in", 1)
         with closing(connection.consumer({"group.id": "app"})) as consumer:

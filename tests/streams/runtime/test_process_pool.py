@@ -16,8 +16,8 @@ from confluent_kafka import Producer
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
+from tests.streams.brokers import small_broker
 from tests.streams.runtime.test_process import ask
-from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
@@ -47,7 +47,7 @@ def is_alive(pid: int) -> bool:
 @pytest.mark.prove
 def test_two_processes_share_the_work_one_status_and_one_exit(tmp_path: Path) -> None:
     (tmp_path / "words.py").write_text(PROGRAM)
-    with InProcessBroker(tmp_path / "broker") as broker:
+    with small_broker(tmp_path / "broker") as broker:
         address, http = f"127.0.0.1:{broker.port}", f"127.0.0.1:{free_port()}"
         make_topic(address, "lines", 4)
         command = [sys.executable, "-m", "moldau", "streams", "run", "words:app", "-b", address, "--http", http]

@@ -23,11 +23,13 @@ from moldau.streams.runtime.membership import GroupMembership
 from moldau.streams.runtime.transactional_writer import TransactionalWriter
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
-from tests.support.brokers.in_process import InProcessBroker
-from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.streams.brokers import small_broker
+from tests.support.brokers.threaded_broker import SMALL_INTERNAL_TOPICS, ThreadedBroker
 from tests.support.peer import ApacheKafka
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic, wait_until_served
+
+QUICK = {"heartbeat.interval.ms": "200"}  # a member learns of a rebalance with its next heartbeat
 
 
 class Running:
@@ -85,9 +87,9 @@ def test_tasks_that_stay_continue_even_if_a_commit_meets_a_new_generation(
     strategy: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(membership, "_RESTORE_SLICE_S", 0.0)
-    with InProcessBroker(tmp_path) as broker:
+    with small_broker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
-        connection = Connection.build(address, "", overrides={STRATEGY: strategy})
+        connection = Connection.build(address, "", overrides=QUICK | {STRATEGY: strategy})
         make_topic(address, "words", 4)
         with running(connection) as first:
             produce(address)
@@ -130,9 +132,9 @@ def test_a_member_that_missed_something_during_a_rebalance_keeps_no_task(
             group._stored_offsets = dict.fromkeys(group._stored_offsets, 1 << 40)
 
     monkeypatch.setattr(GroupMembership, "_revoke", revoke_and_expire)
-    with InProcessBroker(tmp_path) as broker:
+    with small_broker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
-        connection = Connection.build(address, "", overrides={STRATEGY: "range"})
+        connection = Connection.build(address, "", overrides=QUICK | {STRATEGY: "range"})
         make_topic(address, "words", 2)
         with running(connection) as first:
             wait_until(lambda: len(first.tasks) == 4)
@@ -154,7 +156,7 @@ def test_a_commit_has_the_offsets_of_paused_partitions(tmp_path: Path, monkeypat
 
     monkeypatch.setattr(TransactionalWriter, "send_offsets", observed)
     monkeypatch.setattr(StreamEngine, "_has_backlog", lambda _, place: place[0] != "words")
-    with InProcessBroker(tmp_path) as broker:
+    with small_broker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         make_topic(address, "words", 1)
         produce(address)
@@ -166,7 +168,7 @@ def test_a_commit_has_the_offsets_of_paused_partitions(tmp_path: Path, monkeypat
 @pytest.mark.slow
 @pytest.mark.parametrize("by_key", [False, True])
 def test_added_partitions_never_split_a_count(by_key: bool, tmp_path: Path) -> None:
-    with InProcessBroker(tmp_path) as broker:
+    with small_broker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         connection = Connection.build(address, "")
         make_topic(address, "words", 2)
@@ -190,11 +192,11 @@ def test_added_partitions_never_split_a_count(by_key: bool, tmp_path: Path) -> N
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(
     "kind",
-    [MoldauBroker, pytest.param(ApacheKafka, marks=[pytest.mark.external, pytest.mark.prove])],
+    [ThreadedBroker, pytest.param(ApacheKafka, marks=[pytest.mark.external, pytest.mark.prove])],
     ids=lambda k: k.name,
 )
 def test_a_joining_process_takes_only_its_share_of_all_topics(
-    kind: type[MoldauBroker | ApacheKafka], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    kind: type[ThreadedBroker | ApacheKafka], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     revoke, paused = GroupMembership._revoke, []
 
@@ -205,9 +207,8 @@ def test_a_joining_process_takes_only_its_share_of_all_topics(
 
     monkeypatch.setattr(GroupMembership, "_revoke", observed)
     monkeypatch.setattr(membership, "_RESTORE_SLICE_S", 0.0)
-    small = {"offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1"}
-    with kind(tmp_path / "broker", small) as broker, ExitStack() as stack:
-        connection = Connection.build(broker.bootstrap, "", overrides={"heartbeat.interval.ms": "200"})
+    with kind(tmp_path / "broker", SMALL_INTERNAL_TOPICS) as broker, ExitStack() as stack:
+        connection = Connection.build(broker.bootstrap, "", overrides=QUICK)
         make_topic(broker.bootstrap, "words", 6)
         make_topic(broker.bootstrap, "lengths", 2)
         producer = connection.producer({})
@@ -244,9 +245,8 @@ def test_a_joining_process_takes_only_its_share_of_all_topics(
 def test_a_process_waits_for_those_that_divide_the_tasks_differently(
     settings: dict[str, str], is_stateless: bool, message: str, tmp_path: Path
 ) -> None:
-    with InProcessBroker(tmp_path) as broker:
+    with small_broker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
-        quick = {"heartbeat.interval.ms": "200"}
         make_topic(address, "words", 2)
         old = App("test")
         if is_stateless:  # a version without the aggregation, which then has the most partitions
@@ -255,13 +255,13 @@ def test_a_process_waits_for_those_that_divide_the_tasks_differently(
         else:
             old.stream("words", value=str).group_by("value").aggregate("counts", n=count())
         stopping = ShutdownFlag()
-        worker = StreamWorker(old.plan(), Connection.build(address, "", overrides=quick | settings), stopping)
+        worker = StreamWorker(old.plan(), Connection.build(address, "", overrides=QUICK | settings), stopping)
         thread = threading.Thread(target=worker.run)
         thread.start()
         try:
             produce(address)
             wait_until(lambda: worker.session and worker.session.fed["words"] == 100)
-            with running(Connection.build(address, "", overrides=quick), keep_state=is_stateless) as new:
+            with running(Connection.build(address, "", overrides=QUICK), keep_state=is_stateless) as new:
                 wait_until(lambda: (problem := new.worker.problem) and message in problem.message)
                 assert not new.tasks
                 stopping.request()
@@ -284,7 +284,7 @@ def test_an_idle_program_renews_its_offsets(tmp_path: Path, monkeypatch: pytest.
 
     monkeypatch.setattr(GroupMembership, "committed", observed)
     monkeypatch.setattr(membership, "_RENEW_OFFSETS_S", 0.1)
-    with InProcessBroker(tmp_path) as broker:
+    with small_broker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         make_topic(address, "words", 1)
         with running(Connection.build(address, "")):

@@ -24,7 +24,7 @@ from moldau.streams.runtime.transaction_timeout import TransactionTimeout
 from moldau.streams.runtime.transactional_writer import TransactionalWriter
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
-from tests.support.brokers.in_process import InProcessBroker
+from tests.streams.brokers import small_broker
 from tests.support.wire.topic_admin import make_topic
 
 
@@ -36,7 +36,7 @@ class Row(msgspec.Struct):
 def run(
     app: App, rows: list[Row], directory: Path, settings: dict[str, str], output_configs: dict[str, str] | None = None
 ) -> dict[str, list[Record]]:
-    with InProcessBroker(directory) as broker:
+    with small_broker(directory) as broker:
         connection = Connection.build(f"127.0.0.1:{broker.port}", "", overrides=settings)
         found: dict[str, list[Record]] = {"out": [], "dead": []}
         for topic in ("in", *found):
@@ -114,7 +114,7 @@ def test_a_dead_letter_that_is_too_large_becomes_a_reference(tmp_path: Path) -> 
 
 @pytest.mark.slow
 def test_an_oversized_header_does_not_fail_records_with_the_same_key_and_value(tmp_path: Path) -> None:
-    with InProcessBroker(tmp_path) as broker:
+    with small_broker(tmp_path) as broker:
         connection, rejected = Connection.build(f"127.0.0.1:{broker.port}", ""), RejectedRecords()
         make_topic(connection.bootstrap, "out", 1, {"max.message.bytes": "2000"})
         rejected.suspects[fingerprint("out", b"key", b"ping")] = "too large"

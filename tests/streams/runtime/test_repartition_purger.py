@@ -14,13 +14,13 @@ from moldau.client.config import Connection
 from moldau.client.errors import Unreachable
 from moldau.streams.runtime import repartition_purger
 from moldau.streams.runtime.repartition_purger import RepartitionPurger
-from tests.support.brokers.in_process import InProcessBroker
+from tests.streams.brokers import small_broker
 from tests.support.wire.topic_admin import make_topic
 
 
 def test_records_below_the_committed_offset_are_purged(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(repartition_purger, "_LAST_S", None)  # on a busy machine, `close` would give up waiting
-    with InProcessBroker(tmp_path) as broker:
+    with small_broker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         producer = Producer({"bootstrap.servers": address})
         for topic in ("moving", "users"):

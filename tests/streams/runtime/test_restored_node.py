@@ -22,6 +22,7 @@ from moldau.streams import App, count
 from moldau.streams.runtime.membership import GroupMembership
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
+from tests.streams.brokers import small_broker
 from tests.support.apps.connect_cluster import committed_values
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.waiting import wait_until
@@ -44,9 +45,8 @@ class Node:
 
     def __init__(self, folder: Path, stack: ExitStack) -> None:
         self._folder, self._stack = folder, stack
-        self._settings = {"offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1"}
-        address = f"127.0.0.1:{stack.enter_context(InProcessBroker(folder / 'data', self._settings)).port}"
-        self._settings["listeners"] = f"PLAINTEXT://{address}"
+        address = f"127.0.0.1:{stack.enter_context(small_broker(folder / 'data')).port}"
+        self._settings = {"listeners": f"PLAINTEXT://{address}"}
         self.connection = Connection.build(address, "")
         for topic in ("in", "other", "out"):
             Admin(self.connection).create_topic(topic, 1, 1, {})
@@ -57,15 +57,14 @@ class Node:
     def restore(self, *before_return: tuple[str, bytes | None, bytes]) -> None:
         """`before_return`: the topic, key and value of records that it gets before the program reconnects."""
         if before_return:
-            elsewhere = {**self._settings, "listeners": "PLAINTEXT://127.0.0.1:0"}
-            with InProcessBroker(self._folder / "backup", elsewhere) as broker:
+            with small_broker(self._folder / "backup") as broker:
                 for record in before_return:
                     produce_form.send(Connection.build(f"127.0.0.1:{broker.port}", ""), *record, [])
         self.start("backup")
 
     def start(self, directory: str) -> None:
         self._stack.close()
-        self._stack.enter_context(InProcessBroker(self._folder / directory, self._settings))
+        self._stack.enter_context(small_broker(self._folder / directory, self._settings))
 
     def visit(self, times: int, topic: str = "in") -> None:
         for _ in range(times):
@@ -214,7 +213,6 @@ def test_a_snapshot_from_the_lost_part_of_a_changelog_is_not_used(
 ) -> None:
     app = App("counts")
     app.stream("in", value=Visit).group_by("page").aggregate("visits", n=count()).to("out")
-    settings = {"offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1"}
 
     def visit(broker: InProcessBroker, machine: str, page: str) -> object:
         """Run the program for one more record, and return the page's last count."""
@@ -225,14 +223,14 @@ def test_a_snapshot_from_the_lost_part_of_a_changelog_is_not_used(
         results = map(json.loads, committed_values(connection, "out"))
         return [result["n"] for result in results if result["page"] == page][-1]
 
-    with InProcessBroker(tmp_path / "data", settings) as broker:
+    with small_broker(tmp_path / "data") as broker:
         for topic in ("in", "out"):
             Admin(Connection.build(f"127.0.0.1:{broker.port}", "")).create_topic(topic, 1, 1, {})
         visit(broker, "one", "a")
         shutil.copytree(tmp_path / "data", tmp_path / "backup")
         visit(broker, "one", "a")
     assert "is not used" not in caplog.text
-    with InProcessBroker(tmp_path / "backup", settings) as broker:
+    with small_broker(tmp_path / "backup") as broker:
         visit(broker, "two", "b")
         visit(broker, "two", "b")
         assert visit(broker, "one", "a") == 2

@@ -19,7 +19,7 @@ from moldau.streams.runtime.start_offsets import FirstStart
 from moldau.streams.runtime.start_position import start_timestamp
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
-from tests.support.brokers.in_process import InProcessBroker
+from tests.streams.brokers import small_broker
 from tests.support.wire.topic_admin import make_topic
 
 NOW_MS = 1_000_000_000
@@ -49,7 +49,7 @@ class Cluster:
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[Cluster]:
-    with InProcessBroker(tmp_path / "broker") as broker:
+    with small_broker(tmp_path / "broker") as broker:
         connection = Connection.build(f"127.0.0.1:{broker.port}", "", overrides={"auto.offset.reset": "latest"})
         yield Cluster(connection, Admin(connection))
 

@@ -10,8 +10,8 @@ from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.model import LATEST
 from moldau.streams import App
+from tests.streams.brokers import small_broker
 from tests.streams.runtime.test_worker import User, View, working
-from tests.support.brokers.in_process import InProcessBroker
 from tests.support.wire.topic_admin import make_topic
 
 
@@ -25,7 +25,7 @@ def program():
 
 @pytest.mark.slow
 def test_each_record_gets_the_row_that_was_written_just_before_it(tmp_path):
-    with InProcessBroker(tmp_path) as broker:
+    with small_broker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         connection = Connection.build(address, "")
         for topic, count in (("users", 3), ("everyone", 3), ("views", 2), ("joined", 1)):

@@ -12,7 +12,7 @@ from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.streams import App, count, hopping, session, tumbling
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
-from tests.support.brokers.in_process import InProcessBroker
+from tests.streams.brokers import small_broker
 from tests.support.wire.topic_admin import make_topic
 
 BEGIN, RECORDS, WORDS = 1_700_000_000_000, 4000, 400
@@ -33,7 +33,7 @@ def program():
 
 @pytest.mark.slow
 def test_each_record_counts_once_in_each_of_its_windows(tmp_path):
-    with InProcessBroker(tmp_path) as broker:
+    with small_broker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         connection, producer = Connection.build(address, ""), Producer({"bootstrap.servers": address})
         for topic, partitions in (("words", 2), ("hops", 1), ("sessions", 1)):

@@ -36,7 +36,7 @@ from moldau.streams.runtime.worker import StreamWorker
 from moldau.streams.state.formats.table_copy_format import parse_offset_marker
 from moldau.worker.shutdown import ShutdownFlag
 from moldau.worker.tracing import Tracer
-from tests.support.brokers.in_process import InProcessBroker
+from tests.streams.brokers import small_broker
 from tests.support.brokers.ports import refusing_port
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic, wait_until_served
@@ -119,7 +119,7 @@ class Results:
 
 @pytest.mark.slow
 def test_each_record_counts_once(tmp_path: Path) -> None:
-    with InProcessBroker(tmp_path) as broker:
+    with small_broker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         connection = Connection.build(address, "")
         make_topic(address, "words", PARTITIONS)
@@ -152,7 +152,7 @@ def test_a_client_that_does_not_come_back_costs_no_record(tmp_path: Path, monkey
     monkeypatch.setattr(
         transactional_writer, "call_within", lambda _, what, call: call_within(next(limits), what, call)
     )
-    with InProcessBroker(tmp_path) as broker:
+    with small_broker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         connection = Connection.build(address, "")
         make_topic(address, "words", PARTITIONS)
@@ -197,7 +197,7 @@ def test_a_piece_that_timed_out_is_repeated_in_single_records_and_counters_go_on
     monkeypatch.setattr(sessions, "_PIECE_S", 60.0)  # pieces grow however busy the machine is
     app = App("test")
     app.stream("words", value=str).map(str.upper, value=str).to("out")
-    with InProcessBroker(tmp_path) as broker:
+    with small_broker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         make_topic(address, "words", 1)
         make_topic(address, "out", 1)
@@ -226,7 +226,7 @@ def test_a_raised_transaction_timeout_returns_to_the_default(tmp_path: Path, mon
     monkeypatch.setattr("moldau.streams.runtime.transaction_timeout._QUICK_COMMITS", 1)
     app = App("test")
     app.stream("words", value=str).map(str.upper, value=str).to("out")
-    with InProcessBroker(tmp_path) as broker:
+    with small_broker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         make_topic(address, "words", 1)
         make_topic(address, "out", 1)
@@ -263,7 +263,7 @@ def joining_in_place() -> App:
 def test_a_join_waits_for_its_table_and_goes_on_after_a_restart(
     build: Callable[[], App], partitions: int, tmp_path: Path
 ) -> None:
-    with InProcessBroker(tmp_path) as broker:
+    with small_broker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         connection = Connection.build(address, "")
         for topic, count in (("users", 3), ("views", partitions), ("joined", 1)):
@@ -293,7 +293,7 @@ def test_a_join_waits_for_its_table_and_goes_on_after_a_restart(
 @pytest.mark.slow
 def test_a_running_program_handles_added_partitions(tmp_path: Path) -> None:
     """The program's own topics say how many there are, and a join waits for so many."""
-    with InProcessBroker(tmp_path) as broker:
+    with small_broker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         connection = Connection.build(address, "", overrides={"topic.metadata.refresh.interval.ms": "200"})
         for topic, count in (("users", 2), ("views", 2), ("joined", 1)):
@@ -341,7 +341,7 @@ def test_traces_go_through_the_program(tmp_path: Path, monkeypatch: pytest.Monke
         app.stream("words", value=str).to("copies")
         return app
 
-    with InProcessBroker(tmp_path) as broker:
+    with small_broker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         connection = Connection.build(address, "")
         make_topic(address, "words", 1)
@@ -367,7 +367,7 @@ def test_a_record_for_a_missing_topic_is_a_dead_letter(tmp_path: Path) -> None:
         app.stream("words", value=str, dead_letters="copies").to(lambda word: word)
         return app
 
-    with InProcessBroker(tmp_path) as broker:
+    with small_broker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         connection = Connection.build(address, "")
         make_topic(address, "words", 1)

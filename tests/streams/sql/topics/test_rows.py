@@ -115,7 +115,6 @@ def random_value(rng):
 @pytest.mark.parametrize("required", [(), ("n",)])
 @pytest.mark.parametrize("names", ["nsf", "nsft", "nc", "ndu"])
 def test_batches_are_read_like_single_values(names, required):
-    pytest.importorskip("numba")
     types = dict(zip("nsftcdu", ["TINYINT", "TEXT", "DOUBLE", "TIMESTAMPTZ", "DEC(4, 2)", "DATE", "UUID"], strict=True))
     rows, rng, accepted = (
         SqlRows("Row", {name: DuckDBPyType(types[name]) for name in names}, required=required),
