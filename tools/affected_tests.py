@@ -17,6 +17,7 @@ FROM_IMPORT = re.compile(r"from ((?:moldau|tests|bench|tools)[\w.]*) import (\([
 # Such a module imports others by a computed name: its neighbours, or the modules of a package that it imports.
 IMPORTS_NEIGHBOURS = re.compile(r"import_module\(f\"(?:\{__|moldau|tests)")
 IMPORTS_PACKAGES = re.compile(r"\b(?:import_all|iter_modules)\(")
+RUNS_THE_COMMAND = re.compile(r"-m\W+moldau[\"']")
 # The settings of all tests.
 AFFECT_EVERYTHING = ("pyproject.toml", "requirements/", "tests/support/plugins/")
 # These tests read the repository as files.
@@ -71,7 +72,7 @@ def _used_modules(source: str, text: str, paths: dict[str, str]) -> Iterator[str
     names = set(DOTTED_NAME.findall(text))
     for package, members in FROM_IMPORT.findall(text):
         names |= {package, *(f"{package}.{member}" for member in re.findall(r"\w+", members))}
-    if re.search(r"[\"']moldau[\"']", text) and source.startswith("tests/"):  # it may run the command
+    if RUNS_THE_COMMAND.search(text) and source.startswith("tests/"):
         names.add("moldau.__main__")
     named = {paths[name] for name in names if name in paths}
     yield from named
