@@ -1,10 +1,12 @@
-"""The event store on a tiered topic, with real brokers. A plain list of events says what must be read."""
+"""The event store on a tiered topic. A plain list of events says what must be read."""
 
 import asyncio
 import base64
 import shutil
 from contextlib import closing, suppress
+from functools import partial
 from itertools import islice
+from unittest import mock
 
 import msgspec
 import pytest
@@ -107,7 +109,7 @@ def folder(tmp_path):
 
 @pytest.fixture
 def broker(request, tmp_path, folder):
-    """Its cache has room for two chunks, and a stream is spread over many more."""
+    """Its cache has room for two chunks, and a stream is spread over many more. A test may ask for a process."""
     settings = {**tiered_settings(folder), "moldau.remote.cache.bytes": "4096", "log.cleaner.backoff.ms": "100"}
     with getattr(request, "param", ThreadedBroker)(tmp_path / "node", settings) as running:
         yield running
@@ -117,6 +119,11 @@ def broker(request, tmp_path, folder):
 def model(broker):
     make_topic(broker.bootstrap, "events", configs=CONFIGS)
     return Model(broker.bootstrap)
+
+
+def short_timeout():
+    """Make the stores that are created inside give up after two seconds instead of ten."""
+    return mock.patch.object(Connection, "build", partial(Connection.build, timeout_s=2.0))
 
 
 def manifest_in(folder):
@@ -191,6 +198,7 @@ def test_a_lost_partition_gets_its_versions_from_the_bucket(broker, model, folde
     model.check()
 
 
+@pytest.mark.parametrize("broker", [MoldauBroker], indirect=True)
 def test_a_damaged_chunk_fails_the_load_and_not_the_local_log(broker, model, folder):
     model.archive(90)
     broker.stop()
@@ -228,11 +236,11 @@ def test_during_an_outage_only_what_needs_the_store_fails(broker, model, folder)
     model.write(3, ["a"])
     with model.store() as store:
         assert [read.event.number for read in store.read("a", after=20)] == [60, 61, 62]
-        with pytest.raises(Unreachable, match="remote storage"):
-            store.load(NUMBERS, "a")
+    with short_timeout(), model.store() as store, pytest.raises(Unreachable, match="remote storage"):
+        store.load(NUMBERS, "a")
     lose_index(broker)
     broker.start()
-    with model.store() as store, pytest.raises(ReadStalled, match=r"loads its index.*remote storage"):
+    with short_timeout(), model.store() as store, pytest.raises(ReadStalled, match=r"loads its index.*remote storage"):
         store.load(NUMBERS, "b")
     folder.unlink()
     away.rename(folder)
@@ -282,6 +290,7 @@ def test_a_new_replica_downloads_the_index_and_a_deleted_stream_stays_hidden(tmp
         assert "before this replica indexed them" not in cluster.nodes[3].log_tail(200)
 
 
+@pytest.mark.parametrize("broker", [MoldauBroker], indirect=True)
 def test_segments_that_the_cleaner_rewrote_during_slow_uploads_are_replayed(broker, folder, capsys):
     moldau = Commands(broker.bootstrap, capsys)
     moldau("cluster alter --default --set remote.log.manager.copy.max.bytes.per.second=6000")
@@ -427,5 +436,6 @@ def test_a_projection_says_that_its_events_cannot_be_read(broker, model, folder)
             await asyncio.wait([reading])
             return report.message, store.parts.unreadable
 
-    message, left = asyncio.run(asyncio.wait_for(first_report(), PATIENCE_S))
+    with short_timeout():
+        message, left = asyncio.run(asyncio.wait_for(first_report(), PATIENCE_S))
     assert ("cannot be read yet (CORRUPT_MESSAGE)" in message, left) == (True, {})

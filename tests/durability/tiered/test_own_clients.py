@@ -105,7 +105,8 @@ def test_a_stream_program_and_its_rebuild_wait_for_a_slow_store(archive):
     assert archive.run_counter(10, OnEdit.REBUILD) == COUNT - 10
 
 
-def test_a_missing_object_stops_its_readers(archive):
+def test_a_missing_object_stops_its_readers(archive, monkeypatch):
+    monkeypatch.setattr("moldau.streams.runtime.worker._ONCE_TRIES", 3)  # all tries would take twelve seconds
     archive.lose_an_object()
     assert "damaged or missing" in archive.moldau(SUM, Exit.ERROR)
     for command in ("consume logs --offset start --exit", f"topic trim logs --before -{COUNT - 1} --dry-run"):

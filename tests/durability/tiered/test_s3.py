@@ -1,8 +1,10 @@
-"""Tiered storage with a real broker, real clients and a real S3 server."""
+"""Tiered storage with a broker process, real clients and an S3 server: our fake, and MinIO in `make prove`."""
 
 import pytest
 
-from tests.support.apps.s3_server import SECRET_KEY, S3Server, broker_settings
+from tests.support.apps.fake_s3 import FakeS3
+from tests.support.apps.s3_server import SECRET_KEY, S3Server, broker_settings, client_for
+from tests.support.apps.web_server import Reply
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import delete_topic, make_topic
@@ -14,12 +16,30 @@ from tests.support.workloads.tiered_topic import (
     tiered_settings,
 )
 
-pytestmark = [pytest.mark.slow, pytest.mark.prove]
+pytestmark = pytest.mark.slow
 
 
-def test_records_outlast_an_outage_of_s3_and_are_deleted_with_their_topic(tmp_path):
+class InterruptibleS3(FakeS3):
+    """A fake with the interface of `S3Server`. Between `kill` and `start`, it responds with an error."""
+
+    def __init__(self, _directory):
+        super().__init__()
+        self.client = client_for(self.url)
+
+    def kill(self):
+        self.respond = lambda _: Reply(503, b"<Error><Code>ServiceUnavailable</Code><Message>Off.</Message></Error>")
+
+    def start(self):
+        self.respond = self._respond
+
+
+@pytest.mark.parametrize(
+    ("server_class", "reason"),
+    [(InterruptibleS3, "ServiceUnavailable"), pytest.param(S3Server, "Connection refused", marks=pytest.mark.prove)],
+)
+def test_records_outlast_an_outage_of_s3_and_are_deleted_with_their_topic(tmp_path, server_class, reason):
     with (
-        S3Server(tmp_path / "s3") as server,
+        server_class(tmp_path / "s3") as server,
         MoldauBroker(tmp_path / "node", tiered_settings(tmp_path) | broker_settings(server.url)) as broker,
     ):
 
@@ -34,7 +54,7 @@ def test_records_outlast_an_outage_of_s3_and_are_deleted_with_their_topic(tmp_pa
 
         server.kill()
         topic.write(range(300, 600))
-        wait_until(lambda: "Connection refused" in broker.log_tail(200), "the outage is logged")
+        wait_until(lambda: reason in broker.log_tail(200), "the outage is logged")
         assert topic.offset(EARLIEST_LOCAL) <= 300
         assert topic.read(300) == list(range(300, 600))
 

@@ -8,6 +8,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.core.base.errors import ErrorCode
 from moldau.core.coordinators.share.in_flight import ACCEPT, REJECT
+from moldau.core.log.remote import download_cache
 from moldau.core.metadata.configs import dead_letters
 from moldau.core.protocol.batch import read_batches
 from tests.support.brokers.ports import free_port
@@ -118,7 +119,8 @@ def test_a_dead_letter_has_a_copy_of_its_remote_record(queue):
 
 
 @pytest.mark.parametrize("start", ["earliest", "by_duration:P1D"])
-def test_a_missing_object_is_an_error_and_its_records_are_not_skipped(queue, folder, start):
+def test_a_missing_object_is_an_error_and_its_records_are_not_skipped(queue, folder, start, monkeypatch):
+    monkeypatch.setattr(download_cache, "DAMAGED_RETRY_MS", download_cache.RETRY_MS)
     queue.fill(100)
     path = min(path for path in objects(folder) if path.name.endswith("0000.log"))
     content = path.read_bytes()

@@ -1,4 +1,4 @@
-"""Tiered storage in a folder, with one real broker and real clients."""
+"""Tiered storage in a folder, with one broker and real clients."""
 
 import base64
 import shutil
@@ -38,6 +38,7 @@ def folder(tmp_path):
 
 @pytest.fixture
 def broker(request, tmp_path, folder):
+    """Run a broker on a thread, unless the test asks for a process."""
     with getattr(request, "param", ThreadedBroker)(tmp_path / "node", tiered_settings(folder)) as running:
         yield running
 

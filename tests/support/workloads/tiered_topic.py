@@ -69,7 +69,9 @@ class TieredTopic:
         self.name = name
 
     def producer(self, **settings):
-        return Producer({"bootstrap.servers": self.bootstrap, "batch.num.messages": 4, "log_level": 0, **settings})
+        producer = Producer({"bootstrap.servers": self.bootstrap, "batch.num.messages": 4, "log_level": 0, **settings})
+        producer.list_topics(timeout=PATIENCE_S)  # without a connection, it asks for its id only after 500 ms
+        return producer
 
     def write(self, numbers, producer=None):
         if producer is None:
@@ -92,6 +94,7 @@ class TieredTopic:
     def read(self, offset=EARLIEST, **settings):
         """The numbers of the committed records. Raises KafkaException."""
         common = {"group.id": "unused", "enable.partition.eof": True, "enable.auto.commit": False, "log_level": 0}
+        common["fetch.wait.max.ms"] = 50  # only an empty response shows the end of the partition
         consumer = Consumer({"bootstrap.servers": self.bootstrap, "auto.offset.reset": "error", **common, **settings})
         consumer.assign([TopicPartition(self.name, 0, offset)])
         numbers = []
