@@ -27,7 +27,7 @@ from tests.support.apps.mariadb import MariaDB
 from tests.support.apps.postgres_capture import Database, Run, column_name
 from tests.support.apps.postgresql import PostgreSQL
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 # Capture itself leaves out or changes these, whatever the converter.
 NOT_CAPTURED = ("int4multirange", "tsquery", "pg_lsn", "pair", "timetz", "timetz[]")

@@ -27,7 +27,7 @@ from tests.support.brokers.in_process import InProcessBroker
 from tests.support.scale import amount, only_in_prove
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 PATIENCE_S = amount("copy_patience_s", test=120, prove=120)
 SEEDS = amount("copy_seeds", test=1, prove=100)

@@ -7,7 +7,7 @@ import pytest
 from tests.connect.cdc.mysql.copies import assert_equal, copy_of, read_tables
 from tests.connect.cdc.mysql.rig import Rig
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 CHILDREN = {
     "deleted": "parent (id) ON DELETE CASCADE",
@@ -58,7 +58,6 @@ def test_only_the_tables_that_an_action_reaches_are_read_again(mariadb_rig: Rig)
     assert "moldau.cascades" in dict(deletes[-1].headers)
 
 
-@pytest.mark.prove
 def test_cascades_from_tables_that_are_not_captured_reach_the_copy(rig: Rig) -> None:
     family(rig)
     rig.settings["table.include.list"] = "shop.grandchild,shop.nulled"

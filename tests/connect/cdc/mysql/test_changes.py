@@ -13,7 +13,7 @@ from tests.connect.cdc.mysql import every_type
 from tests.connect.cdc.mysql.rig import Rig
 from tests.support.apps.mysql import MySQL
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 ITEMS = "CREATE TABLE items (id INT PRIMARY KEY, note TEXT)"
 

@@ -7,7 +7,7 @@ import pytest
 from tests.connect.cdc.mysql.copies import assert_equal
 from tests.connect.cdc.mysql.rig import Rig
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 KEYS = {
     "VARCHAR(9) CHARSET sjis": [*(f"x'445C6{n}'" for n in range(1, 7)), "'E'"],  # with a backslash

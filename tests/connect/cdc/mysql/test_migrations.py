@@ -10,7 +10,7 @@ from tests.connect.cdc.mysql.copies import assert_equal, copy_of, read_tables, s
 from tests.connect.cdc.mysql.rig import Rig
 from tests.support.apps.mysql import MySQL
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 COLUMNS = "(id INT PRIMARY KEY, a INT, b VARCHAR(9))"
 ROWS = "VALUES (1, 10, 'x'), (2, 10, 'y'), (13, 300, NULL)"
@@ -83,7 +83,6 @@ def test_rows_that_change_without_events_reach_the_copy(rig: Rig) -> None:
     assert rig.run() == []
 
 
-@pytest.mark.prove
 def test_a_running_connector_follows_two_migrations_in_a_row(rig: Rig) -> None:
     rig.settings |= {"table.exclude.list": "shop._.*", "incremental.snapshot.chunk.size": "1"}
     create(rig, "items")
@@ -98,7 +97,6 @@ def test_a_running_connector_follows_two_migrations_in_a_row(rig: Rig) -> None:
 @pytest.mark.parametrize(
     "clause", ["MODIFY name VARCHAR(9) COLLATE utf8mb4_bin NOT NULL", "DROP PRIMARY KEY, ADD PRIMARY KEY (n)"]
 )
-@pytest.mark.prove
 def test_a_key_that_changes_its_order_while_a_table_is_read_loses_no_rows(rig: Rig, clause: str) -> None:
     rig.settings |= {"incremental.snapshot.chunk.size": "1", "max.batch.size": "1"}
     rig.sql("CREATE TABLE items (name VARCHAR(9) PRIMARY KEY, n INT NOT NULL)", "CREATE TABLE other (id INT)")
@@ -190,7 +188,6 @@ def test_a_column_with_another_kind_of_type_is_reported_before_its_rows(rig: Rig
     assert_equal(rig, *cases)
 
 
-@pytest.mark.prove
 def test_an_alter_table_in_two_phases_counts_once(mariadb_rig: Rig) -> None:
     rig = mariadb_rig
     create(rig, "items")
@@ -309,7 +306,6 @@ def test_a_table_that_is_renamed_into_the_lists_is_read(rig: Rig, caplog) -> Non
     assert "shop.former was renamed to shop.archive" in caplog.text
 
 
-@pytest.mark.prove
 def test_an_imported_tablespace_is_read(mariadb_rig: Rig) -> None:
     rig = mariadb_rig
     create(rig, "items")
@@ -329,7 +325,6 @@ def test_an_imported_tablespace_is_read(mariadb_rig: Rig) -> None:
 
 
 @pytest.mark.parametrize("crashes", [True, False])
-@pytest.mark.prove
 def test_migrations_during_the_first_snapshot_reach_the_copy(rig: Rig, crashes: bool) -> None:
     rig.settings |= {"table.exclude.list": "shop._.*", "max.batch.size": "4"}
     create(rig, "a_read", "b_reading", "c_renamed", "d_swapped", "e_truncated")

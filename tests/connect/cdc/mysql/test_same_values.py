@@ -6,7 +6,7 @@ import pytest
 
 from tests.connect.cdc.mysql.rig import Rig
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 UUID, ADDRESS = "123e4567-e89b-12d3-a456-426614174000", "2001:db8::1"
 

@@ -28,11 +28,11 @@ SERVERS: dict[str, Callable[[str], MariaDB]] = {
     "mysql-8.4": lambda settings: MySQL(settings=settings, version="8.4"),
     "mysql-9": lambda settings: MySQL(settings=settings),
 }
-slow, prove = pytest.mark.slow, pytest.mark.prove
+external, prove = pytest.mark.external, pytest.mark.prove
 
 
 @pytest.fixture(
-    scope="module", params=[pytest.param(kind, marks=slow if kind == "mariadb" else prove) for kind in SERVERS]
+    scope="module", params=[pytest.param(kind, marks=external if kind == "mariadb" else prove) for kind in SERVERS]
 )
 def kind(request: pytest.FixtureRequest) -> str:
     return str(request.param)
@@ -158,7 +158,7 @@ def test_a_restored_server_stops_it_after_using_the_same_gtids_again(rig: Rig) -
         assert_stops(rig)
 
 
-@prove
+@pytest.mark.external
 def test_a_reset_stops_it_although_the_offsets_file_is_purged(rig: Rig) -> None:
     rig.run()
     insert(rig.server, 1, 2)
@@ -183,9 +183,8 @@ def test_a_reset_during_the_snapshot_stops_it_before_the_stream(rig: Rig) -> Non
             rig.poll_until(lambda: len(rig.records) > 2)
 
 
-@prove
+@pytest.mark.external
 @pytest.mark.parametrize("new_rows", [0, 6])
-@prove
 def test_a_reset_beside_the_running_stream_is_noticed(
     either_rig: Rig, new_rows: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -202,8 +201,7 @@ def test_a_reset_beside_the_running_stream_is_noticed(
     assert_stops(rig)
 
 
-@prove
-@prove
+@pytest.mark.external
 def test_a_crash_a_rotation_and_a_purge_of_read_files_do_not_stop_it(rig: Rig) -> None:
     rig.run()
     insert(rig.server, 1)
@@ -291,7 +289,7 @@ def move_to(rig: Rig, server: MariaDB) -> None:
     rig.server, rig.sql, rig.settings["database.port"] = server, server.execute, str(server.port)
 
 
-@prove
+@pytest.mark.external
 def test_a_clean_failover_does_not_stop_it(rig: Rig, replica: Replica) -> None:
     rig.run()
     rig.sql("SET timestamp = 1700000000", "INSERT INTO items VALUES (1)")
@@ -306,7 +304,7 @@ def test_a_clean_failover_does_not_stop_it(rig: Rig, replica: Replica) -> None:
     assert ids(rig.run()) == ["c4"]
 
 
-@prove
+@pytest.mark.external
 def test_a_lagging_replica_is_awaited_and_stops_it_once_promoted(rig: Rig, replica: Replica) -> None:
     replica.catch_up()
     replica.server.execute("STOP REPLICA IO_THREAD")
@@ -325,8 +323,7 @@ def test_a_lagging_replica_is_awaited_and_stops_it_once_promoted(rig: Rig, repli
     assert_stops(rig)
 
 
-@prove
-@prove
+@pytest.mark.external
 def test_the_replica_of_a_reset_primary_stops_it(rig: Rig, replica: Replica) -> None:
     rig.run()
     rig.sql("SET timestamp = 1700000000", "INSERT INTO items VALUES (1)")
@@ -348,7 +345,7 @@ def unlogged_replica(kind: str, rig: Rig) -> Iterator[Replica]:
     server.stop()
 
 
-@prove
+@pytest.mark.external
 def test_a_replica_that_logs_no_updates_stops_it(
     rig: Rig, unlogged_replica: Replica, monkeypatch: pytest.MonkeyPatch
 ) -> None:

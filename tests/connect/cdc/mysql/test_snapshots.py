@@ -12,7 +12,7 @@ from moldau.connect.cdc.mysql.source import MariaDbSource
 from moldau.connect.records import Positions
 from tests.connect.cdc.mysql.rig import Rig
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 SIGNALS = "CREATE TABLE signals (id VARCHAR(42) PRIMARY KEY, type VARCHAR(32), data VARCHAR(2048))"
 

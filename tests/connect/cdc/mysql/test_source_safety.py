@@ -16,7 +16,7 @@ from tests.connect.cdc.mysql.rig import Rig
 from tests.support.apps.mysql import MySQL
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 LARGE_ROWS = 128  # of 256 KiB: more than the sockets hold, so the snapshot's SELECT is still running
 
@@ -32,7 +32,6 @@ def read_ids(rig: Rig, table: str) -> list[int]:
     return [value["after"]["id"] for value in values if value["op"] == "r"]
 
 
-@pytest.mark.prove
 def test_sessions_survive_the_servers_limits(rig: Rig) -> None:
     limits = {"wait_timeout": 1, "net_write_timeout": 1, "sql_select_limit": 1, "max_join_size": 1}
     if isinstance(rig.server, MySQL):
@@ -70,7 +69,6 @@ def test_a_table_that_the_snapshot_has_read_can_be_migrated(rig: Rig) -> None:
     assert rig.replica("b") == [(1,), (2,), (3,), (4,)]
 
 
-@pytest.mark.prove
 def test_a_paused_snapshot_gives_way_to_a_migration_and_continues(rig: Rig) -> None:
     fill_large(rig, "a")
     with rig.running(once=True) as source:

@@ -43,7 +43,7 @@ def version_of_capture(server: MariaDB, parameters: str) -> str:
         return str(connection.rows(VERSION)[0][1])
 
 
-@pytest.mark.prove
+@pytest.mark.external
 @pytest.mark.parametrize(
     ("parameters", "version"),
     [
@@ -63,7 +63,7 @@ def test_a_limit_does_not_make_tls_required(binlog_mariadb: MariaDB) -> None:
     assert version_of_sql(binlog_mariadb, "tlsVersions=TLSv1.3") in ("", "TLSv1.3")
 
 
-@pytest.mark.prove
+@pytest.mark.external
 def test_a_server_without_an_allowed_version_is_not_used(tmp_path_factory: pytest.TempPathFactory) -> None:
     server = server_with("TLSv1.2", tmp_path_factory)
     try:

@@ -103,7 +103,7 @@ def test_a_user_with_too_few_connections_is_told_how_many_it_needs(limited: Rig)
         limited.run()
 
 
-@pytest.mark.prove
+@pytest.mark.external
 def test_a_database_that_the_binlog_leaves_out_stops_it(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(capture, "_SERVER_CHECK_S", 0.0)
     monkeypatch.setattr(capture, "_TABLE_CHECK_S", 0.0)

@@ -7,7 +7,7 @@ import pytest
 from tests.connect.cdc.mysql.every_type import LENIENT
 from tests.connect.cdc.mysql.rig import Rig
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 
 def test_replacing_a_zero_date_by_null_is_a_change(mariadb_rig: Rig) -> None:

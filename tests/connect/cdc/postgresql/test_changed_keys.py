@@ -11,7 +11,7 @@ from moldau.connect.records import SourceRecord
 from moldau.serialization.changes.snapshot_marks import AWAITS_SNAPSHOT, find_mark
 from tests.support.apps.postgres_capture import Database, Run
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 TABLE = "CREATE TABLE t (id int PRIMARY KEY, a int); INSERT INTO t SELECT n, n FROM generate_series(1, 9) n"
 LONGER_KEY = "ALTER TABLE t ADD b int NOT NULL DEFAULT 1, DROP CONSTRAINT t_pkey, ADD PRIMARY KEY (id, b)"

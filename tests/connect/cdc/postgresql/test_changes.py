@@ -11,7 +11,7 @@ import pytest
 from moldau.core.base.errors import ConfigError
 from tests.support.apps.postgres_capture import Database, Run, summary
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 TABLE = "CREATE TABLE t (id int PRIMARY KEY, v text)"
 LARGE = "(SELECT string_agg(md5(n::text), '') FROM generate_series(1, 500) n)"

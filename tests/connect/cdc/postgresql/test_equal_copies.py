@@ -74,7 +74,7 @@ def test_resetting_the_offsets_and_a_skipped_truncate_end_in_an_equal_copy(
     assert tables == [[0, 1], [], [3, 20]]
 
 
-@pytest.mark.prove
+@pytest.mark.external
 def test_a_copy_that_marks_deleted_rows_loses_none(rig: ConnectRig, database: Database, tmp_path: Path) -> None:
     database.run("CREATE TABLE t (id int PRIMARY KEY)", "INSERT INTO t VALUES (1), (2)")
     rewrite = {**FLATTEN, "transforms.flat.delete.tombstone.handling.mode": "rewrite"}
@@ -85,7 +85,7 @@ def test_a_copy_that_marks_deleted_rows_loses_none(rig: ConnectRig, database: Da
     assert pipeline.rows("db.public.t") == [1, 2, 3]
 
 
-@pytest.mark.prove
+@pytest.mark.external
 @pytest.mark.parametrize("source", [{}, {"skipped.operations": "none"}])
 def test_a_table_without_a_key_is_not_doubled_by_a_snapshot(
     rig: ConnectRig, database: Database, tmp_path: Path, source: Mapping[str, str]

@@ -11,7 +11,7 @@ from tests.support.apps import postgres_capture as capture
 from tests.support.apps.postgres_capture import Database, Run
 from tests.support.scale import seed_range
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 CHOICES = {
     "decimal.handling.mode": ["precise", "precise", "double", "string"],

@@ -87,7 +87,6 @@ def test_a_later_table_without_a_key_is_captured_and_becomes_writable(source: Da
     assert has_all_tables(source)
 
 
-@pytest.mark.prove
 def test_a_captured_table_without_a_key_outlasts_its_lock_and_a_replacement(
     source: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -157,7 +156,6 @@ def test_a_lagging_stream_reads_across_the_replacement_of_its_publication(source
     assert run.catch_up() == []
 
 
-@pytest.mark.prove
 def test_a_replacement_waits_for_a_writer_and_keeps_the_tables_of_other_slots(
     source: Database, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -237,7 +235,6 @@ def test_an_identity_that_would_reject_writes_is_not_set(source: Database, membe
     source.run("UPDATE t SET v = 2")
 
 
-@pytest.mark.prove
 def test_the_application_does_not_queue_behind_a_change_of_the_identity(source: Database) -> None:
     source.run(TABLE, "SET lock_timeout = '1500ms'")
     statements: list[str] = []
@@ -255,7 +252,6 @@ def test_the_application_does_not_queue_behind_a_change_of_the_identity(source: 
     assert "the table is in use" in statements[0]
 
 
-@pytest.mark.prove
 def test_sessions_survive_the_time_limits_of_the_server(source: Database) -> None:
     limits = ["statement_timeout", "idle_in_transaction_session_timeout", "idle_session_timeout", "lock_timeout"]
     limits += ["wal_sender_timeout"] + ["transaction_timeout"] * (source.connection.info.server_version >= 170000)
@@ -286,7 +282,6 @@ def test_a_task_frees_the_slot_of_its_frozen_predecessor(source: Database) -> No
             assert summary(successor.drain()) == [("c", 2, 2)]
 
 
-@pytest.mark.prove
 def test_a_connector_of_the_same_name_elsewhere_keeps_its_slot(
     source: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -96,7 +96,6 @@ def test_a_disk_snapshot_that_is_put_back_stops_however_far_the_log_grows(source
         pass
 
 
-@pytest.mark.prove
 def test_a_restore_is_noticed_when_only_other_tables_were_written(source: Database) -> None:
     run = captured_once(source)
     backup = source.server.back_up()
@@ -113,7 +112,6 @@ def test_a_restore_is_noticed_when_only_other_tables_were_written(source: Databa
         pass
 
 
-@pytest.mark.prove
 def test_a_recovery_to_a_new_timeline_stops(source: Database) -> None:
     run = captured_once(source)
     backup = source.server.back_up()
@@ -128,7 +126,6 @@ def test_a_recovery_to_a_new_timeline_stops(source: Database) -> None:
         pass
 
 
-@pytest.mark.prove
 def test_a_new_timeline_that_lacks_no_captured_change_is_read_from_its_start(source: Database) -> None:
     if source.connection.info.server_version < 150000:
         pytest.skip("the transactions of other tables are captured too, as empty ones")
@@ -145,7 +142,6 @@ def test_a_new_timeline_that_lacks_no_captured_change_is_read_from_its_start(sou
         assert summary(run.drain()) == [("c", 2)]
 
 
-@pytest.mark.prove
 def test_a_crash_that_moves_the_slot_back_does_not_stop(source: Database) -> None:
     def crash() -> None:
         run.stop()

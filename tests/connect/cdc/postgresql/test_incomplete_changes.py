@@ -12,7 +12,7 @@ from moldau.connect.source_texts import find_texts
 from tests.support.apps.postgres_capture import Database, Run, summary
 from tests.support.apps.record_copy import comparable, copied_rows
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 EMPTY = "CREATE TABLE t (id int PRIMARY KEY, twice int NOT NULL GENERATED ALWAYS AS (a * 2) STORED, a int, b text)"
 GENERATED = f"{EMPTY}; INSERT INTO t (id, a) VALUES (1, 1), (2, 2)"
@@ -82,7 +82,6 @@ def test_a_generated_column_that_is_added_or_renamed_reaches_all_rows(database: 
     assert is_equal(run)
 
 
-@pytest.mark.prove
 def test_chunks_with_generated_columns_end_while_the_table_changes(database: Database) -> None:
     run = started(database, GENERATED, {"incremental.snapshot.chunk.size": "1"})
     database.run("ALTER TABLE t ADD c int DEFAULT 5")
@@ -135,7 +134,6 @@ def test_a_key_that_changes_unseen_is_removed_by_reads_with_pauses(database: Dat
     assert run.catch_up() == []
 
 
-@pytest.mark.prove
 def test_a_job_that_may_not_read_its_table_goes_on_without_those_reads(
     database: Database, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -10,7 +10,7 @@ from moldau.connect.cdc.postgresql import catalog
 from moldau.connect.cdc.postgresql.chunks import PostgresChunks
 from tests.support.apps.postgres_capture import Run
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 RENAME = "ALTER TABLE t RENAME a TO b"
 

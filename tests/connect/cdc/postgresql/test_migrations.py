@@ -285,7 +285,6 @@ def test_a_running_connector_notices_a_migration(source: Database, name: str) ->
         run.until(lambda: run.source.counts["rereads"] and is_equal(run))
 
 
-@pytest.mark.prove
 @pytest.mark.parametrize("publication", [FOR_ALL, "CREATE PUBLICATION dbz_publication FOR TABLE t"])
 def test_changes_follow_a_partition_that_is_attached_or_detached(source: Database, publication: str) -> None:
     setup = f"{PARTITIONED}; {publication} WITH (publish_via_partition_root = true)"
@@ -308,7 +307,6 @@ def test_a_rename_inside_a_transaction_is_reported_once_at_its_place(source: Dat
     assert [rename_steps(record) for record in run.records[2:]] == [[], [("a", "c")], [("a", "c")]]
 
 
-@pytest.mark.prove
 def test_a_shift_of_keys_resumes_inside_its_transaction(source: Database) -> None:
     run = started(source, DEFERRABLE, {"max.batch.size": "1", "tombstones.on.delete": "false"})
     source.run("UPDATE t SET id = id + 1")
@@ -326,7 +324,6 @@ def test_a_shift_of_too_many_keys_causes_a_read(source: Database) -> None:
     assert run.source.counts["rereads"] == 1
 
 
-@pytest.mark.prove
 def test_large_values_stay_right_through_a_read(source: Database) -> None:
     rows = f"INSERT INTO t SELECT n, 0, n || {LARGE} FROM generate_series(1, 6) n"
     run = started(source, f"CREATE TABLE t (id int PRIMARY KEY, a int, b text); {rows}")
@@ -341,7 +338,6 @@ def test_large_values_stay_right_through_a_read(source: Database) -> None:
     assert is_equal(run)
 
 
-@pytest.mark.prove
 @pytest.mark.parametrize(
     ("narrow", "wide"),
     [
@@ -357,7 +353,6 @@ def test_what_returns_to_the_lists_is_read(source: Database, narrow: dict[str, s
     assert is_equal(run)
 
 
-@pytest.mark.prove
 @pytest.mark.parametrize("remembered", ["1000", "0"])
 def test_a_dropped_table_is_warned_of_and_read_when_it_returns(
     source: Database, caplog: pytest.LogCaptureFixture, remembered: str
@@ -382,7 +377,6 @@ def test_an_unlogged_table_is_warned_of_and_read_once_it_is_logged(
     assert is_equal(run)
 
 
-@pytest.mark.prove
 def test_a_table_that_was_created_and_migrated_meanwhile_is_read(source: Database) -> None:
     run = started(source, FOR_ALL)
     source.run(PLAIN, "ALTER TABLE t ADD c int DEFAULT 5")
@@ -390,7 +384,6 @@ def test_a_table_that_was_created_and_migrated_meanwhile_is_read(source: Databas
     assert is_equal(run)
 
 
-@pytest.mark.prove
 @pytest.mark.parametrize(
     ("members", "statements", "rereads"),
     [
@@ -418,7 +411,6 @@ def test_a_table_that_is_published_in_part_or_by_schema_is_followed(
     assert run.source.counts["rereads"] == rereads
 
 
-@pytest.mark.prove
 def test_a_column_that_was_excluded_only_while_the_connector_lagged_is_read(source: Database) -> None:
     run = started(source, PLAIN, {"max.batch.size": "1"})
     source.run("UPDATE t SET a = 0", CHANGE)
@@ -429,7 +421,6 @@ def test_a_column_that_was_excluded_only_while_the_connector_lagged_is_read(sour
     assert is_equal(run)
 
 
-@pytest.mark.prove
 def test_a_detached_partition_is_read_under_its_own_name(source: Database) -> None:
     publication = f"{FOR_ALL} WITH (publish_via_partition_root = true)"
     run = started(source, f"{PARTITIONED}; {publication}", {"table.include.list": "public.*"})
@@ -439,7 +430,6 @@ def test_a_detached_partition_is_read_under_its_own_name(source: Database) -> No
     assert is_equal(run, "more")
 
 
-@pytest.mark.prove
 def test_partitions_with_their_own_topics_are_followed(source: Database, caplog: pytest.LogCaptureFixture) -> None:
     publication = "CREATE PUBLICATION dbz_publication FOR TABLE t"
     run = started(source, f"{PARTITIONED}; {NEW_PARTITION}; {publication}", {"table.include.list": "public.[hlm].*"})
@@ -504,7 +494,6 @@ def test_changes_from_before_the_identity_had_the_key_cause_a_read(source: Datab
     assert is_equal(run)
 
 
-@pytest.mark.prove
 def test_a_locked_table_delays_only_its_own_comparison(source: Database) -> None:
     run = started(source, f"{PLAIN}; CREATE TABLE u (id int PRIMARY KEY)", {"table.include.list": "public.[tu]"})
     source.run("ALTER TABLE t ALTER a TYPE int USING 0")

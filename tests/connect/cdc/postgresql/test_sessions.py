@@ -22,7 +22,7 @@ from tests.support.brokers.ports import free_port
 from tests.support.requirements import need
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 TABLE = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 9)"
 
@@ -84,7 +84,6 @@ def test_verify_leaves_no_setting_in_a_session_that_a_pooler_could_pass_on(datab
         assert session.execute("SELECT name FROM pg_settings WHERE source = 'session'").fetchall() == []
 
 
-@pytest.mark.prove
 def test_a_server_that_takes_the_connector_for_a_standby_is_warned_of(
     database: Database, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -105,7 +104,6 @@ def _listens(port: int) -> bool:
     return False
 
 
-@pytest.mark.prove
 def test_a_pooler_is_warned_of_or_rejected_before_its_sessions_are_changed(
     database: Database, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -19,7 +19,7 @@ from tests.support.apps.postgres_capture import Database, Run, summary
 from tests.support.scale import seed_range
 from tests.support.wire.topic_admin import make_topic
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 PLACEHOLDER = "__debezium_unavailable_value"
 SEEDS = seed_range("capture_snapshot_seeds", test=1, prove=15)

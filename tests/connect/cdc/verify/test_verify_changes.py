@@ -32,7 +32,6 @@ def test_a_difference_counts_after_the_wait_and_no_later(stock: Pair) -> None:
     assert stock.now_s == pytest.approx(3)
 
 
-@pytest.mark.prove
 def test_a_row_matches_if_the_copy_has_one_of_its_earlier_states(stock: Pair) -> None:
     change = "UPDATE stock SET n = n + 1 WHERE id = 2"
     stock.source(change)
@@ -47,14 +46,12 @@ def test_a_row_that_changes_all_the_time_is_neither_different_nor_equal(stock: P
     assert stock.now_s < 5
 
 
-@pytest.mark.prove
 def test_a_changing_row_differs_if_its_copy_stands_still(stock: Pair) -> None:
     change = "UPDATE stock SET n = n + 1 WHERE id = 2"
     stock.source(change)
     assert stock.differences(lambda: stock.source(change), wait_s=3) == [("different", 2, "n")]
 
 
-@pytest.mark.prove
 def test_a_changing_row_differs_in_a_column_that_does_not_change(stock: Pair) -> None:
     change = "UPDATE stock SET n = n + 1 WHERE id = 2"
     stock.target("UPDATE stock SET name = 'wrong' WHERE id = 2")
@@ -63,7 +60,6 @@ def test_a_changing_row_differs_in_a_column_that_does_not_change(stock: Pair) ->
     ]
 
 
-@pytest.mark.prove
 def test_a_state_that_the_source_had_only_between_two_looks_is_no_difference(stock: Pair) -> None:
     def change() -> None:
         stock.source("UPDATE stock SET n = n + 100 WHERE id = 2")
@@ -73,14 +69,12 @@ def test_a_state_that_the_source_had_only_between_two_looks_is_no_difference(sto
     assert stock.verify(change, wait_s=0.2).result == "changing"
 
 
-@pytest.mark.prove
 def test_a_row_that_is_deleted_and_inserted_again_is_not_extra(stock: Pair) -> None:
     changes = itertools.cycle(["INSERT INTO stock VALUES (2, 0, 'a')", "DELETE FROM stock WHERE id = 2"])
     stock.source("DELETE FROM stock WHERE id = 2")
     assert stock.differences(lambda: stock.source(next(changes)), wait_s=3) == []
 
 
-@pytest.mark.prove
 def test_a_new_table_and_a_new_column_may_be_on_their_way(stock: Pair) -> None:
     changes = ["CREATE TABLE fresh AS SELECT 1 AS id; ALTER TABLE fresh ADD PRIMARY KEY (id)"]
     changes.append("ALTER TABLE stock ADD size int DEFAULT 4")
@@ -96,7 +90,6 @@ def test_no_transaction_is_open_while_it_waits(stock: Pair) -> None:
     assert seen == [[]]
 
 
-@pytest.mark.prove
 def test_suspects_beyond_the_memory_limit_are_checked_in_turns(stock: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("moldau.connect.verify.verification._PAGE_BYTES", 4000)
     stock.target("DELETE FROM stock")

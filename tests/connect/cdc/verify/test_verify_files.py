@@ -71,7 +71,6 @@ def test_a_column_that_should_be_masked_must_be_masked(users: Pair) -> None:
     assert users.differences() == [("different", 2, "mail", "secret")]
 
 
-@pytest.mark.prove
 def test_debeziums_sink_names_tables_and_keys_in_its_own_way(users: Pair) -> None:
     users.capture["message.key.columns"] = "public.users:name"
     users.sink = {
@@ -89,14 +88,12 @@ def test_debeziums_sink_names_tables_and_keys_in_its_own_way(users: Pair) -> Non
     assert users.differences() == [("different", "u4", "id")]
 
 
-@pytest.mark.prove
 def test_the_publication_selects_rows_and_columns(users: Pair) -> None:
     users.source("CREATE PUBLICATION dbz_publication FOR TABLE users (id, name) WHERE (id > 3)")
     users.target("CREATE TABLE users (id int PRIMARY KEY, name text)", "INSERT INTO users VALUES (3, 'u3'), (4, 'u4')")
     assert users.differences() == [("extra", 3), ("missing", 5)]
 
 
-@pytest.mark.prove
 @pytest.mark.parametrize("via_root", ["true", "false"])
 def test_partitions_are_compared_with_the_table_that_they_share(pair: Pair, via_root: str) -> None:
     pair.source(
@@ -112,7 +109,6 @@ def test_partitions_are_compared_with_the_table_that_they_share(pair: Pair, via_
     assert pair.differences(tables=["public.(sales|low)"]) == [("extra", 0), ("missing", 7)]
 
 
-@pytest.mark.prove
 def test_rows_that_are_routed_by_their_values_are_not_compared(users: Pair) -> None:
     users.source("CREATE TABLE visits (id int PRIMARY KEY, name text)", "INSERT INTO visits VALUES (1, NULL)")
     users.sink |= UNWRAP | {"transforms": "unwrap", "transforms.unwrap.route.by.field": "name"}
@@ -123,14 +119,12 @@ def test_rows_that_are_routed_by_their_values_are_not_compared(users: Pair) -> N
     assert "different tables" in report.tables[0].problems[0]
 
 
-@pytest.mark.prove
 def test_an_empty_table_is_compared_too(users: Pair) -> None:
     users.copy()
     users.source("DELETE FROM users", "CREATE TABLE unused (id int PRIMARY KEY)")
     assert users.differences() == [("extra", number) for number in range(1, 6)]
 
 
-@pytest.mark.prove
 @pytest.mark.parametrize(
     ("capture", "sink", "problem"),
     [
@@ -160,7 +154,6 @@ def test_what_cannot_be_compared_is_named(users: Pair, capture: dict, sink: dict
     assert problem in table.problems[0]
 
 
-@pytest.mark.prove
 def test_a_column_that_records_lack_keeps_a_table_from_being_equal(users: Pair) -> None:
     users.source("ALTER TABLE users ADD position pg_lsn")
     users.copy()
@@ -199,7 +192,6 @@ def test_a_missing_table_is_a_difference(users: Pair, capsys: pytest.CaptureFixt
     assert (code, out.splitlines()[-1]) == (1, "users: the table does not exist, and the source has rows for it")
 
 
-@pytest.mark.prove
 def test_comparing_no_table_is_an_error(users: Pair, capsys: pytest.CaptureFixture[str]) -> None:
     users.sink["topics.regex"] = "other.*"
     code, _, err = command(users, capsys)
@@ -207,7 +199,6 @@ def test_comparing_no_table_is_an_error(users: Pair, capsys: pytest.CaptureFixtu
     assert "the sink reads no topic of public.users" in err
 
 
-@pytest.mark.prove
 def test_a_topic_without_a_table_is_named(users: Pair, capsys: pytest.CaptureFixture[str]) -> None:
     users.copy()
     del users.sink["topics.regex"]
@@ -217,7 +208,6 @@ def test_a_topic_without_a_table_is_named(users: Pair, capsys: pytest.CaptureFix
     assert "the sink reads db.public.typo" in out
 
 
-@pytest.mark.prove
 def test_tables_and_columns_that_mysql_hides_are_not_equal(pair_of: Callable[[str, str], Pair]) -> None:
     pair = pair_of("mariadb", "sqlite")
     for table in ("hidden", "partly"):
@@ -229,7 +219,6 @@ def test_tables_and_columns_that_mysql_hides_are_not_equal(pair_of: Callable[[st
     assert results == {"shop.hidden": "not compared", "shop.partly": "not compared"}
 
 
-@pytest.mark.prove
 def test_an_unreachable_database_is_not_a_difference(users: Pair, capsys: pytest.CaptureFixture[str]) -> None:
     users.capture["database.port"] = str(free_port())
     code, _, err = command(users, capsys)
@@ -237,7 +226,6 @@ def test_an_unreachable_database_is_not_a_difference(users: Pair, capsys: pytest
     assert "cannot connect to PostgreSQL" in err
 
 
-@pytest.mark.prove
 def test_a_wrong_path_creates_no_sqlite_file(
     pair_of: Callable[[str, str], Pair], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -246,14 +234,12 @@ def test_a_wrong_path_creates_no_sqlite_file(
     assert (command(pair, capsys)[0], (tmp_path / "typo.db").exists()) == (6, False)
 
 
-@pytest.mark.prove
 def test_other_connectors_are_rejected(users: Pair, capsys: pytest.CaptureFixture[str]) -> None:
     users.capture = {"name": "files", "connector.class": "FileStreamSource", "file": "in.txt", "topic": "lines"}
     code, _, err = command(users, capsys)
     assert (code, err) == (2, "error: files is not a capture connector of PostgreSQL, MySQL or MariaDB\n")
 
 
-@pytest.mark.prove
 def test_config_providers_are_resolved(users: Pair, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     users.copy()
     (tmp_path / "db.properties").write_text(f"port={users.capture['database.port']}\n")
@@ -263,7 +249,6 @@ def test_config_providers_are_resolved(users: Pair, tmp_path: Path, capsys: pyte
     assert command(users, capsys, "--worker", str(worker))[0] == 0
 
 
-@pytest.mark.prove
 def test_a_terminal_gets_a_progress_bar(
     users: Pair, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

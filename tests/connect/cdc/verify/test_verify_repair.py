@@ -58,7 +58,6 @@ def test_a_job_without_signals_is_repaired_by_the_printed_steps(
         )
 
 
-@pytest.mark.prove
 def test_the_signal_table_is_used_only_if_it_exists_and_is_read(
     damaged: Pair, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -75,7 +74,6 @@ def test_the_signal_table_is_used_only_if_it_exists_and_is_read(
     damaged.source("DROP SCHEMA other CASCADE")
 
 
-@pytest.mark.prove
 def test_a_connector_that_does_not_stream_needs_a_reset(damaged: Pair, capsys: pytest.CaptureFixture[str]) -> None:
     damaged.capture["snapshot.mode"] = "initial_only"
     assert run(["connect", "verify", *damaged.files(), "--wait", "0"]) == 1

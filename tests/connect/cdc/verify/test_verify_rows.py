@@ -9,12 +9,16 @@ import pytest
 from moldau.connect.verify.reader import TableReader
 from tests.connect.cdc.verify.rig import Pair
 from tests.support.apps.postgres_capture import TYPES, TYPES_SETUP, column_name, create_types_table, insert_all_types
+from tests.support.scale import only_in_prove
 
 pytestmark = pytest.mark.external
 
 PairOf = Callable[[str, str], Pair]
-TARGETS = ["postgresql", *(pytest.param(kind, marks=pytest.mark.prove) for kind in ("mariadb", "sqlite"))]
-MYSQL_PAIRS = ("mariadb-mariadb", "mariadb-postgresql", "mariadb-sqlite", "mysql-mysql", "mysql-postgresql")
+TARGETS = ["postgresql", *only_in_prove("mariadb", "sqlite")]
+MYSQL_PAIRS = [
+    "mariadb-postgresql",
+    *only_in_prove("mariadb-mariadb", "mariadb-sqlite", "mysql-mysql", "mysql-postgresql"),
+]
 MYSQL_TYPES = {
     "tinyint(1)": ["1", "-7"],
     "int(6) unsigned zerofill": ["42", "0"],
@@ -81,14 +85,12 @@ def test_equal_tables_are_compared_by_checksums_alone(any_pair: Pair, monkeypatc
     assert (table.result, table.rows) == ("equal", 10)
 
 
-@pytest.mark.prove
 def test_values_that_two_rows_have_swapped_are_found(any_pair: Pair) -> None:
     fill_orders(any_pair)
     any_pair.target("UPDATE orders SET sum = 31 - sum WHERE id IN (1, 2)")
     assert any_pair.differences() == [("different", 1, "sum"), ("different", 2, "sum")]
 
 
-@pytest.mark.prove
 def test_text_and_binary_keys_match_whatever_their_order(any_pair: Pair) -> None:
     is_postgresql = any_pair.source.kind == "postgresql"
     text, binary = ('text COLLATE "und-x-icu"', "bytea") if is_postgresql else ("varchar(9)", "varbinary(4)")
@@ -108,7 +110,6 @@ def test_text_and_binary_keys_match_whatever_their_order(any_pair: Pair) -> None
     ]
 
 
-@pytest.mark.prove
 @pytest.mark.parametrize("target", TARGETS)
 def test_composite_keys_of_uuids_and_times_are_looked_up(pair_of: PairOf, target: str) -> None:
     pair = pair_of("postgresql", target)
@@ -130,7 +131,6 @@ def test_duplicates_in_a_table_without_a_key_are_counted(any_pair: Pair) -> None
     assert any_pair.differences() == [("extra", 2, None), ("missing", 1, "a")]
 
 
-@pytest.mark.prove
 def test_a_large_table_without_a_key_is_read_in_pieces(pair: Pair, monkeypatch: pytest.MonkeyPatch) -> None:
     for side in (pair.source, pair.target):
         side("CREATE TABLE log AS SELECT n FROM generate_series(1, 1000) n")
@@ -158,7 +158,6 @@ def test_all_types_of_postgresql_are_compared(pair_of: PairOf, target: str) -> N
     assert pair.differences() == [("different", 2, *columns), ("missing", 1)]
 
 
-@pytest.mark.prove
 @pytest.mark.parametrize("kinds", MYSQL_PAIRS)
 def test_all_types_of_mysql_are_compared(pair_of: PairOf, kinds: str) -> None:
     pair = pair_of(*kinds.split("-"))
@@ -175,7 +174,6 @@ def test_all_types_of_mysql_are_compared(pair_of: PairOf, kinds: str) -> None:
     assert pair.differences() == [("different", 2, *columns), ("missing", 1)]
 
 
-@pytest.mark.prove
 def test_null_for_a_value_that_its_field_cannot_hold_is_a_difference(pair: Pair) -> None:
     pair.source("CREATE TABLE t (id int PRIMARY KEY, n numeric, grid int[])")
     pair.source("INSERT INTO t VALUES (1, 'NaN', '{{1},{2}}'), (2, 1.500, '{1}')")
@@ -193,7 +191,6 @@ def test_a_value_that_its_column_truncated_is_a_difference(pair: Pair) -> None:
     assert pair.differences() == [("different", 1, "a", "n")]
 
 
-@pytest.mark.prove
 def test_times_without_a_zone_are_in_the_zone_of_the_sink(pair: Pair) -> None:
     pair.source("CREATE TABLE t (id int PRIMARY KEY, at timestamptz)")
     pair.source("INSERT INTO t VALUES (1, '2026-01-01 10:00Z'), (2, '2026-01-01 10:00Z')")
@@ -204,7 +201,6 @@ def test_times_without_a_zone_are_in_the_zone_of_the_sink(pair: Pair) -> None:
     assert pair.differences() == [("different", 2, "at")]
 
 
-@pytest.mark.prove
 def test_a_key_whose_text_changes_only_in_a_late_row_is_still_found(pair: Pair) -> None:
     pair.source("CREATE TABLE t (id char(3) PRIMARY KEY)", "INSERT INTO t SELECT generate_series(100, 300)")
     pair.source("INSERT INTO t VALUES ('8'), ('9')")
@@ -213,7 +209,6 @@ def test_a_key_whose_text_changes_only_in_a_late_row_is_still_found(pair: Pair) 
     assert pair.differences(range_rows=1000) == [("missing", "9  ")]
 
 
-@pytest.mark.prove
 def test_binary_values_too_long_for_their_text_are_compared(pair_of: PairOf) -> None:
     pair = pair_of("mariadb", "mariadb")
     for side, filler in ((pair.source, "a"), (pair.target, "b")):
@@ -222,7 +217,6 @@ def test_binary_values_too_long_for_their_text_are_compared(pair_of: PairOf) -> 
     assert pair.differences() == [("different", 1, "content")]
 
 
-@pytest.mark.prove
 def test_a_key_whose_text_the_connectors_change_is_still_found(pair: Pair) -> None:
     pair.source("CREATE TABLE t (id bytea PRIMARY KEY, n int)", "INSERT INTO t VALUES ('a', 1), ('b', 2)")
     pair.capture["binary.handling.mode"] = "base64"

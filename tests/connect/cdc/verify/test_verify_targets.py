@@ -44,7 +44,6 @@ def test_a_source_column_named_deleted_is_an_ordinary_column(pair: Pair) -> None
     assert pair.differences() == [("different", 2, "__deleted")]
 
 
-@pytest.mark.prove
 def test_the_flag_of_rewritten_deletes_may_have_another_name(pair: Pair) -> None:
     pair.source("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2)")
     pair.target("CREATE TABLE t (id int PRIMARY KEY, gone boolean)")
@@ -87,14 +86,12 @@ def test_columns_that_match_only_after_a_conversion_are_named(
     ]
 
 
-@pytest.mark.prove
 def test_dates_that_are_numbers_in_an_array_are_named(pair: Pair) -> None:
     pair.source("CREATE TABLE t (id int PRIMARY KEY, a date[], b date[], c int[])")
     pair.target("CREATE TABLE t (id int PRIMARY KEY, a int[], b date[], c jsonb)")
     assert pair.verify().as_json()["tables"][0]["mapped_columns"] == {"a": "dates or times are stored as numbers"}
 
 
-@pytest.mark.prove
 @pytest.mark.parametrize("target", ["postgresql", "mariadb", "sqlite"])
 def test_a_copy_that_kept_the_former_types_is_not_silently_equal(
     pair_of: Callable[[str, str], Pair], target: str

@@ -16,7 +16,7 @@ from tests.connect.sql.sink.test_statement_groups import TABLES, _check
 from tests.support.scale import seed_range
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 # A type, a value that it keeps, and one that it would change.
 VALUES: list[tuple[str, Any, Any]] = [

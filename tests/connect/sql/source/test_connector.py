@@ -20,6 +20,7 @@ from moldau.connect.sql.sink.connector import SqlSink
 from moldau.connect.sql.source.connector import SqlSource
 from moldau.connect.testing import MemoryGroup, MemoryTopics, SourceContract
 from tests.connect.sql.conftest import Target
+from tests.support.scale import only_in_prove
 
 SETTINGS = {"topic.prefix": "", "poll.interval.ms": "0"}
 
@@ -108,7 +109,7 @@ def test_rows_without_a_number_or_time_hide_no_others(target: Target, more: dict
     "more",
     [
         {"mode": "incrementing", "incrementing.column.name": "n"},
-        {"mode": "timestamp", "timestamp.column.name": "at"},
+        *only_in_prove({"mode": "timestamp", "timestamp.column.name": "at"}),
         {"mode": "timestamp+incrementing", "incrementing.column.name": "n", "timestamp.column.name": "at"},
     ],
 )
