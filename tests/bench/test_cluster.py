@@ -12,16 +12,14 @@ from bench.rows import Row, Scale
 from tests.support.brokers.process import CLOCK_TICKS
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.prove
 
 MOMENT = Scale(rounds=1, seconds=0.2, warm_up_seconds=0.1, bulk_bytes=4_000_000, idle_seconds=0.0)
 KINDS = ("small-10-page-cache-nodes-3", "bulk-produce-1024-synced-nodes-3")
 ONE_OF_EACH_KIND = [row for row in cluster_rows() if row.name in KINDS]
 
 
-@pytest.fixture(
-    scope="module", params=["moldau", pytest.param("peer", marks=[pytest.mark.external, pytest.mark.prove])]
-)
+@pytest.fixture(scope="module", params=["moldau", "peer"])
 def side(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterSide]:
     made = ClusterSide(request.param, tmp_path_factory.mktemp("nodes"))
     made.cluster.start()

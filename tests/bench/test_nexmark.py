@@ -15,7 +15,7 @@ from bench.nexmark.queries import GRACE, LABELS, QUERIES, build
 from bench.nexmark.sql_queries import SQL_QUERIES
 from bench.nexmark.values import Label
 from moldau.streams import App, TestDriver
-from tests.support.scale import amount
+from tests.support.scale import amount, only_in_prove
 from tests.support.sql_views import assert_same_rows
 
 pytestmark = pytest.mark.slow
@@ -103,6 +103,8 @@ VIEW_SQL = SQL | {
 }
 UPDATING = {"q4", "q6", "q9", "q15", "q16", "q17", "q18", "q19"}  # the last record of each key counts
 WINDOWED = {"q5", "q7", "q8", "q11"}
+REPRESENTATIVES = ("q4", "q5", "q11", "q13")  # a join with aggregates, hopping windows, sessions, a lookup
+TESTED_QUERIES = [*REPRESENTATIVES, *only_in_prove(*(query for query in QUERIES if query not in REPRESENTATIVES))]
 
 
 def run(app, query, topics, rng, **options):
@@ -186,7 +188,7 @@ def seeded_run(app, query, seed):
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))
-@pytest.mark.parametrize("query", QUERIES)
+@pytest.mark.parametrize("query", TESTED_QUERIES)
 def test_a_query_equals_duckdb(query, seed):
     topics, driver, arrived = seeded_run(build(query), query, seed)
     wanted = Counter(map(comparable, expected(query, topics, arrived)))
@@ -196,7 +198,7 @@ def test_a_query_equals_duckdb(query, seed):
 
 
 @pytest.mark.parametrize("seed", range(SEEDS))
-@pytest.mark.parametrize("query", QUERIES)
+@pytest.mark.parametrize("query", TESTED_QUERIES)
 def test_a_query_in_sql_equals_duckdb(query, seed):
     app = App("nexmark")
     SQL_QUERIES[query](app)

@@ -11,7 +11,7 @@ from bench.side_by_side import TwoBrokers
 from bench.sides import Side
 from tests.support.brokers.process import children_of
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.prove
 
 
 @pytest.mark.parametrize("name", ["moldau", "peer"])

@@ -76,7 +76,9 @@ def test_the_next_steps_name_missing_extras(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("kind", list(init.PROJECT_EXTRAS))
+@pytest.mark.parametrize(
+    "kind", [pytest.param(kind, marks=() if kind == "events" else pytest.mark.large) for kind in init.PROJECT_EXTRAS]
+)
 def test_a_new_project_passes_its_tests_and_shows_a_result(kind: str, tmp_path: Path) -> None:
     assert run(["init", kind, str(tmp_path)]) == Exit.OK
     own_plugins_only = ("env", "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1")

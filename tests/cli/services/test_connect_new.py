@@ -16,7 +16,7 @@ from moldau.connect.runtime.config import validate_config
 from moldau.connect.runtime.worker_settings import WorkerSettings
 
 
-@pytest.mark.slow
+@pytest.mark.large
 @pytest.mark.parametrize(("kind", "name"), [("source", "OpenMeteoSource"), ("sink", "OpenMeteoSink")])
 def test_a_new_package_passes_its_tests_and_is_found_once_installed(kind, name, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)

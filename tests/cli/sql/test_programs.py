@@ -57,7 +57,7 @@ def test_a_check_reports_the_file_to_watch_and_the_topics_not_to_create(tmp_path
     assert (checked.application, checked.inputs, checked.created) == ("shop", ["bids"], ["total"])
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_a_program_in_a_platform_waits_for_its_schema(tmp_path, capsys):
     def answer(*arguments):
         run(["sql", "-b", project.addresses["bootstrap"], *arguments, "--output", "name"])
