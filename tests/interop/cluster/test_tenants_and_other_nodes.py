@@ -18,6 +18,7 @@ from tests.support import requirements
 from tests.support.brokers.earlier_releases import source_of
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.quorum_status import wait_for_voters
+from tests.support.brokers.threaded_broker import ThreadedBroker
 from tests.support.peer import run_tool
 from tests.support.scale import only_in_prove
 from tests.support.waiting import wait_until
@@ -79,7 +80,7 @@ def test_a_node_without_tenants_joins_only_after_the_last_is_deleted(tmp_path: P
 
 def test_a_node_with_tenants_joins_as_broker_and_voter(tmp_path: Path) -> None:
     nodes = Nodes(tmp_path, to_moldau=False)
-    first, second = nodes.by_id[OLD], second_moldau_node(tmp_path, nodes)
+    first, second = map(ThreadedBroker.like, (nodes.by_id[OLD], second_moldau_node(tmp_path, nodes)))
     first.configs |= SECURED
     second.configs |= SECURED
     with first:

@@ -21,10 +21,10 @@ from moldau.client.net.broker_pool import BrokerPool
 from moldau.console.forms.produce_form import send
 from moldau.console.navigation import PAGES
 from moldau.console.site import ConsoleOptions
-from tests.support.brokers.cluster import Cluster
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import BrokerProcess
+from tests.support.brokers.threaded_broker import ThreadedCluster
 from tests.support.console.asgi_client import Web
 from tests.support.console.browser import DESKTOP, LOOKS, PHONE, Chromium, Console, Look, Tab
 from tests.support.console.browser_user import Visitor
@@ -368,7 +368,7 @@ def test_the_console_works_below_the_path_of_a_proxy(world: World, tmp_path: Pat
 
 
 def test_partitions_move_and_a_broker_that_is_away_is_seen(tmp_path: Path) -> None:
-    with Cluster(tmp_path) as cluster:
+    with ThreadedCluster(tmp_path) as cluster:
         make_topic(cluster.bootstrap, "moved", 1, replicas=[[1, 2]])
         with Web({"here": cluster.bootstrap}, ConsoleOptions()) as web:
             plan = web.get("/brokers/moves?plan=1&topic=moved&without=1")
@@ -378,7 +378,7 @@ def test_partitions_move_and_a_broker_that_is_away_is_seen(tmp_path: Path) -> No
             wait_until(lambda: "No reassignment is in progress." in web.get("/brokers/moves").text)
             cluster.wait_in_sync("moved", replicas=2)
             assert 1 not in cluster.partition("moved").replica_nodes
-            cluster.nodes[3].kill()
+            cluster.nodes[3].stop()
             wait_until(lambda: "Broker 3 is down Start broker 3 again" in web.get("/overview").text)
             assert "Broker 3 is down" in web.get("/map").text
             assert "Broker 3 down" in web.get("/brokers").text

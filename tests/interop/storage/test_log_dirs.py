@@ -35,13 +35,21 @@ from moldau.core.protocol.messages.list_offsets import (
 )
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from tests.support import peer, requirements
-from tests.support.brokers.broker_under_test import chosen
+from tests.support.brokers.broker_under_test import chosen, chosen_name
+from tests.support.brokers.process import BrokerProcess
+from tests.support.brokers.threaded_broker import ThreadedBroker
 from tests.support.log.log_batches import make_batch
 from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 from tests.support.wire.simple_requests import Place, Topic, fetch, fetch_partition, new_name, new_topic, produce
 
 PARTITIONS = 4
+
+
+def with_two_directories(directory: Path) -> BrokerProcess:
+    """Return the broker under test, not yet started. Moldau runs on a thread."""
+    settings = {"log.dirs": f"{directory}/a,{directory}/b", "metadata.log.dir": f"{directory}/data"}
+    return (ThreadedBroker if chosen_name() == ThreadedBroker.name else chosen)(directory, settings)
 
 
 def answers(wire: Wire, topic: Topic) -> list[tuple[object, ...]]:
@@ -58,7 +66,7 @@ def answers(wire: Wire, topic: Topic) -> list[tuple[object, ...]]:
 
 
 def test_partitions_of_a_lost_directory_are_offline_until_it_is_back(tmp_path: Path) -> None:
-    broker = chosen(tmp_path, {"log.dirs": f"{tmp_path}/a,{tmp_path}/b", "metadata.log.dir": f"{tmp_path}/data"})
+    broker = with_two_directories(tmp_path)
     online = (0, 1, [], 0, 0)
     nobody = ErrorCode.NOT_LEADER_OR_FOLLOWER
     offline = (ErrorCode.LEADER_NOT_AVAILABLE, -1, [1], nobody, nobody)
@@ -100,7 +108,7 @@ def test_partitions_of_a_lost_directory_are_offline_until_it_is_back(tmp_path: P
 
 
 def test_a_directory_that_goes_away_takes_its_partitions_offline_and_no_others(tmp_path: Path) -> None:
-    broker = chosen(tmp_path, {"log.dirs": f"{tmp_path}/a,{tmp_path}/b", "metadata.log.dir": f"{tmp_path}/data"})
+    broker = with_two_directories(tmp_path)
     storage = ErrorCode.KAFKA_STORAGE_ERROR
     online = (0, 1, [], 0, 0)
     offline = (ErrorCode.LEADER_NOT_AVAILABLE, -1, [1], storage, storage)
@@ -148,7 +156,7 @@ def cordon(wire: Wire, paths: str) -> int:
 
 
 def test_partitions_move_between_directories_while_they_are_written_and_read(tmp_path: Path) -> None:
-    broker = chosen(tmp_path, {"log.dirs": f"{tmp_path}/a,{tmp_path}/b", "metadata.log.dir": f"{tmp_path}/data"})
+    broker = with_two_directories(tmp_path)
     everywhere = [(index, False) for index in range(PARTITIONS)]
     try:
         broker.start()
@@ -207,7 +215,7 @@ def refused(wire: Wire) -> int:
 def test_kafkas_tool_moves_a_partition(tmp_path: Path) -> None:
     """kafka-reassign-partitions.sh with log directories in its plan, unchanged."""
     requirements.need_peer()
-    broker = chosen(tmp_path, {"log.dirs": f"{tmp_path}/a,{tmp_path}/b", "metadata.log.dir": f"{tmp_path}/data"})
+    broker = with_two_directories(tmp_path)
     plan = tmp_path / "plan.json"
 
     def tool(verb: str) -> str:
