@@ -1,4 +1,7 @@
-"""An HTTPS server that publishes keys, with an authority of its own. Paths: /slow drips for ever, /moved redirects."""
+"""An HTTPS server that publishes keys, with an authority of its own.
+
+The path /moved redirects. /slow sends a byte at a time for ever, and /unsized/slow does that without a Content-Length.
+"""
 
 from __future__ import annotations
 
@@ -20,6 +23,7 @@ class KeyServer:
         """`by`: the authority that its certificate is of, where it is not the tests' usual one."""
         self.keys = keys
         self.asked = 0
+        self.trickling = threading.Event()
         site = Site(directory, by)
         self.ca_path = site.ca
         self._stopped = threading.Event()
@@ -47,11 +51,13 @@ class KeyServer:
         request.send_response(302 if moved else 200)
         if moved:
             request.send_header("Location", "http://127.0.0.1/keys")
-        request.send_header("Content-Length", str(10_000 if slow else len(self.keys)))
+        if "/unsized/" not in request.path:
+            request.send_header("Content-Length", str(10_000 if slow else len(self.keys)))
         request.end_headers()
         try:
             while slow and not self._stopped.wait(0.05):
                 request.wfile.write(b" ")
+                self.trickling.set()
             request.wfile.write(self.keys)
         except OSError:
             pass  # it had enough

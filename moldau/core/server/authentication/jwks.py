@@ -13,6 +13,7 @@ from urllib.parse import unquote, urlsplit
 
 BYTES_MAX = 1 << 20
 OK = 200
+INCOMPLETE = "the response was incomplete or timed out"
 
 
 class JwksFetchError(Exception):
@@ -45,7 +46,8 @@ def _get(url: str, timeout_s: float, ca_path: str) -> bytes:
         connection.close()
         raise
     # A socket timeout applies to each read, so a server that trickles bytes could block forever.
-    guard = threading.Timer(timeout_s, _interrupt, [connection.sock])
+    expired = threading.Event()
+    guard = threading.Timer(timeout_s, _interrupt, [connection.sock, expired])
     guard.daemon = True
     guard.start()
     try:
@@ -55,18 +57,24 @@ def _get(url: str, timeout_s: float, ca_path: str) -> bytes:
             if answer.status != OK:
                 raise JwksFetchError(f"the server responded with status {answer.status}")
             data = _bounded(answer.read(BYTES_MAX + 1))
-            if answer.length:
-                raise JwksFetchError("the response was incomplete or timed out")
+            if answer.length or expired.is_set():  # without Content-Length, an interrupted response looks complete
+                raise JwksFetchError(INCOMPLETE)
             return data
-    except HTTPException as error:
+    except (HTTPException, OSError) as error:
+        # An interrupted read fails in different ways: "Broken pipe" with a recent OpenSSL, for example.
+        if expired.is_set() or isinstance(error, TimeoutError):
+            raise JwksFetchError(INCOMPLETE) from None
+        if isinstance(error, OSError):
+            raise
         raise JwksFetchError(f"invalid or incomplete HTTP response: {type(error).__name__}") from None
     finally:
         guard.cancel()
         connection.close()
 
 
-def _interrupt(connection: socket.socket) -> None:
+def _interrupt(connection: socket.socket, expired: threading.Event) -> None:
     """Shut down a connection that another thread is reading, so that the read returns."""
+    expired.set()
     try:
         socket.socket.shutdown(connection, socket.SHUT_RDWR)  # SSLSocket.shutdown would discard the TLS state first
     except OSError:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ssl
+import threading
 from pathlib import Path
 
 import pytest
@@ -12,6 +13,7 @@ from moldau.core.server.authentication.jwks import JwksFetchError, fetch_jwks
 from tests.support.security.certificates import bare_authority
 from tests.support.security.jwks_server import KeyServer
 from tests.support.security.tls import strict_context
+from tests.support.waiting import wait_until
 
 
 def test_a_key_set_is_read_from_a_file_url(tmp_path: Path) -> None:
@@ -35,16 +37,21 @@ def test_a_key_set_over_tls_needs_a_trusted_server_and_a_bounded_size(
             fetch_jwks(server.url, 60_000, server.ca_path)
 
 
-def test_an_endless_response_times_out(tmp_path: Path) -> None:
-    with KeyServer(tmp_path, b"") as server:
+@pytest.mark.parametrize("path", ["/slow", "/unsized/slow"])
+def test_an_endless_response_times_out(tmp_path: Path, path: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The deadline passes as soon as the response has begun, however long the connection took."""
+    deadlines_s = []
 
-        def left_after(timeout_ms: int) -> str:
-            with pytest.raises(JwksFetchError) as left:
-                fetch_jwks(server.url + "/slow", timeout_ms, server.ca_path)
-            return str(left.value)
+    class EarlyTimer(threading.Timer):
+        def run(self) -> None:
+            deadlines_s.append(self.interval)
+            wait_until(server.trickling.is_set)
+            self.function(*self.args)
 
-        # Where the machine stalls, the shortest time may be over before the server has begun.
-        assert any("or timed out" in left_after(timeout_ms) for timeout_ms in (500, 5_000, 20_000))
+    monkeypatch.setattr(threading, "Timer", EarlyTimer)
+    with KeyServer(tmp_path, b"") as server, pytest.raises(JwksFetchError, match="or timed out"):
+        fetch_jwks(server.url + path, 60_000, server.ca_path)
+    assert deadlines_s == [60]
 
 
 def test_a_ca_without_key_usage_is_trusted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
