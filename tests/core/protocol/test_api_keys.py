@@ -105,6 +105,7 @@ def test_api_version_ranges_equal_those_of_kafka() -> None:
     assert all(api.key == key for key, api in APIS.items())
 
 
+@pytest.mark.external
 def test_apis_are_served_by_the_listeners_that_kafka_has_them_on() -> None:
     theirs = kafka_definitions.need()
     for api in APIS.values():

@@ -12,6 +12,7 @@ from moldau.core.protocol.messages.fetch import FetchResponse
 from tests.support.wire import kafka_definitions, message_values
 
 
+@pytest.mark.external
 @pytest.mark.parametrize("cls", message_values.WIRE, ids=lambda cls: cls.__name__)
 def test_each_message_schema_equals_the_kafka_definition(cls: type[Any]) -> None:
     assert kafka_definitions.differences(cls, kafka_definitions.need()[cls.__name__]) == []
@@ -22,6 +23,7 @@ def test_every_api_has_its_request_and_response_declared() -> None:
     assert {cls for cls in message_values.WIRE if cls.__name__.endswith(("Request", "Response"))} == spoken
 
 
+@pytest.mark.external
 @pytest.mark.parametrize(
     ("path", "key", "value"),
     [

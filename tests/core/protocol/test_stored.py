@@ -8,6 +8,8 @@ import pytest
 
 from tests.support.wire import kafka_definitions, message_values
 
+pytestmark = pytest.mark.external
+
 
 @pytest.mark.parametrize("cls", message_values.STORED, ids=lambda cls: cls.__name__)
 def test_each_stored_schema_equals_the_kafka_definition(cls: type[Any]) -> None:

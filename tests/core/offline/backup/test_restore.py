@@ -14,6 +14,7 @@ from moldau.core.offline.backup import restore
 from moldau.core.offline.backup.creation import back_up
 from moldau.core.offline.backup.restore import restore_folder, restore_stream
 from moldau.core.offline.backup.targets import MANIFEST, FolderTarget, TarTarget
+from tests.support import requirements
 from tests.support.brokers.in_process import InProcessBroker
 
 
@@ -135,8 +136,10 @@ def test_a_failed_restore_leaves_nothing(tmp_path: Path, data: list[str], monkey
     assert [os.listdir(target) for target in targets] == [[], []]
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root gives files away")
+@pytest.mark.external
 def test_files_belong_to_whom_the_directory_belongs_to(tmp_path: Path, data: list[str]) -> None:
+    if os.geteuid() != 0:
+        requirements.unavailable("root, to change the owner of a file")
     back_up(data, FolderTarget(f"{tmp_path}/backup"))
     targets = [f"{tmp_path}/x", f"{tmp_path}/y"]
     for target in targets:

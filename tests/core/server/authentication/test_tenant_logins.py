@@ -30,7 +30,7 @@ from moldau.core.server.config.oauth_config import CALLBACK_HANDLER_KEY, UNSIGNE
 from moldau.core.server.dispatch.forwarding import pack_principal
 from moldau.security import acl_text
 from moldau.security.sasl.scram import ScramMechanism
-from tests.support import peer
+from tests.support import peer, requirements
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
 from tests.support.security import certificates
@@ -230,6 +230,7 @@ def test_group_acls_and_suspension_apply_on_every_broker(tmp_path: Path) -> None
 
 @pytest.mark.external
 def test_kafka_reads_a_forwarded_principal_with_groups() -> None:
+    requirements.need_peer()
     ctx: Any = SimpleNamespace(principal="User:dana", by_token=False, principal_groups=frozenset({"Group:devs"}))
     packed = pack_principal(ctx)
     assert b"Group:devs" in packed

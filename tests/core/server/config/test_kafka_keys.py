@@ -8,7 +8,7 @@ import subprocess
 import pytest
 
 from moldau.core.server.config import kafka_keys
-from tests.support import peer
+from tests.support import peer, requirements
 
 
 def test_the_key_sets_are_disjoint() -> None:
@@ -60,8 +60,7 @@ def test_dynamic_and_security_keys_are_classified() -> None:
 
 @pytest.mark.external
 def test_public_names_are_those_of_the_peer() -> None:
-    if (missing := peer.missing()) is not None:
-        pytest.skip(f"needs {missing}")
+    requirements.need_peer()
     done = subprocess.run(peer.java("kafka.server.KafkaConfig"), capture_output=True, text=True, check=True, timeout=60)
     assert set(re.findall(r'<h4><a id="([^"]+)"', done.stdout)) == kafka_keys.PUBLIC | _DYNAMIC_ONLY
 

@@ -14,6 +14,7 @@ from cryptography.hazmat.primitives import serialization
 from moldau.core.base.errors import ConfigError
 from moldau.core.server.config.tls_config import tls_settings
 from moldau.core.server.network.tls_context import SUITES_OF_1_3, make_client_context, make_context, openssl_name, read
+from tests.support import requirements
 from tests.support.security.certificates import OURS, authority, issued
 
 SETTINGS = tls_settings({"ssl.keystore.type": "PEM", "ssl.keystore.location": "/k"}, "S", sasl=False)
@@ -111,10 +112,11 @@ def test_an_empty_location_reads_as_no_bytes() -> None:
     assert read("") == b""
 
 
+@pytest.mark.external
 def test_iana_cipher_names_map_to_openssl_names() -> None:
     """Every pair that OpenSSL itself names both ways, but for those that no broker would offer."""
     offered = "ALL:!aNULL:!aDSS:!ARIA:!CAMELLIA:!AESCCM8"
-    command = ["openssl", "ciphers", "-stdname", offered]
+    command = [requirements.need("openssl"), "ciphers", "-stdname", offered]
     listed = subprocess.run(command, capture_output=True, text=True, check=True).stdout
     pairs = [(line.split()[0], line.split()[2]) for line in listed.splitlines()]
     common = [pair for pair in pairs if not re.search("PSK|SRP", pair[0]) and pair[0] not in SUITES_OF_1_3]
