@@ -30,7 +30,6 @@ SELECTION = [
 OF_THE_REAL_CLUSTER = [
     f"{PROTOCOL}admin_clients.py::test_confluent_elects_and_describes_the_cluster",
     f"{PROTOCOL}admin_clients.py::test_kafka_python_describes_the_quorum",
-    f"{COMMANDS}java_admin.py::test_the_java_tools_describe_the_cluster_and_its_quorum",
     f"{COMMANDS}java_admin.py::test_kafkas_feature_tool_describes_and_upgrades_features",
     f"{COMMANDS}config_tools.py::test_kafka_python_lists_the_dynamic_broker_configs",
     f"{COMMANDS}config_tools.py::test_kafka_configs_alters_brokers_and_groups",
