@@ -20,7 +20,8 @@ from moldau.client.reassignment.reassignments import encode_plan, list_reassignm
 from moldau.client.reassignment.throttle import FOLLOWERS, LEADERS, rates, replica_lists
 from moldau.core.protocol.messages.describe_log_dirs import DescribeLogDirsRequest, DescribeLogDirsResponse
 from tests.support import requirements
-from tests.support.brokers.cluster import Cluster, KafkaCluster, Nodes
+from tests.support.brokers.cluster import KafkaCluster, Nodes
+from tests.support.brokers.threaded_broker import ThreadedCluster
 from tests.support.cli.commands import Commands
 from tests.support.waiting import wait_until
 
@@ -36,7 +37,7 @@ SETTINGS = {"auto.leader.rebalance.enable": "false", "replica.fetch.max.bytes": 
 def cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Nodes[Any]]:
     if request.param == "kafka":
         requirements.need_peer()
-    kind = KafkaCluster if request.param == "kafka" else Cluster
+    kind = KafkaCluster if request.param == "kafka" else ThreadedCluster
     nodes: Nodes[Any] = kind(tmp_path, SETTINGS)
     try:
         nodes.start()

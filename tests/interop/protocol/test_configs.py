@@ -25,7 +25,7 @@ from moldau.core.protocol.messages.list_config_resources import (
     ListConfigResourcesResponse,
 )
 from moldau.core.server.config.node_config import options
-from tests.support.brokers.broker_under_test import chosen, chosen_name
+from tests.support.brokers.broker_under_test import chosen_name, chosen_on_thread
 from tests.support.brokers.process import BrokerProcess
 from tests.support.waiting import wait_until
 from tests.support.wire import simple_requests
@@ -331,7 +331,7 @@ def test_a_logger_level_can_be_changed(wire: Wire) -> None:
 
 @pytest.mark.slow
 def test_settings_outlive_a_restart(tmp_path: Path) -> None:
-    with chosen(tmp_path, {"message.max.bytes": "900000"}) as broker:
+    with chosen_on_thread(tmp_path, {"message.max.bytes": "900000"}) as broker:
         with Wire(broker.host, broker.port) as wire:
             name = simple_requests.new_topic(wire, retention_ms="5").name
             assert set_one(wire, TOPIC, name, "segment.ms", "6") == (0, None)

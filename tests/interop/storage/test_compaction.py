@@ -9,7 +9,7 @@ from pathlib import Path
 import confluent_kafka
 import pytest
 
-from tests.support.brokers.broker_under_test import chosen
+from tests.support.brokers.broker_under_test import chosen_on_thread
 from tests.support.brokers.process import BrokerProcess
 from tests.support.clients.libraries import CODECS
 from tests.support.waiting import wait_until
@@ -39,7 +39,7 @@ Model = dict[bytes, bytes | None]
 
 @pytest.fixture(scope="module")
 def compacting(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
-    with chosen(tmp_path_factory.mktemp("compacting"), SETTINGS) as running:
+    with chosen_on_thread(tmp_path_factory.mktemp("compacting"), SETTINGS) as running:
         yield running
 
 

@@ -35,9 +35,8 @@ from moldau.core.protocol.messages.list_offsets import (
 )
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from tests.support import peer, requirements
-from tests.support.brokers.broker_under_test import chosen, chosen_name
+from tests.support.brokers.broker_under_test import chosen_on_thread
 from tests.support.brokers.process import BrokerProcess
-from tests.support.brokers.threaded_broker import ThreadedBroker
 from tests.support.log.log_batches import make_batch
 from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
@@ -47,9 +46,9 @@ PARTITIONS = 4
 
 
 def with_two_directories(directory: Path) -> BrokerProcess:
-    """Return the broker under test, not yet started. Moldau runs on a thread."""
+    """Return the broker under test, not yet started."""
     settings = {"log.dirs": f"{directory}/a,{directory}/b", "metadata.log.dir": f"{directory}/data"}
-    return (ThreadedBroker if chosen_name() == ThreadedBroker.name else chosen)(directory, settings)
+    return chosen_on_thread(directory, settings)
 
 
 def answers(wire: Wire, topic: Topic) -> list[tuple[object, ...]]:

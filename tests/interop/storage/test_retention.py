@@ -16,7 +16,7 @@ from moldau.core.protocol.messages.list_offsets import (
     ListOffsetsResponse,
     ListOffsetsTopic,
 )
-from tests.support.brokers.broker_under_test import chosen
+from tests.support.brokers.broker_under_test import chosen_on_thread
 from tests.support.brokers.process import BrokerProcess
 from tests.support.log.log_batches import make_batch
 from tests.support.waiting import wait_until
@@ -35,7 +35,7 @@ CONFIGS = {
 
 @pytest.fixture(scope="module")
 def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
-    with chosen(tmp_path_factory.mktemp("retention"), CONFIGS) as running:
+    with chosen_on_thread(tmp_path_factory.mktemp("retention"), CONFIGS) as running:
         yield running
 
 

@@ -18,6 +18,7 @@ from tests.support import requirements
 from tests.support.brokers.earlier_releases import source_of
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.process import BrokerProcess
+from tests.support.brokers.threaded_broker import ThreadedBroker
 from tests.support.log.versioned_batches import versioned_batch
 from tests.support.peer import ApacheKafka
 from tests.support.waiting import wait_until
@@ -48,7 +49,7 @@ def continue_streams(broker: BrokerProcess, topic: Topic, version: int) -> None:
 @pytest.mark.slow
 def test_the_index_follows_a_move_and_is_part_of_a_backup(tmp_path: Path) -> None:
     roots = [tmp_path / "data", tmp_path / "more"]
-    with MoldauBroker(tmp_path, {"log.dirs": ",".join(map(str, roots))}) as broker:
+    with ThreadedBroker(tmp_path, {"log.dirs": ",".join(map(str, roots))}) as broker:
         topic = filled(broker)
         wait_until(lambda: any(runs(root, topic) for root in roots), "a run is written")
         (target,) = [root for root in roots if not runs(root, topic)]
@@ -67,7 +68,7 @@ def test_the_index_follows_a_move_and_is_part_of_a_backup(tmp_path: Path) -> Non
     assert (
         run(["restore", f"{tmp_path}/backup", f"--data-dir={again[0]}", "-X", f"log.dirs={again[0]},{again[1]}"]) == 0
     )
-    with MoldauBroker(tmp_path / "restored", {"log.dirs": ",".join(map(str, again))}) as restored:
+    with ThreadedBroker(tmp_path / "restored", {"log.dirs": ",".join(map(str, again))}) as restored:
         continue_streams(restored, topic, 3)
     assert " 1002 records replayed" in restored.log_path.read_text()
 

@@ -12,6 +12,7 @@ from tests.support import requirements
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.process import BrokerProcess
 from tests.support.brokers.tenant_broker import TenantBroker, TenantCluster
+from tests.support.brokers.threaded_broker import ThreadedBroker
 from tests.support.peer import ApacheKafka
 
 KINDS: dict[str, type[BrokerProcess]] = {
@@ -28,3 +29,8 @@ def chosen(directory: Path, configs: dict[str, str] | None = None) -> BrokerProc
     if chosen_name() == ApacheKafka.name:
         requirements.need_peer()
     return KINDS[chosen_name()](directory, configs)
+
+
+def chosen_on_thread(directory: Path, configs: dict[str, str] | None = None) -> BrokerProcess:
+    """Like `chosen`, but Moldau runs on a thread. This is cheaper for a test that does not kill its broker."""
+    return (ThreadedBroker if chosen_name() == MoldauBroker.name else chosen)(directory, configs)
