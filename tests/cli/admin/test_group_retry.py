@@ -3,7 +3,6 @@
 import random
 import shutil
 import time
-from itertools import product
 
 import pytest
 
@@ -264,16 +263,9 @@ def test_dead_letters_that_reuse_truncated_offsets_are_queued(tmp_path, capsys, 
         assert records(moldau, "jobs", "%v") == list(("abca" if was_reset else "abc") + new)
 
 
-@pytest.mark.parametrize(
-    ("copy", "fails_while_open", "commits"),
-    [
-        ("true", True, False),
-        ("false", True, True),
-        pytest.param("true", True, True, marks=pytest.mark.prove),
-        pytest.param("false", True, False, marks=pytest.mark.prove),
-        *product(["true", "false"], [False], [True, False]),
-    ],
-)
+@pytest.mark.parametrize("copy", ["true", "false"])
+@pytest.mark.parametrize("fails_while_open", [True, False])
+@pytest.mark.parametrize("commits", [True, False])
 def test_a_job_is_queued_only_if_its_transaction_is_committed(moldau, queue, copy, fails_while_open, commits):
     queue.configure({COPY: copy})
     producer = open_transaction(moldau, queue)
