@@ -12,6 +12,7 @@ from tests.support import public_surface
 from tests.support.brokers import earlier_releases
 
 ROOT = Path(__file__).parent.parent
+RELEASE_0_4 = "02a73a0ec"
 
 pytestmark = pytest.mark.slow
 
@@ -30,7 +31,7 @@ def today():
     return surface(ROOT)
 
 
-@pytest.fixture(scope="module", params=earlier_releases.RELEASES)
+@pytest.fixture(scope="module", params=[*earlier_releases.RELEASES, RELEASE_0_4])
 def released(request, tmp_path_factory):
     return surface(earlier_releases.source_of(request.param, tmp_path_factory.mktemp("released")))
 

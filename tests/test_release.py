@@ -119,7 +119,7 @@ def contents(wheel: Path) -> dict[str, bytes]:
         return {name: archive.read(name) for name in archive.namelist()}
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_the_sdist_builds_the_very_same_wheel(sdist: Path, wheel: Path, tmp_path: Path) -> None:
     with tarfile.open(sdist) as archive:
         safely = {"filter": "data"} if hasattr(tarfile, "data_filter") else {}  # early releases of 3.11 have none
@@ -129,6 +129,19 @@ def test_the_sdist_builds_the_very_same_wheel(sdist: Path, wheel: Path, tmp_path
     assert again.name == wheel.name == f"moldau-{moldau.__version__}-py3-none-any.whl"
     assert contents(again) == contents(wheel)
     assert again.read_bytes() == wheel.read_bytes(), "the build is not reproducible"
+
+
+@pytest.mark.slow
+def test_the_wheel_holds_the_package_and_nothing_else(wheel: Path) -> None:
+    with zipfile.ZipFile(wheel) as archive:
+        names = archive.namelist()
+    modules = {str(path.relative_to(ROOT)) for path in (ROOT / "moldau").rglob("*.py")}
+    info = f"moldau-{moldau.__version__}.dist-info/"
+    templates = (ROOT / "moldau" / "cli" / "platform" / "templates").rglob("*.*")
+    projects = {str(path.relative_to(ROOT)) for path in templates if path.suffix != ".pyc"}
+    assert modules | projects | {"moldau/py.typed"} <= set(names)
+    assert {name for name in names if not name.startswith(("moldau/", info))} == set()
+    assert f"{info}licenses/LICENSE" in names
 
 
 @pytest.mark.slow
@@ -155,6 +168,11 @@ def test_metadata_is_what_an_index_takes(wheel: Path, sdist: Path) -> None:
     assert metadata.description == (ROOT / "README.md").read_text()
     assert metadata.requires_python == PYPROJECT["project"]["requires-python"]
     assert sorted(metadata.provides_extra or []) == sorted(PYPROJECT["project"]["optional-dependencies"])
+    base = [requirement for requirement in metadata.requires_dist or [] if "extra ==" not in str(requirement)]
+    assert len(base) == len(PYPROJECT["project"]["dependencies"])
+    scripts = next(data for name, data in files.items() if name.endswith(".dist-info/entry_points.txt"))
+    assert b"moldau = moldau.__main__:main" in scripts
+    assert b"moldau = moldau.testing.plugin" in scripts
     with tarfile.open(sdist) as archive:
         info = archive.extractfile(f"moldau-{moldau.__version__}/PKG-INFO")
         assert info is not None
@@ -168,7 +186,7 @@ def test_the_artifacts_contain_no_stray_files_or_private_data(wheel: Path, sdist
     with tarfile.open(sdist) as archive:
         members = archive.getmembers()
         base = f"moldau-{moldau.__version__}/"
-        assert {member.name.removeprefix(base).split("/")[0] for member in members} <= IN_SDIST
+        assert {member.name.removeprefix(base).split("/")[0] for member in members} == IN_SDIST
         assert all(member.isfile() for member in members), "links and devices do not travel"
         inside = {member.name: archive.extractfile(member) for member in members}
         texts = {name: file.read() for name, file in inside.items() if file is not None}

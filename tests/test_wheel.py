@@ -1,15 +1,11 @@
-"""What a user installs: the wheel and sdist, their contents and metadata, and the wheel in an empty environment."""
+"""What a user installs: the wheel in an empty environment. Its contents are checked in test_release.py."""
 
 from __future__ import annotations
 
 import json
 import subprocess
 import sys
-import tarfile
-import tomllib
 import venv
-import zipfile
-from email.parser import Parser
 from pathlib import Path
 
 import pytest
@@ -19,10 +15,9 @@ from tests.support import requirements
 from tests.support.brokers.process import clean_environment
 
 ROOT = Path(__file__).parent.parent
-PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 LINES = 500
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external  # it needs a package index
 
 
 def run(command: list[str], cwd: Path = ROOT) -> str:
@@ -35,54 +30,11 @@ def run(command: list[str], cwd: Path = ROOT) -> str:
 
 
 @pytest.fixture(scope="module")
-def built(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A folder with the wheel and the sdist; the wheel is built from the sdist, as an index would have it."""
+def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     folder = tmp_path_factory.mktemp("dist")
-    run([sys.executable, "-m", "build", "--no-isolation", "--outdir", str(folder), str(ROOT)])
-    return folder
-
-
-@pytest.fixture(scope="module")
-def wheel(built: Path) -> Path:
-    (found,) = built.glob("moldau-*.whl")
+    run([sys.executable, "-m", "build", "--no-isolation", "--wheel", "--outdir", str(folder), str(ROOT)])
+    (found,) = folder.glob("moldau-*.whl")
     return found
-
-
-def test_the_wheel_holds_the_package_and_nothing_else(wheel: Path) -> None:
-    with zipfile.ZipFile(wheel) as archive:
-        names = archive.namelist()
-    modules = {str(path.relative_to(ROOT)) for path in (ROOT / "moldau").rglob("*.py")}
-    info = f"moldau-{moldau.__version__}.dist-info/"
-    templates = (ROOT / "moldau" / "cli" / "platform" / "templates").rglob("*.*")
-    projects = {str(path.relative_to(ROOT)) for path in templates if path.suffix != ".pyc"}
-    assert modules | projects | {"moldau/py.typed"} <= set(names)
-    assert {name for name in names if not name.startswith(("moldau/", info))} == set()
-    assert f"{info}licenses/LICENSE" in names
-
-
-def test_the_metadata_says_what_the_project_says(wheel: Path) -> None:
-    with zipfile.ZipFile(wheel) as archive:
-        (name,) = [name for name in archive.namelist() if name.endswith(".dist-info/METADATA")]
-        metadata = Parser().parsestr(archive.read(name).decode())
-        (entry_points,) = [name for name in archive.namelist() if name.endswith("entry_points.txt")]
-        scripts = archive.read(entry_points).decode()
-    assert (metadata["Name"], metadata["Version"]) == ("moldau", moldau.__version__)
-    assert metadata["License-Expression"] == "Apache-2.0"
-    assert metadata["Requires-Python"] == PROJECT["requires-python"]
-    assert set(metadata.get_all("Provides-Extra") or []) == set(PROJECT["optional-dependencies"])
-    base = [line for line in metadata.get_all("Requires-Dist") or [] if "extra ==" not in line]
-    assert len(base) == len(PROJECT["dependencies"])
-    assert "moldau = moldau.__main__:main" in scripts
-    assert "moldau = moldau.testing.plugin" in scripts
-    assert (metadata.get_payload() or "") != ""
-
-
-def test_the_sdist_can_be_built_from(built: Path) -> None:
-    (sdist,) = built.glob("moldau-*.tar.gz")
-    with tarfile.open(sdist) as archive:
-        names = {name.partition("/")[2] for name in archive.getnames()}
-    assert {"pyproject.toml", "README.md", "LICENSE", "CHANGELOG.md", "moldau/__init__.py"} <= names
-    assert [name for name in names if name.startswith((".venv", "tests", "bench"))] == []
 
 
 @pytest.fixture(scope="module")

@@ -10,6 +10,7 @@ from decimal import Decimal
 import duckdb
 
 from moldau.streams import App, TestDriver
+from tests.support.scale import proving
 
 START = datetime(2024, 3, 31, 0, 58, tzinfo=UTC)  # Europe changes its clocks two minutes later
 COLUMNS = {
@@ -73,7 +74,11 @@ def current_rows(records):
     return [each.decode() for each in rows.values() if each is not None]
 
 
-def view_rows(app, events, *, partitions=2, commit_every=9, edited=None):
+# Commits take most of the time. With 25 of 60 events, one comes before the restart and one after it.
+COMMIT_EVERY = 9 if proving() else 25
+
+
+def view_rows(app, events, *, partitions=2, commit_every=COMMIT_EVERY, edited=None):
     """Run a program with one restart, let all windows close, and return the rows of `v` as JSON texts.
 
     The restart rebuilds for the program `edited`, if there is one.
@@ -147,7 +152,7 @@ def assert_same_rows(db, query, texts):
     return expected.total()
 
 
-def check_query(query, expected=None, *, setup="", seed=1, count=60, partitions=2, commit_every=9):
+def check_query(query, expected=None, *, setup="", seed=1, count=60, partitions=2, commit_every=COMMIT_EVERY):
     """Return the number of rows. `expected` is DuckDB's query if it differs; `setup` has views, or SET TimeZone."""
     events = list(changes(seed, count))
     rows = view_rows(view_app(query, setup), events, partitions=partitions, commit_every=commit_every)

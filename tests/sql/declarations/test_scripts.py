@@ -95,7 +95,8 @@ def test_a_view_has_the_rows_of_its_continuous_query(database, query):
         app = view_app(query)
     with database.query(f"CREATE MATERIALIZED VIEW v AS {query}; FROM v") as result, duckdb.connect() as engine:
         engine.register("stored_rows", result.to_arrow())
-        assert assert_same_rows(engine, "FROM stored_rows", view_rows(app, EVENTS)) > 3
+        continuous = view_rows(app, EVENTS, partitions=1, commit_every=len(EVENTS))
+        assert assert_same_rows(engine, "FROM stored_rows", continuous) > 3
 
 
 @pytest.mark.parametrize("condition", ["USING (id, since)", "ON o.id = p.id AND p.since <= o.since"])

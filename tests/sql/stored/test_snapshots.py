@@ -14,7 +14,7 @@ from moldau.sql.topics.log import TopicLog
 from moldau.sql.topics.snapshots import _Partitions
 from moldau.sql.topics.transaction_tail import TransactionTail
 from moldau.testing import ThreadedBroker
-from tests.support.brokers.cluster import Cluster
+from tests.support.brokers.threaded_broker import ThreadedCluster
 from tests.support.stored_topics import Sent, Topics
 
 pytestmark = pytest.mark.slow
@@ -117,8 +117,9 @@ def test_a_tail_trusts_only_transactions_that_write_again(log: str, outcome) -> 
     assert (tail.end, tail.skipped, state) == outcome
 
 
+@pytest.mark.large
 def test_an_offline_partition_fails_only_the_scans_that_need_it(tmp_path) -> None:
-    with Cluster(tmp_path) as cluster:
+    with ThreadedCluster(tmp_path) as cluster:
         topic = Topics(cluster.bootstrap).new([Sent({"n": n}, partition=n) for n in range(3)], 3)
         cluster.leader(topic, 1).stop()
         with sql.connect(cluster.bootstrap) as database:

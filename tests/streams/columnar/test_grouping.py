@@ -18,6 +18,7 @@ from moldau.streams.columnar import grouping
 from moldau.streams.columnar.grouping import find_groups, first_rows, groups_of, sort_order, sorted_by
 from moldau.streams.columnar.keys import group_keys
 from moldau.streams.columnar.serde import key_of
+from tests.support.scale import seed_range
 
 pytestmark = pytest.mark.slow  # it compiles kernels
 
@@ -33,7 +34,7 @@ VALUES: list[list[Any]] = [
 ]
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", seed_range("groupings", test=15, prove=1000))
 def test_groups_and_order_are_those_of_polars(seed: int) -> None:
     rng = random.Random(seed)
     frame = pl.DataFrame({str(at): rng.choices(rng.choice(VALUES), k=4000) for at in range(rng.randint(1, 3))})
@@ -44,7 +45,7 @@ def test_groups_and_order_are_those_of_polars(seed: int) -> None:
     assert sorted_by(distinct, distinct.columns).equals(distinct.sort(distinct.columns))
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", seed_range("groupings", test=15, prove=1000))
 def test_runs_and_small_ranges_have_the_groups_keys_and_extremes_of_single_rows(seed: int) -> None:
     rng, numbers = random.Random(seed), np.random.default_rng(seed)
     ranges = [[-1, 0, 1], [(1 << 63) - 2, (1 << 63) - 1], list(range(900))]

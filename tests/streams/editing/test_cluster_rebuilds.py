@@ -11,6 +11,7 @@ from datetime import timedelta
 
 import pytest
 
+from moldau.cli.main import run
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
@@ -124,26 +125,27 @@ def test_records_on_their_way_get_their_results_once(cluster) -> None:
     assert sorted(cluster.output("cents")) == [("a", 10), ("b", 200), ("c", 20), ("d", 300), ("e", 7)]
 
 
-def test_the_advised_command_works_also_after_a_kill(cluster, tmp_path) -> None:
-    def moldau(*words: str) -> subprocess.CompletedProcess:
-        return subprocess.run([sys.executable, "-m", *words], capture_output=True, text=True, cwd=tmp_path, check=False)
-
+def test_the_advised_command_works_also_after_a_kill(cluster, tmp_path, monkeypatch, capsys) -> None:
+    for tuning in ("keep_freed_memory", "reduce_gc_frequency"):  # they would outlast the test
+        monkeypatch.setattr(f"moldau.streams.runtime.process.{tuning}", lambda: None)
+    monkeypatch.syspath_prepend(tmp_path)
     cluster.run(large(0))
-    (tmp_path / "job.py").write_text(
+    (tmp_path / "edited_job.py").write_text(
         "import msgspec\nfrom moldau.streams import App, col, sum\n"
         "class Row(msgspec.Struct):\n    bank: str\n    cents: int\n"
         "app = App('test')\nrows = app.table('in', value=Row).filter(col('cents') > 100)\n"
         "rows.group_by('bank').aggregate('large', cents=sum('cents')).to('out')\n"
     )
-    target = ["job:app", "-b", cluster.connection.bootstrap]
-    rows = [line.split()[:2] for line in moldau("moldau", "streams", "diff", *target).stdout.splitlines()]
+    target = ["edited_job:app", "-b", cluster.connection.bootstrap]
+    run(["streams", "diff", *target])
+    rows = [line.split()[:2] for line in capsys.readouterr().out.splitlines()]
     assert rows[1:3] == [["in-table", "keep"], ["large", "rebuild"]]
-    advised = shlex.split(moldau("moldau", "streams", "run", *target, "--once").stderr.split("`")[1])
+    assert run(["streams", "run", *target, "--once", "--http", ""]) != 0
+    advised = shlex.split(capsys.readouterr().err.split("`")[1])
     with subprocess.Popen([sys.executable, "-m", *advised], stderr=subprocess.PIPE, cwd=tmp_path) as process:
         assert any(b"storing the new state" in line for line in process.stderr)
         process.kill()
-    again = moldau(*advised)
-    assert again.returncode == 0, again.stderr
+    assert run(advised[1:]) == 0
     assert dict(cluster.output("cents")) == {"x": 200, "y": None, "z": 300}
 
 

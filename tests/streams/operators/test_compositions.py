@@ -250,7 +250,7 @@ def feed(program, driver, partitions):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seed_range("compositions", test=6, prove=300))
+@pytest.mark.parametrize("seed", seed_range("compositions", test=3, prove=300))
 def test_a_chain_of_operators_equals_plain_loops(seed):
     rng = random.Random(seed)
     key, names = rng.choice(list(KEYS)), numbers()

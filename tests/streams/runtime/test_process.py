@@ -54,7 +54,7 @@ def ask(address: str, path: str) -> Any:
         return error.code
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_any_process_answers_for_all(tmp_path: Path) -> None:
     words = [f"w{number}" for number in range(20)]
     with ExitStack() as stack:

@@ -18,6 +18,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from tests.streams.brokers import small_broker
 from tests.streams.runtime.test_process import ask
+from tests.support import requirements
 from tests.support.brokers.ports import free_port
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
@@ -40,11 +41,13 @@ app.stream("lines", value=str).map(checked).group_by("value").aggregate("counts"
 
 
 def is_alive(pid: int) -> bool:
-    listed = subprocess.run(["ps", "-o", "stat=", "-p", str(pid)], capture_output=True, text=True, check=False)
+    listed = subprocess.run(
+        [requirements.need("ps"), "-o", "stat=", "-p", str(pid)], capture_output=True, text=True, check=False
+    )
     return listed.stdout.strip()[:1] not in ("", "Z")
 
 
-@pytest.mark.prove
+@pytest.mark.large
 def test_two_processes_share_the_work_one_status_and_one_exit(tmp_path: Path) -> None:
     (tmp_path / "words.py").write_text(PROGRAM)
     with small_broker(tmp_path / "broker") as broker:

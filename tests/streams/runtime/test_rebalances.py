@@ -188,7 +188,7 @@ def test_added_partitions_never_split_a_count(by_key: bool, tmp_path: Path) -> N
                 assert [row["n"] for row in program.app.view("counts").rows()] == [10] * 20
 
 
-@pytest.mark.slow
+@pytest.mark.large
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(
     "kind",

@@ -32,7 +32,7 @@ CALLS = {
 @pytest.mark.parametrize("calls", CALLS)
 def test_functions_equal_duckdb(calls, source):
     columns = ", ".join(f"{call} AS c{number}" for number, call in enumerate(CALLS[calls].split(";")))
-    assert check_query(f"SELECT g, {columns} FROM ({SOURCES[source]}) GROUP BY g", commit_every=20, partitions=1)
+    assert check_query(f"SELECT g, {columns} FROM ({SOURCES[source]}) GROUP BY g", partitions=1)
 
 
 @pytest.mark.parametrize(
@@ -45,7 +45,7 @@ def test_functions_equal_duckdb(calls, source):
     ],
 )
 def test_groups_equal_duckdb(query):
-    assert check_query(query, commit_every=20)
+    assert check_query(query)
 
 
 def test_estimates_are_close_and_fit_their_type():
@@ -72,7 +72,6 @@ def test_an_unsupported_function_is_rejected_at_its_place():
         view_app("SELECT\n  approx_top_k(item, 3) AS top FROM bids")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("total", ["sum({})", "sum(DISTINCT {})", "sum({}) OVER ()"])
 def test_a_sum_beyond_64_bits_fails_with_advice_that_works(total):
     def result(value):
@@ -86,7 +85,6 @@ def test_a_sum_beyond_64_bits_fails_with_advice_that_works(total):
     assert result("price::DECIMAL(38, 0)") == (1 << 63) + 1
 
 
-@pytest.mark.slow
 def test_a_correlated_aggregate_without_rows_has_its_empty_value():
     assert check_query(
         "SELECT (SELECT regr_count(price, seq) + entropy(price) FROM bids WHERE item = id AND price > 99) n FROM items",

@@ -20,7 +20,7 @@ EDITS |= {"'a'": "'b'", "LEFT JOIN": "JOIN", "FULL": "LEFT", ".price": ".seq", "
 EXTREMES = (-(2**63), 2**63 - 1, 2**62, 2**53 + 1, -(2**31), -1, 0, 7)
 
 
-@pytest.mark.parametrize("seed", seed_range("sql_queries", test=25, prove=3000))
+@pytest.mark.parametrize("seed", seed_range("sql_queries", test=6, prove=3000))
 def test_a_random_query_equals_duckdb(seed):
     rng = random.Random(seed)
     query = QueryGenerator(rng).query(rng.randint(1, 3))
@@ -29,7 +29,7 @@ def test_a_random_query_equals_duckdb(seed):
     check_query(query, for_duckdb(query), setup=f"SET TimeZone = '{rng.choice(ZONES)}'", seed=seed, **options)
 
 
-@pytest.mark.parametrize("seed", seed_range("sql_overflows", test=10, prove=1000))
+@pytest.mark.parametrize("seed", seed_range("sql_overflows", test=6, prove=1000))
 def test_a_record_fails_exactly_where_duckdb_overflows_or_divides_by_zero(seed):
     rng = random.Random(seed)
     generator, columns = QueryGenerator(rng), {**COLUMNS["bids"], "int": ["price"]}
@@ -52,7 +52,7 @@ def test_a_record_fails_exactly_where_duckdb_overflows_or_divides_by_zero(seed):
     assert written + driver.dropped.get("broken", 0) == len(events)
 
 
-@pytest.mark.parametrize("seed", seed_range("sql_edits", test=8, prove=1000))
+@pytest.mark.parametrize("seed", seed_range("sql_edits", test=2, prove=1000))
 def test_a_rebuild_follows_a_random_edit(seed):
     rng, places = random.Random(seed), []
     while not places:

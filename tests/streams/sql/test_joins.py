@@ -22,10 +22,12 @@ QUERIES = [
     PAIRS.format("FULL", f"b.item = a.item AND {NEAR} AND b.price > a.amount"),
     "SELECT b.seq, a.placed FROM bids b ASOF JOIN asks a USING (item, placed)",
     "SELECT id, name, country FROM items LEFT JOIN sellers ON seller = name AND stock >= rating",
+    PAIRS.format("ASOF LEFT", "b.item = a.item AND b.seq < a.seq AND b.price > 0 AND a.amount > 0"),
+    "SELECT seq FROM bids b SEMI JOIN asks a USING (item)",
+    "SELECT seq FROM bids b ASOF ANTI JOIN asks a USING (item, placed)",
 ]
 MORE_QUERIES = [
     PAIRS.format("LEFT", "b.item IS NOT DISTINCT FROM a.item AND b.price > 0"),
-    PAIRS.format("ASOF LEFT", "b.item = a.item AND b.seq < a.seq AND b.price > 0 AND a.amount > 0"),
     f"SELECT item, window_start, b.n, a.n AS m {WINDOWS.format('LEFT')}",
     *(
         query
@@ -47,8 +49,6 @@ MORE_QUERIES = [
     PAIRS.format("FULL", "false"),
     "SELECT count(*) AS n FROM items, sellers",
     "SELECT b.seq, c.tags FROM bids b JOIN bids c USING (tags)",
-    "SELECT seq FROM bids b SEMI JOIN asks a USING (item)",
-    "SELECT seq FROM bids b ASOF ANTI JOIN asks a USING (item, placed)",
     "SELECT b.seq, a.placed FROM bids b ASOF LEFT JOIN asks a ON a.placed < b.placed",
     "SELECT id, fee FROM items ASOF LEFT JOIN bids ON stock >= fee",
     "SELECT seq, id FROM bids ASOF JOIN items ON item >= id",
@@ -76,7 +76,7 @@ def check(query, **options):
 
 @pytest.mark.parametrize("query", QUERIES)
 def test_a_join_equals_duckdb(query):
-    assert check(query, commit_every=15)
+    assert check(query)
 
 
 @pytest.mark.prove

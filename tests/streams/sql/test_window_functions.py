@@ -5,6 +5,7 @@ import random
 import pytest
 
 from moldau.streams.sql.syntax.errors import SqlError
+from tests.support.scale import seed_range
 from tests.support.sql_views import check_query, view_app
 
 MINUTES = "tumble(bids, placed, INTERVAL '1 minute')"
@@ -76,9 +77,7 @@ def random_query(rng):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "seed", [*range(10), *(pytest.param(seed, marks=pytest.mark.prove) for seed in range(10, 150))]
-)
+@pytest.mark.parametrize("seed", seed_range("sql_frames", test=3, prove=1000))
 def test_random_frames_equal_duckdb(seed):
     check_query(random_query(random.Random(seed)), seed=seed, count=80, commit_every=5)
 

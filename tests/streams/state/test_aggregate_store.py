@@ -35,7 +35,7 @@ def summed(frames: Sequence[pl.DataFrame]) -> pl.DataFrame:
 
 
 @pytest.mark.slow
-@settings(max_examples=examples(20), deadline=None)
+@settings(max_examples=examples(10), deadline=None)
 @given(
     st.lists(st.tuples(st.booleans(), st.dictionaries(st.integers(0, 9), st.integers(0, 99), min_size=1)), max_size=12),
     st.sampled_from([0, layered_frame._INDEX_THRESHOLD]),
