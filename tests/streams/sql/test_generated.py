@@ -18,9 +18,11 @@ ZONES = ["UTC", "Europe/Prague", "Asia/Kathmandu", "America/New_York"]
 EDITS = {" + ": " - ", " < ": " >= ", "upper(": "lower(", "sum(": "max(", "max(": "min(", " DESC": "", "% 3": "% 2"}
 EDITS |= {"'a'": "'b'", "LEFT JOIN": "JOIN", "FULL": "LEFT", ".price": ".seq", "floor(": "ceil(", "NOT IN": "IN"}
 EXTREMES = (-(2**63), 2**63 - 1, 2**62, 2**53 + 1, -(2**31), -1, 0, 7)
+# These seeds reach kinds of subqueries, unions, joins and edits that no other test has.
+RARE_QUERIES, RARE_EDITS = (11, 12, 16, 20), (5, 7)
 
 
-@pytest.mark.parametrize("seed", seed_range("sql_queries", test=6, prove=3000))
+@pytest.mark.parametrize("seed", sorted({*seed_range("sql_queries", test=6, prove=3000), *RARE_QUERIES}))
 def test_a_random_query_equals_duckdb(seed):
     rng = random.Random(seed)
     query = QueryGenerator(rng).query(rng.randint(1, 3))
@@ -52,7 +54,7 @@ def test_a_record_fails_exactly_where_duckdb_overflows_or_divides_by_zero(seed):
     assert written + driver.dropped.get("broken", 0) == len(events)
 
 
-@pytest.mark.parametrize("seed", seed_range("sql_edits", test=2, prove=1000))
+@pytest.mark.parametrize("seed", sorted({*seed_range("sql_edits", test=2, prove=1000), *RARE_EDITS}))
 def test_a_rebuild_follows_a_random_edit(seed):
     rng, places = random.Random(seed), []
     while not places:

@@ -76,8 +76,9 @@ def random_query(rng):
     return f"SELECT seq, {columns} FROM {'bids' if is_timed or rng.random() < 0.4 else UPDATED}"
 
 
+# The seeds 7 and 9 reach kinds of frames that no other test has.
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seed_range("sql_frames", test=3, prove=1000))
+@pytest.mark.parametrize("seed", sorted({*seed_range("sql_frames", test=3, prove=1000), 7, 9}))
 def test_random_frames_equal_duckdb(seed):
     check_query(random_query(random.Random(seed)), seed=seed, count=80, commit_every=5)
 
