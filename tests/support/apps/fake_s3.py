@@ -42,7 +42,8 @@ class FakeS3(WebServer):
             if request.method == "PUT":
                 return self._put(key, request)
             if not key:
-                return self._list(parse_qs(url.query).get("prefix", [""])[0])
+                query = parse_qs(url.query)
+                return self._list(query.get("prefix", [""])[0], by_folder="delimiter" in query)
             if key not in self.objects:
                 return _xml("Error", "<Code>NoSuchKey</Code>", 404)
             headers = {"ETag": _tag(self.objects[key]), "Last-Modified": "Fri, 01 Mar 2024 00:00:00 GMT"}
@@ -61,13 +62,16 @@ class FakeS3(WebServer):
         self._metadata[key] = {name: value for name, value in request.headers.items() if name.startswith("x-amz-meta-")}
         return Reply(200, b"<CopyObjectResult/>" if source else b"", {"ETag": _tag(content)})
 
-    def _list(self, prefix: str) -> Reply:
+    def _list(self, prefix: str, *, by_folder: bool) -> Reply:
+        names = [key.removeprefix(prefix) for key in self.objects if key.startswith(prefix)]
+        folders = sorted({f"{prefix}{name.partition('/')[0]}/" for name in names if by_folder and "/" in name})
+        prefixes = (f"<CommonPrefixes><Prefix>{escape(folder)}</Prefix></CommonPrefixes>" for folder in folders)
         entries = (
             f"<Contents><Key>{escape(key)}</Key><Size>{len(body)}</Size><ETag>{_tag(body)}</ETag>{_MODIFIED}</Contents>"
             for key, body in sorted(self.objects.items())
-            if key.startswith(prefix)
+            if key.startswith(prefix) and not key.startswith(tuple(folders))
         )
-        return _xml("ListBucketResult", "".join(entries))
+        return _xml("ListBucketResult", "".join([*entries, *prefixes]))
 
     def _delete(self, keys: list[str]) -> Reply:
         for key in keys:

@@ -1,4 +1,4 @@
-"""What tiered storage needs from every object store: a folder, and a real S3 server, also with KMS or Object Lock."""
+"""What tiered storage needs from every object store: a folder, our fake of S3, and a real S3 server."""
 
 import hashlib
 import threading
@@ -10,12 +10,13 @@ import pytest
 from moldau.core.log.remote.object_store import Conflict, RemoteError
 from moldau.core.server.remote.folder_store import FolderStore
 from moldau.core.server.remote.s3_store import BucketStore
+from tests.support.apps.fake_s3 import FakeS3
 from tests.support.apps.s3_server import BUCKET, KMS_KEY, SECRET_KEY, S3Server, remote_config
+from tests.support.scale import only_in_prove
 
 KEY = "topics/logs/id/0/manifest.json"
 MORE_THAN_A_PAGE = 1003
 WRITERS = 8
-ON_S3 = [pytest.mark.slow, pytest.mark.prove]
 
 
 @pytest.fixture(scope="module")
@@ -24,19 +25,25 @@ def server(tmp_path_factory):
         yield running
 
 
+@pytest.fixture(scope="module")
+def fake_server():
+    with FakeS3() as running:
+        yield running
+
+
 def use_kms(monkeypatch):
     monkeypatch.setenv("AWS_SERVER_SIDE_ENCRYPTION", "aws:kms")
     monkeypatch.setenv("AWS_SSE_KMS_KEY_ID", KMS_KEY)
 
 
-@pytest.fixture(params=["folder", *(pytest.param(kind, marks=ON_S3) for kind in ("s3", "s3-kms", "s3-locked"))])
+@pytest.fixture(params=["folder", "fake-s3", *only_in_prove("s3", "s3-kms", "s3-locked")])
 def open_store(request, tmp_path, monkeypatch):
     """Opens a client for a prefix. All clients of a test share one folder or bucket."""
     if request.param == "folder":
         return lambda prefix="moldau": FolderStore(f"{tmp_path}/{prefix}")
     if request.param == "s3-kms":
         use_kms(monkeypatch)
-    server, bucket = request.getfixturevalue("server"), BUCKET
+    server, bucket = request.getfixturevalue("fake_server" if request.param == "fake-s3" else "server"), BUCKET
     if request.param == "s3-locked":
         server.create_locked_bucket(bucket := str(uuid4()))
     endpoint, home = server.url, f"s3://{bucket}/{uuid4()}"
