@@ -14,7 +14,7 @@ import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -286,6 +286,14 @@ def read_all(connection: socket.socket) -> bytes:
         return file.read()
 
 
+def respond_to(sent: bytes, *routes: RestRoute, **options: Any) -> bytes:
+    """Return all that a server sends. The request is sent before it starts, so a short time limit cannot cut it off."""
+    with closing(RestServer("127.0.0.1", 0, routes, **options)) as listener:
+        connection = connect(listener, sent)
+        listener.start()
+        return read_all(connection)
+
+
 GET = b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n"
 
 
@@ -300,14 +308,13 @@ GET = b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n"
 )
 def test_an_inactive_client_is_disconnected(monkeypatch: pytest.MonkeyPatch, sent: bytes, status: bytes) -> None:
     monkeypatch.setattr(rest_server, "INACTIVITY_S", 0.3)
-    with serving(route("GET", "/", lambda request: 1), route("POST", "/", _echo), keep_alive=True) as listener:
-        assert read_all(connect(listener, sent))[9:12] == status
+    routes = route("GET", "/", lambda request: 1), route("POST", "/", _echo)
+    assert respond_to(sent, *routes, keep_alive=True)[9:12] == status
 
 
 def test_a_slow_handler_is_not_a_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(rest_server, "INACTIVITY_S", 0.3)
-    with serving(route("GET", "/", lambda request: time.sleep(1))) as listener:
-        assert ask(listener, "GET", "/")[0] == 200
+    assert respond_to(GET, route("GET", "/", lambda request: time.sleep(1)))[9:12] == b"200"
 
 
 def test_a_client_that_does_not_read_loses_its_slot(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -298,8 +298,7 @@ def test_a_stop_answers_what_was_asked_and_leaves_a_clean_marker(tmp_path: Path,
         broker.turns()
         stopping = threading.Thread(target=broker.stop)
         stopping.start()
-        while not broker.on_loop(lambda: broker.broker.listeners.clients.quiescing):
-            pass
+        wait_until(lambda: broker.on_loop(lambda: broker.broker.listeners.clients.quiescing))
         with pytest.raises(OSError):
             broker.connect()
         late.send(ApiVersionsRequest("test", "1"), 3)  # not decided any more

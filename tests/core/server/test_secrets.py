@@ -39,6 +39,7 @@ from tests.support.brokers.process import clean_environment
 from tests.support.security.certificates import Site
 from tests.support.security.sasl_logins import by_bearer, by_password, by_scram, new_token
 from tests.support.security.token_issuer import claims, token
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 
 MARK = "hunter2"  # stands in every secret
@@ -121,8 +122,8 @@ def test_no_secret_leaves_the_process(tmp_path: Path) -> None:
         command = [sys.executable, "-m", "moldau", "serve", "-c", str(file)]
         broker = subprocess.Popen(command, stdout=out, stderr=out, env=clean_environment())
     try:
-        while "ready" not in log.read_text():
-            assert broker.poll() is None, log.read_text()
+        wait_until(lambda: "ready" in log.read_text() or broker.poll() is not None, state=log.read_text)
+        assert broker.poll() is None, log.read_text()
         said["answers"] = "\n".join(misuse(port))
         said["the process list"] = Path(f"/proc/{broker.pid}/cmdline").read_text()
         for path in ("metrics", "readyz"):

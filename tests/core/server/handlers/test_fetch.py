@@ -14,6 +14,7 @@ from moldau.core.server.handlers.common.fetch_reader import FetchReader
 from tests.core.server.handlers.conftest import Held
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.log.log_batches import make_batch
+from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 from tests.support.wire.simple_requests import (
     Place,
@@ -227,11 +228,9 @@ def test_a_closed_connection_ends_its_wait_and_releases_its_slices(held: Held) -
     assert partition is not None
     with held.broker.connect() as reader:
         reader.send(fetch_request(topic, max_wait_ms=LONG_MS, min_bytes=1000), 12)
-        while not held.broker.on_loop(lambda: list(partition.fetch_waiters)):
-            pass
+        wait_until(lambda: held.broker.on_loop(lambda: list(partition.fetch_waiters)))
         produce(held.wire, topic, SMALL)
-    while held.broker.on_loop(lambda: list(partition.fetch_waiters)):
-        pass
+    wait_until(lambda: not held.broker.on_loop(lambda: list(partition.fetch_waiters)))
     log_file = partition.log.segments[-1].file
     assert log_file is not None
     assert log_file.references == 1, "its slices are let go"
@@ -245,8 +244,7 @@ def test_a_waiting_fetch_keeps_no_slice_and_says_what_it_weighs(held: Held) -> N
     with held.broker.connect() as reader:
         asked = [fetch_partition(0, 0), *(fetch_partition(index, 0) for index in range(1, 1001))]
         sent = reader.send(fetch_request(topic, *asked, max_wait_ms=LONG_MS, min_bytes=2 * len(SMALL)), 12)
-        while not held.broker.on_loop(lambda: list(partition.fetch_waiters)):
-            pass
+        wait_until(lambda: held.broker.on_loop(lambda: list(partition.fetch_waiters)))
         file = partition.log.segments[-1].file
         assert file is not None
         assert file.references == 1

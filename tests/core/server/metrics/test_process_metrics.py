@@ -30,15 +30,15 @@ def test_pauses_of_the_garbage_collector_are_timed_while_somebody_watches() -> N
     def pauses() -> float:
         return Samples("".join(process.pieces())).get("moldau_gc_pause_seconds_count")
 
-    gc.collect()
+    gc.collect(0)
     assert pauses() == 0
     process.watch_gc()
-    gc.collect()
+    gc.collect(0)
     process.close()
     counted = pauses()
     assert counted >= 1
     assert Samples("".join(process.pieces())).get("moldau_gc_pause_seconds_sum") > 0
-    gc.collect()
+    gc.collect(0)
     process.close()
     assert pauses() == counted
     assert gc.callbacks == before
