@@ -143,7 +143,7 @@ def test_a_frozen_leader_that_wakes_up_alone_answers_no_query(tmp_path: Path) ->
         leader.kill()
 
 
-@pytest.mark.prove
+@pytest.mark.large
 def test_an_idle_leader_answers_without_a_controller_while_its_follower_fetches(tmp_path: Path) -> None:
     with Cluster(tmp_path, nodes=4) as cluster:
         create_stream(cluster, 2)

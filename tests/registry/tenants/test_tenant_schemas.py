@@ -449,7 +449,7 @@ def test_a_sink_reads_each_topic_with_its_owners_schema(served: Served, tmp_path
     assert sorted(re.findall(r"cents=(\d+)", out.read_text())) == ["7", "999", "999"]
 
 
-@pytest.mark.prove
+@pytest.mark.large
 def test_readers_say_that_a_share_has_ended_and_a_sink_resumes_with_it(served: Served, tmp_path: Path) -> None:
     colliding_payments(served)
     out = tmp_path / "out"
@@ -827,7 +827,7 @@ def unmarked_copy(served: Served) -> Connection:
     return blue
 
 
-@pytest.mark.prove
+@pytest.mark.large
 def test_every_reader_logs_that_a_record_may_be_an_unmarked_copy(
     served: Served, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

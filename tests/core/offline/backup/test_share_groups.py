@@ -84,7 +84,7 @@ def join(cluster, stack):
     return member
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_the_state_in_a_later_backup_is_not_ahead_of_the_topics_of_another_node(tmp_path, capsys):
     def reject_one(offset):
         assert produce(member.wire, member.topic, batches.build([b"job"])).error_code == 0

@@ -12,7 +12,7 @@ from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest, CreateTopicsResponse
 from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicsResponse
 from moldau.core.protocol.messages.produce import ProduceResponse
-from tests.support import peer
+from tests.support import peer, requirements
 from tests.support.brokers.cluster import Cluster
 from tests.support.tenants import Site, tenant_broker, tenant_cluster
 from tests.support.waiting import wait_until
@@ -80,8 +80,8 @@ def test_limits_hold_across_three_nodes(tmp_path: Path) -> None:
 
 
 @pytest.mark.external
-@pytest.mark.prove
 def test_java_clients_give_up_with_a_reason(tmp_path: Path) -> None:
+    requirements.need_peer()
     limits = {
         "partitions": {"max.partitions": "1"},
         "storage": {"max.storage.bytes": "0"},

@@ -9,6 +9,7 @@ import pytest
 from moldau.client.admin import acls
 from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest, CreateTopicsResponse
 from tests.support.peer import run_tool
+from tests.support.requirements import need_peer
 from tests.support.tenants import tenant_broker
 
 GROUPS = "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand"
@@ -17,8 +18,8 @@ CONFIGS = "kafka.admin.ConfigCommand"
 
 
 @pytest.mark.external
-@pytest.mark.prove
 def test_the_kafka_tools_manage_groups_acls_and_configs_inside_a_tenant(tmp_path: Path) -> None:
+    need_peer()
     with tenant_broker(tmp_path / "data") as site:
         login = ("--bootstrap-server", site.bootstrap, "--command-config", site.properties("red/admin", tmp_path / "p"))
 

@@ -185,7 +185,7 @@ def test_acls_are_the_tenants_own(ask: Admins) -> None:
     check_acls(ask.site)
 
 
-@pytest.mark.prove
+@pytest.mark.large
 def test_acl_filters_are_confined_when_they_are_forwarded(tmp_path: Path) -> None:
     with tenant_cluster(tmp_path) as site:
         for listener in site.listeners:

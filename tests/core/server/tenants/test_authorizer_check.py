@@ -41,7 +41,7 @@ def test_a_single_node_does_not_restart_without_its_authorizer(tmp_path: Path) -
         assert tenants.tenant_names(site.root) == ["blue", "red"]
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_a_voter_without_an_authorizer_blocks_the_first_tenant_and_cannot_return_later(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, SECURED)
     third = cluster.nodes[3]
