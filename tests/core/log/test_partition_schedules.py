@@ -16,7 +16,7 @@ from tests.support.simulation.seeds import Seeds
 
 TURNS = 60
 QUICK = 100
-SEEDS = Seeds("partition_seeds", test=200, prove=20_000, piece=400)
+SEEDS = Seeds("partition_seeds", test=50, prove=20_000, piece=400)
 
 
 def run(seed: int) -> Simulation:

@@ -15,7 +15,7 @@ from moldau.core.base.errors import StorageError
 from moldau.core.metadata.topics.topic_creation import CreatedTopic, NewTopic
 from moldau.core.metadata.topics.topic_records import TopicToDelete
 from moldau.core.quorum.config import QuorumConfig
-from tests.support.faults.crash_points import CrashTrigger, Stop
+from tests.support.faults.crash_points import CrashTrigger, Stop, points_to_try
 from tests.support.faults.memory_files import FaultyFiles, MemoryFiles
 from tests.support.metadata.disk_node import DiskNode
 from tests.support.metadata.images import Random
@@ -83,7 +83,7 @@ def test_metadata_recovers_from_a_crash_at_every_point(how: str) -> None:
     fuse = CrashTrigger(whole.files, None)
     whole.live()
     assert fuse.count > 60
-    for at in range(fuse.count):
+    for at in points_to_try(fuse.count, how):
         life = Life()
         CrashTrigger(life.files, at, torn=at % 2 == 1)
         with pytest.raises(Stop):

@@ -12,10 +12,11 @@ from moldau.core.metadata.image.metadata_image import NO_LEADER, PartitionImage
 from moldau.core.metadata.partitions import isr_updates, leader_changes, partition_change
 from moldau.core.metadata.topics import topic_records
 from tests.conftest import Result
+from tests.support.scale import prove_after_first
 from tests.support.simulation.election_simulation import Broken, Simulation
 from tests.support.simulation.seeds import Seeds
 
-SEEDS = Seeds("election_seeds", test=1_000, prove=750_000, piece=1000)
+SEEDS = Seeds("election_seeds", test=500, prove=750_000, piece=1000)
 STEPS = 200
 
 # Each planted bug shows within this many seeds.
@@ -56,13 +57,15 @@ REAL_CHANGED = topic_records.apply_partition_change
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("module", "name", "planted", "found"),
-    [
-        (partition_change, "_elect", elect_anybody, "not in sync|without acknowledged|is fenced"),
-        (broker_registration, "restart_partition_changes", lambda *_: iter(()), "without acknowledged|is fenced"),
-        (isr_updates, "_may_be_in_sync", lambda *_: True, "without acknowledged|is fenced|commits beside"),
-        (leader_changes, "remove_from_isrs", lambda *_, **_more: iter(()), "is fenced"),
-        (topic_records, "apply_partition_change", epoch_stays, "two leaders"),
-    ],
+    prove_after_first(
+        [
+            (partition_change, "_elect", elect_anybody, "not in sync|without acknowledged|is fenced"),
+            (broker_registration, "restart_partition_changes", lambda *_: iter(()), "without acknowledged|is fenced"),
+            (isr_updates, "_may_be_in_sync", lambda *_: True, "without acknowledged|is fenced|commits beside"),
+            (leader_changes, "remove_from_isrs", lambda *_, **_more: iter(()), "is fenced"),
+            (topic_records, "apply_partition_change", epoch_stays, "two leaders"),
+        ]
+    ),
 )
 def test_each_planted_bug_is_found(
     monkeypatch: pytest.MonkeyPatch, module: Any, name: str, planted: Callable[..., Any], found: str

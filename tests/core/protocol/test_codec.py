@@ -2,26 +2,23 @@
 
 from __future__ import annotations
 
+from itertools import product
 from random import Random
 from typing import Any
 
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
 
 from moldau.core.base.errors import InvariantBroken
 from moldau.core.protocol import codec
 from moldau.core.protocol.messages.produce import ProduceRequest
-from tests.support.scale import examples
+from tests.support.scale import seed_range
 from tests.support.wire import message_values
 from tests.support.wire.sample_message import Point, Sample, full
 
 
 @pytest.mark.parametrize("cls", [*message_values.ALL, Sample], ids=lambda cls: cls.__name__)
-@settings(max_examples=examples(3), deadline=None)
-@given(seed=st.integers(0, 1 << 32))
-def test_every_message_round_trips_in_every_version(cls: type[Any], seed: int) -> None:
-    for version in message_values.versions_of(cls):
+def test_every_message_round_trips_in_every_version(cls: type[Any]) -> None:
+    for version, seed in product(message_values.versions_of(cls), seed_range("message_seeds", test=3, prove=60)):
         made = message_values.arbitrary(cls, version, Random(seed))
         encoded = codec.encoder(cls, version)(made)
         assert b"".join(codec.chunk_encoder(cls, version)(made)) == encoded

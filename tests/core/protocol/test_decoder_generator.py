@@ -7,12 +7,11 @@ import struct
 import tracemalloc
 from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor
+from itertools import product
 from random import Random
 from typing import Any
 
 import pytest
-from hypothesis import given, settings
-from hypothesis import strategies as st
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.protocol import codec
@@ -28,7 +27,7 @@ from moldau.core.protocol.messages.offset_fetch import OffsetFetchRequest
 from moldau.core.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from moldau.core.protocol.primitives import uvarint
 from moldau.core.protocol.schema import schema_of
-from tests.support.scale import amount
+from tests.support.scale import seed_range
 from tests.support.wire import message_values
 from tests.support.wire.sample_message import Item, Sample, full
 
@@ -68,16 +67,14 @@ def mutate(frame: bytes, random: Random) -> bytes:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("cls", [*message_values.ALL, Sample], ids=lambda cls: cls.__name__)
-@settings(max_examples=amount("mutated_frames", test=3, prove=100), deadline=None)
-@given(seed=st.integers(0, 1 << 32), noise=st.binary(max_size=64))
-def test_mutated_frames_and_noise_decode_or_are_corrupt(cls: type[Any], seed: int, noise: bytes) -> None:
-    random = Random(seed)
-    for version in message_values.versions_of(cls):
+def test_mutated_frames_and_noise_decode_or_are_corrupt(cls: type[Any]) -> None:
+    for version, seed in product(message_values.versions_of(cls), seed_range("mutated_frames", test=3, prove=100)):
+        random = Random(f"{cls.__name__} {version} {seed}")
         decode = codec.decoder(cls, version)
         frame = codec.encoder(cls, version)(message_values.arbitrary(cls, version, random))
         assert survives(decode, frame)
         survives(decode, mutate(frame, random))
-        survives(decode, noise)
+        survives(decode, random.randbytes(random.randrange(65)))
 
 
 def test_a_decoder_that_leaks_another_exception_would_be_seen() -> None:

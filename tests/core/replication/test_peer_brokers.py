@@ -18,7 +18,7 @@ from moldau.core.replication.config import RACK_AWARE
 from moldau.core.replication.fetcher.follower import Follower
 from moldau.core.replication.isr.isr_state import IsrChange, IsrState, IsrTimeouts
 from moldau.core.replication.partition import Partition
-from tests.support.scale import amount, seed_range, slow_after_first
+from tests.support.scale import amount, prove_after_first, seed_range, slow_after_first
 from tests.support.simulation.replica_simulation import Simulation
 
 STEPS = 1200
@@ -194,12 +194,14 @@ def test_records_are_on_the_disks_of_all_replicas_in_sync(monkeypatch: pytest.Mo
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("where", "name", "bug", "found"),
-    [
-        (IsrState, "committed", commit_alone, LOSS),
-        (IsrState, "_propose", remove_at_once, LOSS),
-        (Follower, "ask", ask_without_epoch, f"the replicas|{LOSS}"),
-        (Partition, "_advance", move_back, "the high watermark moved back"),
-    ],
+    prove_after_first(
+        [
+            (IsrState, "committed", commit_alone, LOSS),
+            (IsrState, "_propose", remove_at_once, LOSS),
+            (Follower, "ask", ask_without_epoch, f"the replicas|{LOSS}"),
+            (Partition, "_advance", move_back, "the high watermark moved back"),
+        ]
+    ),
 )
 def test_planted_bugs_are_found(
     where: type[Any], name: str, bug: Callable[..., Any], found: str, monkeypatch: pytest.MonkeyPatch

@@ -4,10 +4,20 @@ from __future__ import annotations
 
 from typing import Any
 
+from tests.support.scale import amount
+
 CHANGES = (
     *("open_append", "open_write", "writev", "pwrite", "truncate", "sync_data", "sync_directory", "sync_filesystem"),
     *("write_file", "rename", "unlink", "make_directory", "remove_directory"),
 )
+
+
+def points_to_try(count: int, how: str) -> range:
+    """Return all `count` points for a power cut. Other kinds of stop get a third each, and all in `make prove`."""
+    if how == "power":
+        return range(count)
+    stride = amount("crash_stride", test=3, prove=1)  # odd, because the tests tear the write at every second point
+    return range({"torn": 1, "torn otherwise": 2}.get(how, 0) % stride, count, stride)
 
 
 class Stop(BaseException):

@@ -19,7 +19,7 @@ from moldau.core.replication.partition import Partition
 from moldau.core.server.transactions import marker_writer
 from moldau.core.server.transactions.marker_writer import TxnMarkerWriter
 from tests.conftest import Result
-from tests.support.scale import seed_range
+from tests.support.scale import prove_after_first, seed_range
 from tests.support.simulation.seeds import Seeds
 from tests.support.simulation.transaction_simulation import Simulation
 
@@ -149,19 +149,21 @@ def readers_are_let_ahead(patch: pytest.MonkeyPatch) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("plant", "found"),
-    [
-        (the_epoch_stays, "torn|told otherwise|nobody asked for it|the group is elsewhere"),
-        (nobody_is_fenced, "two producers are the same"),
-        (a_partition_gets_no_marker, "stays open"),
-        (every_marker_commits, "nobody asked for it"),
-        (answers_leave_at_append, "told otherwise|nobody asked for it|two producers are the same"),
-        (what_was_decided_is_forgotten, "stays open"),
-        (time_never_ends, "stays open"),
-        (positions_count_at_once, "the group is elsewhere"),
-        (a_record_leaves_something_out, "the log says otherwise of transactions"),
-        (retries_are_stored, "stands twice"),
-        (readers_are_let_ahead, "a reader saw something else"),
-    ],
+    prove_after_first(
+        [
+            (the_epoch_stays, "torn|told otherwise|nobody asked for it|the group is elsewhere"),
+            (nobody_is_fenced, "two producers are the same"),
+            (a_partition_gets_no_marker, "stays open"),
+            (every_marker_commits, "nobody asked for it"),
+            (answers_leave_at_append, "told otherwise|nobody asked for it|two producers are the same"),
+            (what_was_decided_is_forgotten, "stays open"),
+            (time_never_ends, "stays open"),
+            (positions_count_at_once, "the group is elsewhere"),
+            (a_record_leaves_something_out, "the log says otherwise of transactions"),
+            (retries_are_stored, "stands twice"),
+            (readers_are_let_ahead, "a reader saw something else"),
+        ]
+    ),
 )
 def test_planted_bugs_are_found(
     plant: Callable[[pytest.MonkeyPatch], None], found: str, monkeypatch: pytest.MonkeyPatch

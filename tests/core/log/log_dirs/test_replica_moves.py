@@ -14,7 +14,7 @@ from moldau.core.log.log_dirs import replica_moves
 from moldau.core.log.log_dirs.startup import read_offsets
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.producer_state.state_manager import DuplicateBatch
-from tests.support.faults.crash_points import CrashTrigger, Stop
+from tests.support.faults.crash_points import CrashTrigger, Stop, points_to_try
 from tests.support.log.log_batches import TIMESTAMP, Sender, make_batch
 from tests.support.log.log_rig import Heard, append, stored
 from tests.support.log.two_directories import TwoDirectories
@@ -393,7 +393,7 @@ def test_a_move_recovers_from_a_crash_at_every_point(how: str, durability: str) 
     fuse = CrashTrigger(whole.pair.files, None)
     whole.live()
     assert fuse.count > 150
-    for at in range(fuse.count):
+    for at in points_to_try(fuse.count, how):
         life = Life(durability)
         CrashTrigger(life.pair.files, at, torn=at % 2 == 1)
         try:

@@ -17,9 +17,10 @@ from moldau.core.log.producer_state.transactions import build_marker
 from moldau.core.log.read_committed import collect_aborted_transactions
 from moldau.core.log.segments.log_segment import FileSlice
 from moldau.core.protocol.batch import HEADER_SIZE, RecordBatch
-from tests.support.faults.crash_points import CrashTrigger, Stop
+from tests.support.faults.crash_points import CrashTrigger, Stop, points_to_try
 from tests.support.log.log_batches import Sender, make_batch
 from tests.support.log.log_rig import ROOT, LogRig
+from tests.support.scale import seed_range
 
 TRANSACTIONAL = 0x10
 
@@ -196,7 +197,7 @@ def test_aborted_transactions_are_known_after_a_crash_at_any_point(how: str) -> 
     points = CrashTrigger(whole.files, None)
     live(whole)
     assert points.count > 100
-    for at in range(points.count):
+    for at in points_to_try(points.count, how):
         rig = LogRig(CONFIG)
         CrashTrigger(rig.files, at, torn=at % 2 == 1)
         with contextlib.suppress(Stop):
@@ -307,9 +308,8 @@ def random_life(seed: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("first", range(0, 200, 50))
-def test_aborted_transactions_are_known_on_random_runs(first: int) -> None:
-    for seed in range(first, first + 50):
+def test_aborted_transactions_are_known_on_random_runs() -> None:
+    for seed in seed_range("aborted_index_seeds", test=80, prove=2000):
         random_life(seed)
 
 

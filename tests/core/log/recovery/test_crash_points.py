@@ -17,7 +17,7 @@ from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.producer_state.state_manager import DuplicateBatch
 from moldau.core.log.write_path import preallocation_policy
 from moldau.core.protocol.batch import HEADER, HEADER_SIZE, checksum
-from tests.support.faults.crash_points import CrashTrigger, Stop
+from tests.support.faults.crash_points import CrashTrigger, Stop, points_to_try
 from tests.support.log.log_batches import TIMESTAMP, Sender, make_batch
 from tests.support.log.log_rig import LogRig
 
@@ -151,7 +151,7 @@ STOPS: dict[str, Callable[[LogRig], object]] = {
 def test_the_log_recovers_from_a_crash_at_every_point(how: str) -> None:
     points = count_points()
     assert points > 100
-    for at in range(points):
+    for at in points_to_try(points, how):
         life = Life(LogRig(CONFIG))
         CrashTrigger(life.rig.files, at, torn=at % 2 == 1)
         try:

@@ -13,6 +13,7 @@ from moldau.core.coordinators.group.consumer.manager import ConsumerGroupManager
 from moldau.core.coordinators.group.consumer.records import ConsumerGroupChange, ConsumerGroupRecordType
 from moldau.core.coordinators.runtime import CoordinatorRuntime
 from tests.conftest import Result
+from tests.support.scale import prove_after_first
 from tests.support.simulation.consumer_group_simulation import simulate
 from tests.support.simulation.seeds import Seeds
 
@@ -102,7 +103,7 @@ PLANTED = [
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("plant", PLANTED)
+@pytest.mark.parametrize("plant", prove_after_first(PLANTED))
 def test_planted_bugs_are_found(plant: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch) -> None:
     plant(monkeypatch)
     with pytest.raises(AssertionError):
