@@ -23,16 +23,8 @@ Run = Callable[..., dict[str, int]]
 PATIENCE_S = 100.0
 
 
-@pytest.fixture(scope="module")
-def environment(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
-    """Byte code is kept between the runs: they import the same."""
-    environment = {**clean_environment(), "PYTHONPYCACHEPREFIX": str(tmp_path_factory.mktemp("bytecode"))}
-    environment.pop("PYTHONDONTWRITEBYTECODE", None)
-    return environment
-
-
 @pytest.fixture
-def run(tmp_path: Path, environment: dict[str, str]) -> Run:
+def run(tmp_path: Path) -> Run:
     """Run a test file; its outcomes by name."""
 
     def run_it(
@@ -50,7 +42,7 @@ def run(tmp_path: Path, environment: dict[str, str]) -> Run:
         off = [part for name in ("randomly", "cacheprovider", *other_plugins) for part in ("-p", f"no:{name}")]
         command = [sys.executable, "-m", "pytest", *off, "-q", *arguments]
         done = subprocess.run(
-            command, cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=PATIENCE_S
+            command, cwd=tmp_path, env=clean_environment(), capture_output=True, text=True, timeout=PATIENCE_S
         )
         print(done.stdout, done.stderr)
         summary = done.stdout.strip().splitlines()[-1].split(" in ")[0]
