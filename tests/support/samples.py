@@ -1,0 +1,16 @@
+"""Unpacks the archives in which tests keep the files that a release wrote."""
+
+from __future__ import annotations
+
+import tarfile
+from pathlib import Path
+
+# The samples get older, and Kafka's default would expire their groups' offsets after a week.
+KEEP_OFFSETS = {"offsets.retention.minutes": "100000000"}
+
+
+def unpack_sample(archive: Path, directory: Path) -> None:
+    """Extract a sample into `directory`."""
+    with tarfile.open(archive) as sample:
+        sample.extraction_filter = getattr(tarfile, "data_filter", None)  # Python has it from 3.11.4 on
+        sample.extractall(directory)
