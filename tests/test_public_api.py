@@ -12,7 +12,6 @@ from tests.support import public_surface
 from tests.support.brokers import earlier_releases
 
 ROOT = Path(__file__).parent.parent
-RELEASE_0_4 = "02a73a0ec"
 
 pytestmark = pytest.mark.slow
 
@@ -31,7 +30,7 @@ def today():
     return surface(ROOT)
 
 
-@pytest.fixture(scope="module", params=[*earlier_releases.RELEASES, RELEASE_0_4])
+@pytest.fixture(scope="module", params=earlier_releases.RELEASES)
 def released(request, tmp_path_factory):
     return surface(earlier_releases.source_of(request.param, tmp_path_factory.mktemp("released")))
 

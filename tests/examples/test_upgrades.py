@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import re
 import sqlite3
@@ -22,6 +23,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from tests.examples.test_orders import ANN, Service
 from tests.examples.test_syslog_archive import is_open
+from tests.interop.commands.test_cli import Shell
 from tests.support.apps.connect_cluster import committed_values
 from tests.support.apps.fake_s3 import FakeS3
 from tests.support.apps.fake_search import FakeSearch
@@ -234,22 +236,60 @@ def syslog_archive(old: Version, today: Version, directory: Path) -> None:
         assert database.execute(statement, [files]).fetchall() == [(2,)] * 100
 
 
-def database_replica(old: Version, today: Version, directory: Path) -> None:
-    server, replica = PostgreSQL(settings=SERVER_SETTINGS), directory / "replica.db"
+@contextmanager
+def captured_database() -> Iterator[tuple[Database, dict[str, str]]]:
+    """Run a PostgreSQL server, and yield its database with the variables by which an example finds it."""
+    server = PostgreSQL(settings=SERVER_SETTINGS)
     variables = {"PGHOST": "127.0.0.1", "PGPORT": str(server.port), "PGUSER": "postgres", "PGDATABASE": "postgres"}
     try:
-        source = Database(server)
-        with source.connection:
-            source.run(
-                "CREATE TABLE t (id int PRIMARY KEY, total numeric(8, 2))", "INSERT INTO t VALUES (1, 1), (2, 2)"
-            )
-            old.up_once(REPLICA_URL=f"jdbc:sqlite:{replica}", **variables)
-            assert query(replica, "SELECT * FROM t") == [(1, 1), (2, 2)]
-            source.run("DELETE FROM t WHERE id = 1", "UPDATE t SET total = 2.5", "INSERT INTO t VALUES (3, 3)")
-            today.up_once(REPLICA_URL=f"jdbc:sqlite:{replica}", **variables)
-            assert query(replica, "SELECT * FROM t ORDER BY id") == [(2, 2.5), (3, 3)]
+        database = Database(server)
+        with database.connection:
+            yield database, variables
     finally:
         server.stop()
+
+
+def database_replica(old: Version, today: Version, directory: Path) -> None:
+    replica = directory / "replica.db"
+    with captured_database() as (source, variables):
+        source.run("CREATE TABLE t (id int PRIMARY KEY, total numeric(8, 2))", "INSERT INTO t VALUES (1, 1), (2, 2)")
+        old.up_once(REPLICA_URL=f"jdbc:sqlite:{replica}", **variables)
+        assert query(replica, "SELECT * FROM t") == [(1, 1), (2, 2)]
+        source.run("DELETE FROM t WHERE id = 1", "UPDATE t SET total = 2.5", "INSERT INTO t VALUES (3, 3)")
+        today.up_once(REPLICA_URL=f"jdbc:sqlite:{replica}", **variables)
+        assert query(replica, "SELECT * FROM t ORDER BY id") == [(2, 2.5), (3, 3)]
+
+
+def revenue(old: Version, today: Version, directory: Path) -> None:
+    """The changes after the upgrade need the rows and sums that the release has stored."""
+    report = "SELECT country, orders, amount::text FROM revenue ORDER BY country"
+    with captured_database() as (shop, variables):
+        shop.run((old.folder / "shop.sql").read_text())
+        old.up_once(**variables)
+        assert shop.run(report) == [("CZ", 2, "25.15"), ("DE", 2, "100.10")]
+        shop.run("UPDATE customers SET country = 'AT' WHERE id = 3", "DELETE FROM orders WHERE id = 1")
+        today.up_once(**variables)
+        assert shop.run(report) == [("AT", 2, "100.10"), ("CZ", 1, "5.25")]
+
+
+def worker_pool(old: Version, today: Version, directory: Path) -> None:
+    """Jobs that were accepted or rejected before the upgrade are not delivered again."""
+    jobs, output = ("workers.py", "platform.toml"), old.data.with_name("up.out")
+    checksums = {hashlib.sha256((old.folder / job).read_bytes()).hexdigest(): job for job in jobs}
+
+    def work(version: Version, job: str, folder: str) -> list[bytes]:
+        """Queue a file and a folder, which is rejected. Return all dead letters."""
+        with version.up() as addresses:
+            moldau, connection = Shell(addresses["bootstrap"]), Connection.build(addresses["bootstrap"], "")
+            moldau("produce", "files", stdin=f"{job}\n{folder}\n".encode())
+            wait_until(lambda: folder.encode() in committed_values(connection, "dlq.files"), timeout_s=PATIENCE_S)
+            wait_until(lambda: moldau.json("group", "describe", "hashers")["lag"] == 0, timeout_s=PATIENCE_S)
+            dead_letters = committed_values(connection, "dlq.files")
+        assert [name for checksum, name in checksums.items() if checksum in output.read_text()] == [job]
+        return dead_letters
+
+    assert work(old, jobs[0], ".") == [b"."]
+    assert work(today, jobs[1], "..") == [b".", b".."]
 
 
 SCENARIOS: dict[tuple[str, str], Callable[[Version, Version, Path], None]] = {
@@ -267,6 +307,17 @@ SCENARIOS: dict[tuple[str, str], Callable[[Version, Version, Path], None]] = {
     ("bfc23334", "orders"): orders_platform,
     ("bfc23334", "secured"): secured_tenants,
     ("bfc23334", "syslog_archive"): syslog_archive,
+    ("02a73a0ec", "clickstream"): clickstream,
+    ("02a73a0ec", "container_search"): container_search,
+    ("02a73a0ec", "database_replica"): database_replica,
+    ("02a73a0ec", "flask_accounts"): flask_accounts,
+    ("02a73a0ec", "log_pipeline"): log_pipeline,
+    ("02a73a0ec", "nginx_alerts"): nginx_alerts,
+    ("02a73a0ec", "orders"): orders_platform,
+    ("02a73a0ec", "revenue"): revenue,
+    ("02a73a0ec", "secured"): secured_tenants,
+    ("02a73a0ec", "syslog_archive"): syslog_archive,
+    ("02a73a0ec", "worker_pool"): worker_pool,
 }
 
 

@@ -26,7 +26,7 @@ def test_the_manual_names_no_test_files():
 
 
 def test_only_the_table_of_versions_has_commit_hashes():
-    assert mentions("e63c651|e7dcdba|bfc2333") == {"docs/versions.md"}
+    assert mentions("e63c651|e7dcdba|bfc2333|02a73a0") == {"docs/versions.md"}
 
 
 def test_the_reference_is_current():

@@ -13,7 +13,7 @@ import pytest
 from tests.support import requirements
 
 REPOSITORY = Path(__file__).parents[3]
-RELEASES = ("e63c651", "e7dcdba1", "bfc23334")
+RELEASES = ("e63c651", "e7dcdba1", "bfc23334", "02a73a0ec")
 
 
 def source_of(commit: str, directory: Path, *folders: str) -> Path:
