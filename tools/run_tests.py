@@ -27,9 +27,11 @@ from tools.affected_tests import affected_tests, changed_files
 
 # Each of these folders is a job, without the listed folders below it. The longest come first, so that all end together.
 FOLDERS = (
-    *("tests/durability", "tests/interop", "tests/streams", "tests/connect/cdc", "tests/manual", "tests/eventstore"),
-    *("tests/connect", "tests/core/server", "tests/core", "tests/cli", "tests/console", "tests/conformance"),
-    "tests",
+    *("tests/manual", "tests/durability/tiered", "tests/interop/cluster", "tests/streams/runtime", "tests/core/server"),
+    *("tests/durability/layers", "tests/interop/commands", "tests/streams/sql", "tests/connect", "tests/durability"),
+    *("tests/connect/cdc", "tests/interop/layers", "tests/eventstore", "tests/streams", "tests/interop", "tests/cli"),
+    *("tests/connect/sql", "tests/core", "tests", "tests/console", "tests/examples", "tests/registry", "tests/tenants"),
+    *("tests/client", "tests/deploy", "tests/conformance", "tests/testing"),
 )
 ALONE_FOLDER = "tests/durability"  # the only one with tests that are marked `alone`
 COSTS = Path("build/test-costs")
@@ -111,8 +113,8 @@ def folder_of(path: str) -> str:
 
 def run_jobs(jobs: list[Job]) -> list[str]:
     """Run the jobs, print the output of each when it ends, and return the names of those that failed."""
-    # Two jobs for each core, because tests with processes wait about half of their time.
-    count = int(os.environ.get("JOBS") or min(2 * (os.cpu_count() or 1), 12))
+    # Three jobs for each core, because tests with processes wait more than half of their time.
+    count = int(os.environ.get("JOBS") or min(3 * (os.cpu_count() or 1), 12))
     slots: SimpleQueue[str] = SimpleQueue()
     for number in range(count):
         slots.put(f"{number + 1}/{count}")

@@ -112,7 +112,7 @@ system_packages() {
         strace:strace logrotate:logrotate pgbouncer:pgbouncer promtool:prometheus \
         chromium-headless-shell:chromium-headless-shell \
         amtool:prometheus-alertmanager mariadb-install-db:mariadb-server-core my_print_defaults:mariadb-client-core \
-        curl:curl socat:socat rsyslogd:rsyslog journalctl:systemd; do
+        curl:curl ps:procps lsof:lsof logger:bsdutils socat:socat rsyslogd:rsyslog journalctl:systemd; do
         command -v "${pair%%:*}" >/dev/null 2>&1 || missing="$missing ${pair##*:}"
     done
     # Debian keeps the server's programs off the PATH.
