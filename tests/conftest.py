@@ -9,6 +9,7 @@ import os
 import random
 import shutil
 import signal
+import sys
 import tempfile
 import threading
 from collections.abc import Callable, Generator
@@ -53,6 +54,9 @@ atexit.register(shutil.rmtree, os.environ["XDG_STATE_HOME"], ignore_errors=True)
 
 # As in a stream program, which sets this before it imports polars. A test module may import polars first.
 os.environ.setdefault("POLARS_MAX_THREADS", "1")
+
+# Hints spell the command by the program's name. They are the same under `pytest` and `python -m pytest`.
+sys.argv[0] = "pytest"
 
 # What a shell starts in the background is deaf to Ctrl-C, and so are its children: tests that send it would fail there.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
