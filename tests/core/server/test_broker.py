@@ -32,6 +32,7 @@ from moldau.core.protocol.messages.produce import ProduceResponse
 from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
 from moldau.core.server.node.environment import wait_for_pending
 from moldau.security.acl import CLUSTER_NAME, AclBinding, AclOperation, AclPermissionType, AclResourceType, PatternType
+from moldau.testing.moved_clock import MovedClock
 from tests.support.brokers.in_process import HeldFiles, InProcessBroker
 from tests.support.brokers.ports import free_port
 from tests.support.log.log_batches import make_batch
@@ -332,21 +333,26 @@ def test_a_long_poll_does_not_hold_up_the_stop(tmp_path: Path) -> None:
         assert wire.closed_by_broker()
 
 
-def test_a_client_that_reads_no_responses_does_not_prevent_a_clean_stop(tmp_path: Path) -> None:
-    def clean(allowed_ms: int) -> bool:
-        directory = tmp_path / str(allowed_ms)
-        broker = InProcessBroker(directory, {"moldau.shutdown.timeout.ms": str(allowed_ms)})
-        broker.start()
-        with broker.connect() as wire, broker.connect() as other:
-            topic = new_topic(other, 2000)
-            request = MetadataRequest([MetadataRequestTopic(name=topic.name)])
-            while not broker.on_loop(lambda: broker.broker.listeners.clients.has_unsent_responses):
-                wire.send(request, 12)
-            assert broker.stop() == (directory / CLEAN).exists()
-        return broker.clean
+def test_a_client_that_reads_no_responses_does_not_prevent_a_clean_stop(tmp_path: Path, monkeypatch) -> None:
+    clock = MovedClock()
+    with (
+        InProcessBroker(tmp_path, {"moldau.shutdown.timeout.ms": "600000"}, clock=clock) as broker,
+        broker.connect() as wire,
+        broker.connect() as other,
+    ):
+        clients = broker.broker.listeners.clients
+        request = MetadataRequest([MetadataRequestTopic(name=new_topic(other, 2000).name)])
+        while not broker.on_loop(lambda: clients.has_unsent_responses):
+            wire.send(request, 12)
+        stop_listening = broker.broker.listeners.stop_listening
 
-    # A disk that stalls may need more than half of the shortest time.
-    assert any(clean(allowed_ms) for allowed_ms in (400, 4_000, 20_000))
+        def stop_listening_and_use_up_the_drain_time() -> None:
+            stop_listening()
+            clock.move(300_000)
+
+        monkeypatch.setattr(broker.broker.listeners, "stop_listening", stop_listening_and_use_up_the_drain_time)
+        assert broker.stop()
+    assert (tmp_path / CLEAN).exists()
 
 
 def test_a_disk_that_hangs_ends_the_stop_without_a_clean_marker(tmp_path: Path, files: HeldFiles) -> None:
