@@ -131,7 +131,7 @@ def test_the_sdist_builds_the_very_same_wheel(sdist: Path, wheel: Path, tmp_path
     assert again.read_bytes() == wheel.read_bytes(), "the build is not reproducible"
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_the_wheel_holds_the_package_and_nothing_else(wheel: Path) -> None:
     with zipfile.ZipFile(wheel) as archive:
         names = archive.namelist()
@@ -156,7 +156,7 @@ def test_the_record_of_the_wheel_is_true(wheel: Path) -> None:
             assert rows[name] == [f"sha256={digest}", str(len(data))], name
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_metadata_is_what_an_index_takes(wheel: Path, sdist: Path) -> None:
     files = contents(wheel)
     raw = next(data for name, data in files.items() if name.endswith(".dist-info/METADATA"))

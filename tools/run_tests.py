@@ -27,11 +27,11 @@ from tools.affected_tests import affected_tests, changed_files
 
 # Each of these folders is a job, without the listed folders below it. The longest come first, so that all end together.
 FOLDERS = (
-    *("tests/manual", "tests/durability/tiered", "tests/interop/cluster", "tests/streams/runtime", "tests/core/server"),
-    *("tests/durability/layers", "tests/interop/commands", "tests/streams/sql", "tests/connect", "tests/durability"),
-    *("tests/connect/cdc", "tests/interop/layers", "tests/eventstore", "tests/streams", "tests/interop", "tests/cli"),
-    *("tests/connect/sql", "tests/core", "tests", "tests/console", "tests/examples", "tests/registry", "tests/tenants"),
-    *("tests/client", "tests/deploy", "tests/conformance", "tests/testing"),
+    *("tests/manual", "tests/durability/tiered", "tests/core/server", "tests/streams/sql", "tests/connect"),
+    *("tests/interop/cluster", "tests/durability", "tests/streams", "tests/eventstore", "tests/interop"),
+    *("tests/durability/layers", "tests/interop/commands", "tests/streams/runtime", "tests/connect/cdc", "tests/core"),
+    *("tests/interop/layers", "tests/cli", "tests/connect/sql", "tests", "tests/core/server/cluster", "tests/console"),
+    *("tests/deploy", "tests/examples", "tests/conformance", "tests/tenants", "tests/client", "tests/registry"),
 )
 ALONE_FOLDER = "tests/durability"  # the only one with tests that are marked `alone`
 COSTS = Path("build/test-costs")

@@ -187,6 +187,7 @@ def seeded_run(app, query, seed):
     return topics, *run(app, query, topics, random.Random(f"{query} {seed}"), **options)
 
 
+@pytest.mark.large
 @pytest.mark.parametrize("seed", range(SEEDS))
 @pytest.mark.parametrize("query", TESTED_QUERIES)
 def test_a_query_equals_duckdb(query, seed):
@@ -197,6 +198,7 @@ def test_a_query_equals_duckdb(query, seed):
     assert (list(found - wanted)[:3], list(wanted - found)[:3]) == ([], [])
 
 
+@pytest.mark.large
 @pytest.mark.parametrize("seed", range(SEEDS))
 @pytest.mark.parametrize("query", TESTED_QUERIES)
 def test_a_query_in_sql_equals_duckdb(query, seed):

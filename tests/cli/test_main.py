@@ -157,7 +157,7 @@ def test_ctrl_c_while_modules_load_shows_no_traceback() -> None:
     assert (done.returncode, done.stderr) == (-signal.SIGINT, b"")
 
 
-@pytest.mark.slow
+@pytest.mark.large
 @pytest.mark.parametrize("closed", ["<&-", ">&-", "2>&-", "<&- >&- 2>&-"])
 def test_streams_may_be_closed(closed: str) -> None:
     command = f'"{sys.executable}" -m moldau produce orders -b localhost:1 {closed}'

@@ -108,6 +108,7 @@ class Browser:
         return self._connection.getresponse()
 
 
+@pytest.mark.large
 def test_pages_of_a_large_cluster_load_within_the_time_limit(
     console: Console, broker: MoldauBroker, result: Result
 ) -> None:

@@ -26,6 +26,7 @@ def as_process(word: str) -> list[str]:
     return [sys.executable, "-m", "moldau", *rest]
 
 
+@pytest.mark.large
 def test_it_gets_healthy_serves_and_stops(tmp_path: Path) -> None:
     port, controller_port, log = free_port(), free_port(), tmp_path / "broker.log"
     environment = {
@@ -67,6 +68,7 @@ def test_it_gets_healthy_serves_and_stops(tmp_path: Path) -> None:
     assert check().returncode == 5
 
 
+@pytest.mark.large
 def test_an_invalid_setting_exits_with_2_and_names_its_variable(tmp_path: Path) -> None:
     environment = {**clean_environment(), "KAFKA_NUM_PARTITIONS": "none", "KAFKA_LOG_DIRS": str(tmp_path)}
     done = subprocess.run(as_process("ENTRYPOINT"), env=environment, capture_output=True, text=True, timeout=60)

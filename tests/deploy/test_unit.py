@@ -117,7 +117,7 @@ def test_an_instance_is_a_broker_with_places_of_its_own() -> None:
     assert broker.keys() == instance.keys()
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_instances_run_side_by_side(tmp_path: Path) -> None:
     line = service(INSTANCE)["ExecStart"][0].replace("/opt/moldau/bin/moldau", f"{sys.executable} -m moldau")
     (tmp_path / "etc/moldau").mkdir(parents=True)

@@ -87,6 +87,7 @@ def python(broker: InProcessBroker, *arguments: str, fds: tuple[int, ...] = ()) 
             process.terminate()
 
 
+@pytest.mark.large
 @pytest.mark.skipif(sys.platform != "linux", reason="missing: /proc")
 @pytest.mark.parametrize("parent", [pytest.param("idle", marks=pytest.mark.large), "busy"])
 def test_parent_and_children_use_one_store(
@@ -149,6 +150,7 @@ threading.Thread(target=late).start()
         assert process.returncode == 0
 
 
+@pytest.mark.large
 def test_a_child_of_a_fork_without_hooks_opens_its_own_store(store_broker: InProcessBroker) -> None:
     program = """
 import ctypes, signal

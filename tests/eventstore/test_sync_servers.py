@@ -68,6 +68,7 @@ def serving(broker: InProcessBroker, directory: Path, kind: str, at_import: str)
                     os.killpg(process.pid, signal.SIGKILL)
 
 
+@pytest.mark.large
 @pytest.mark.parametrize(
     ("kind", "at_import"),
     [

@@ -27,7 +27,7 @@ ODD_LINES = b"""2031-01-01 00:00:00 ERROR from the future
 """
 
 
-@pytest.mark.slow
+@pytest.mark.large
 @pytest.mark.timeout(300)
 def test_lines_move_on_a_quiet_machine_and_all_are_counted(tmp_path: Path) -> None:
     data, log = tmp_path / "data", tmp_path / "odd.log"

@@ -58,6 +58,7 @@ def started(data: Path, payment_s: int) -> Iterator[Service]:
         yield service
 
 
+@pytest.mark.large
 def test_its_own_tests_pass() -> None:
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "test_rules.py"]
     done = subprocess.run(command, cwd=EXAMPLE, capture_output=True, text=True, timeout=100)

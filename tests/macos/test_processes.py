@@ -77,6 +77,7 @@ def descendants(ancestor: int) -> set[int]:
     return family - {ancestor}
 
 
+@pytest.mark.large
 def test_records_survive_a_kill_and_a_backup_of_the_running_broker(tmp_path: Path) -> None:
     records = "".join(f"{os.urandom(500).hex()}\n" for _ in range(1000))  # enough for sendfile
     monitoring = f"127.0.0.1:{free_port()}"

@@ -174,7 +174,7 @@ class View(msgspec.Struct):
     page: str
 
 
-@pytest.mark.slow
+@pytest.mark.large
 @pytest.mark.parametrize("tenant", [pytest.param("", marks=pytest.mark.prove), "red"])
 def test_the_writer_stream_and_reader_roles_suffice_for_a_pipeline(site: Site, tmp_path: Path, tenant: str) -> None:
     writer = holder(site, tenant, "web", role="writer", topics="views", transactional_ids="web-*")
@@ -217,7 +217,7 @@ class Noted(msgspec.Struct, frozen=True, tag="noted"):
     text: Annotated[str, Personal(mask="-")]
 
 
-@pytest.mark.slow
+@pytest.mark.large
 @pytest.mark.parametrize("tenant", ["", "red"])
 def test_the_event_store_role_suffices_for_all_store_features(
     site: Site, tmp_path: Path, tenant: str, caplog: pytest.LogCaptureFixture

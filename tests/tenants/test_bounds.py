@@ -98,6 +98,7 @@ def running(connection: Connection, program: Callable[..., StreamWorker] = count
         thread.join()
 
 
+@pytest.mark.large
 def test_a_stream_program_runs_within_bounds_and_stops_if_they_cost_it_records(site: Site, red: Connection) -> None:
     limit(site, BOUNDS)
     write(red, "words", b"nut")
@@ -134,6 +135,7 @@ def copying(connection: Connection, stopping: ShutdownFlag | None = None, *, rou
     return StreamWorker(app.plan(), connection, stopping or ShutdownFlag(), once=stopping is None)
 
 
+@pytest.mark.large
 @pytest.mark.parametrize("routes", [False, True])
 def test_batches_stay_within_a_bound_on_their_size(site: Site, red: Connection, routes: bool) -> None:
     limit(site, {"topic.max.max.message.bytes": "32768"})
@@ -151,6 +153,7 @@ def test_a_record_above_a_bound_on_the_size_names_the_bound(site: Site, red: Con
     assert "limited by topic.max.max.message.bytes=2000" in limit_note(red, rejected.value.args[0].str())
 
 
+@pytest.mark.large
 @pytest.mark.parametrize(("setting", "value"), [("max.partitions", "1"), ("max.storage.bytes", "0")])
 def test_a_stream_program_with_a_backlog_names_the_limit_on_its_output(
     site: Site, red: Connection, setting: str, value: str
@@ -173,6 +176,7 @@ def test_a_key_for_queries_in_an_uncompacted_topic_stays_valid(red: Connection) 
     assert QueryKey(red, "app").is_valid(hmac.new(b"k" * 32, b"member\n/", "sha256").hexdigest(), "member", "/")
 
 
+@pytest.mark.large
 @pytest.mark.parametrize("setting", ["max.storage.bytes", "max.groups", "max.producer.ids"])
 def test_a_stream_program_names_its_limit(site: Site, red: Connection, setting: str) -> None:
     write(red, "words", b"nut")
@@ -181,6 +185,7 @@ def test_a_stream_program_names_its_limit(site: Site, red: Connection, setting: 
         wait_until(lambda: f"limited by {setting}=0" in str(worker.retried_error), "it is named")
 
 
+@pytest.mark.large
 @pytest.mark.parametrize(
     ("worker_settings", "setting"), [({}, "max.storage.bytes"), (CLUSTER, "max.storage.bytes"), ({}, "max.groups")]
 )

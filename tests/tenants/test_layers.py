@@ -116,6 +116,7 @@ def test_a_worker_alone_does_not_start_the_connectors_of_another_tenant(
                 worker.put(file_source(tmp_path / "in.log", "alone"))
 
 
+@pytest.mark.large
 def test_stream_programs_of_two_tenants_keep_separate_state(
     site: Site, logins: dict[str, list[str]], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -148,6 +149,7 @@ def test_stream_programs_of_two_tenants_keep_separate_state(
     assert "counted-words" in [group.name for group in Admin(site.connection("blue/admin")).groups()]
 
 
+@pytest.mark.large
 def test_event_stores_of_two_tenants_keep_separate_events(site: Site) -> None:
     async def use(tenant: str, amount: int) -> None:
         async def deposit(transaction: Transaction) -> None:
@@ -177,6 +179,7 @@ def test_event_stores_of_two_tenants_keep_separate_events(site: Site) -> None:
     asyncio.run(both())
 
 
+@pytest.mark.large
 def test_pruning_a_set_leaves_that_of_another_tenant_alone(site: Site, logins: dict[str, list[str]]) -> None:
     """Pruning a set leaves the other tenant's set of the same name alone."""
 

@@ -124,7 +124,7 @@ def test_a_member_that_time_overtakes(moldau_topic, moldau_producer, moldau_cons
 """
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_the_fixtures_work_with_confluent_kafka(run: Run) -> None:
     assert run(CONFLUENT) == {"passed": 8}
 
@@ -179,7 +179,7 @@ def test_the_fixtures_work_with_the_pure_python_clients(run: Run) -> None:
     assert run(PYTHON_CLIENTS, ini=ini) == {"passed": 2}
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_the_fixtures_work_under_pytest_asyncio(run: Run) -> None:
     ini = "asyncio_mode = auto\nasyncio_default_fixture_loop_scope = function\n"
     assert run(ASYNCIO, ini=ini, other_plugins=()) == {"passed": 2}
@@ -198,7 +198,7 @@ def test_it(moldau_broker, moldau_topic, moldau_producer, worker_id, n):
 """
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_under_pytest_xdist_each_worker_has_its_own(run: Run, tmp_path: Path) -> None:
     assert run(WORKERS, "-n", "2", "--dist", "each") == {"passed": 8}
     seen = [path.name.split("-")[1:] for path in tmp_path.glob("seen-*")]
@@ -253,7 +253,7 @@ def test_an_invalid_marker_or_ini_option_is_reported(pytester: pytest.Pytester) 
     ini.stdout.fnmatch_lines("*expected KEY=VALUE, not 'nonsense'*")
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_the_broker_is_imported_without_rewriting_and_tests_with_it(run: Run) -> None:
     text = (
         "import gc\n"
@@ -270,7 +270,7 @@ def test_the_broker_is_imported_without_rewriting_and_tests_with_it(run: Run) ->
     }
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_a_run_without_a_fixture_imports_nothing(run: Run) -> None:
     text = (
         "import sys\n"

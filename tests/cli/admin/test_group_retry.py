@@ -83,6 +83,7 @@ def records(moldau, topic, form="%p:%v:%h"):
     return moldau.out.split()
 
 
+@pytest.mark.large
 @pytest.mark.parametrize("copy", ["true", "false"])
 def test_jobs_return_once_to_their_topic_and_partition(moldau, queue, copy):
     queue.configure({COPY: copy})
@@ -173,6 +174,7 @@ def test_a_job_with_a_future_timestamp_is_queued(moldau, queue):
     assert records(moldau, queue.topic.name, "%v") == ["job", "job"]
 
 
+@pytest.mark.large
 @pytest.mark.parametrize("size", [2 << 20, 9 << 20])  # the broker does not decode the larger one
 def test_a_job_that_fits_only_compressed_is_queued(moldau, queue, size):
     send(queue, bytes(size), b"small", compression="zstd")
@@ -217,6 +219,7 @@ def test_an_offset_after_the_end_restarts_at_the_first_dead_letter(moldau, queue
     assert records(moldau, queue.topic.name, "%v") == ["a", "b"]
 
 
+@pytest.mark.large
 @pytest.mark.parametrize("offset_survives", [False, True])
 def test_a_recreated_dead_letter_topic_is_read_from_its_start(moldau, queue, offset_survives):
     cluster, progress_group = Admin(Connection.build(moldau.bootstrap, "")), f"{queue.group}-moldau-retry"
@@ -234,6 +237,7 @@ def test_a_recreated_dead_letter_topic_is_read_from_its_start(moldau, queue, off
     assert records(moldau, queue.topic.name, "%v") == list("abxyz")
 
 
+@pytest.mark.large
 @pytest.mark.parametrize(("new", "was_reset"), [("x", False), ("xyz", False), ("xyz", True)])
 def test_dead_letters_that_reuse_truncated_offsets_are_queued(tmp_path, capsys, new, was_reset):
     data, replica = tmp_path / "data", tmp_path / "replica"
@@ -263,6 +267,7 @@ def test_dead_letters_that_reuse_truncated_offsets_are_queued(tmp_path, capsys, 
         assert records(moldau, "jobs", "%v") == list(("abca" if was_reset else "abc") + new)
 
 
+@pytest.mark.large
 @pytest.mark.parametrize("copy", ["true", "false"])
 @pytest.mark.parametrize("fails_while_open", [True, False])
 @pytest.mark.parametrize("commits", [True, False])

@@ -31,7 +31,7 @@ PARTS_WANTED = {
 }
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_the_bundle_has_all_parts_and_no_secrets(tmp_path: Path) -> None:
     port, metrics_port = free_port(), free_port()
     given = settings(tmp_path, port, metrics_port)

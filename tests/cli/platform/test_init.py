@@ -75,7 +75,7 @@ def test_the_next_steps_name_missing_extras(
     assert "moldau up " in start
 
 
-@pytest.mark.slow
+@pytest.mark.large
 @pytest.mark.parametrize(
     "kind", [pytest.param(kind, marks=() if kind == "events" else pytest.mark.large) for kind in init.PROJECT_EXTRAS]
 )

@@ -107,7 +107,7 @@ def test_a_setting_that_is_fixed_at_creation_is_restored(moldau: Commands, resto
     assert "retention.ms=-1" in moldau.out
 
 
-@pytest.mark.slow
+@pytest.mark.large
 @pytest.mark.parametrize(("limit", "codec"), [(3_000_000, "none"), (1_000_000, "gzip")])
 def test_a_large_record_that_the_topic_accepted_is_restored(
     moldau: Commands, restore: Callable[..., str], limit: int, codec: str

@@ -112,7 +112,7 @@ def test_a_full_user_name_is_rejected_where_the_tenants_own_is_meant(moldau: She
         assert "alice instead of " in moldau(line, Exit.USAGE)
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_errors_point_to_the_limit_and_not_to_acls_or_passwords(
     moldau: Shell, site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -352,7 +352,7 @@ def test_apply_rejects_a_bad_plan_before_it_changes_anything(moldau: Shell, site
     assert tenants.tenant_names(site.root) == ["blue"]
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_apply_of_a_tenants_administrator_works_inside_the_tenant(moldau: Shell, site: Site) -> None:
     login = f"--command-config {site.properties('blue/admin', Path('blue.properties'))}"
     Path("team.toml").write_text(

@@ -17,6 +17,7 @@ from tests.support.waiting import wait_until
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.large
 @pytest.mark.parametrize(
     ("brokers", "default", "expected"), [(2, 1, 2), (3, 1, 3), pytest.param(4, 4, 4, marks=pytest.mark.large)]
 )

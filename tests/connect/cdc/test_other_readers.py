@@ -97,7 +97,7 @@ class Table:
 NAMED = {"table.name.format": "t"}
 
 
-@pytest.mark.slow
+@pytest.mark.large
 @pytest.mark.parametrize("keys", [(2,), ()], ids=["snapshot", "empty"])
 @pytest.mark.parametrize("is_in_source", [True, False], ids=["source", "sink"])
 @pytest.mark.parametrize(

@@ -39,6 +39,7 @@ def test_a_connector_left_by_kafka_connect_keeps_it_alone_but_one_of_our_cluster
     assert reason_to_stay_alone(SETTINGS, rig.connection, ["lines"]) == ""
 
 
+@pytest.mark.large
 def test_a_worker_whose_config_topic_cannot_be_created_runs_its_connectors_and_warns(
     rig: ConnectRig, tmp_path: Path
 ) -> None:

@@ -145,7 +145,7 @@ def test_a_record_too_large_for_the_topic_is_split(rig: ConnectRig, schemas: str
     assert (json.loads("".join(pieces)).items() >= event.items(), last) == (True, "next")
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_a_record_that_a_transform_makes_too_large_is_split(rig: ConnectRig) -> None:
     port, events = free_port(), [{"message": "aaaaaaa@b.org " * 60_000}, {"message": "next"}]
     more = {"transforms": "r", "transforms.r.type": "Redact", "transforms.r.replacement": "[an email address]"}
@@ -266,7 +266,7 @@ def assert_acknowledged_are_stored_once(site: Site) -> None:
     assert set(found) >= set(site.acknowledged)
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_acknowledged_records_survive_kills_of_worker_and_broker(tmp_path: Path) -> None:
     with site_without_broker(tmp_path) as site:
         wait_until(lambda: site.deferred > 0)

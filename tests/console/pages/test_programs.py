@@ -110,7 +110,7 @@ def test_a_cluster_without_programs_says_so(web: Web) -> None:
         assert web.get(path).status == 404
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_rows_are_sorted_looked_up_and_readable(alice: Web) -> None:
     page = alice.get(f"{BY_CITY}&sort=-total")
     assert "Window from 2023-11-14 22:14:00 to 2023-11-14 22:15:00 UTC" in page.text
@@ -137,7 +137,7 @@ def test_masking_rules_hide_columns_and_messages(shop: Shop, tmp_path: Path) -> 
         assert "it may quote a record that has masked fields" in web.get("/programs/show?program=sales").text
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_sql_sees_a_table_with_its_masks(shop: Shop, tmp_path: Path) -> None:
     (tmp_path / "rules").write_text('[[mask]]\ntopics = ["orders"]\nvalue = ["time"]\n')
     with Web({"here": shop.team.admin}, shop.options(masking=masking.read(str(tmp_path / "rules")))) as web:

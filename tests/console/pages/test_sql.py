@@ -90,6 +90,7 @@ def log_in(web: Web, user: str) -> Web:
     return web
 
 
+@pytest.mark.large
 def test_sql_never_sees_masked_data(console: Web) -> None:
     red = log_in(console, "red/admin")
     assert run_query(red, "SELECT DISTINCT email, card.number, _key, _headers['Token'] FROM orders")["rows"] == [

@@ -29,7 +29,7 @@ def run(seed: int) -> Simulation:
     return simulation
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_the_log_keeps_its_invariants_on_a_few_random_schedules() -> None:
     happened: set[str] = set()
     for seed in range(QUICK):

@@ -30,7 +30,7 @@ def schedule(seed: int) -> Simulation:
     return simulation
 
 
-@pytest.mark.slow
+@pytest.mark.large
 @pytest.mark.parametrize("first", SEEDS.pieces())
 def test_no_acknowledged_record_is_lost_and_who_leads_is_in_sync(first: int, result: Result) -> None:
     SEEDS.run(first, schedule, result)

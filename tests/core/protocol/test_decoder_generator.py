@@ -65,7 +65,7 @@ def mutate(frame: bytes, random: Random) -> bytes:
     return bytes(data)
 
 
-@pytest.mark.slow
+@pytest.mark.large
 @pytest.mark.parametrize("cls", [*message_values.ALL, Sample], ids=lambda cls: cls.__name__)
 def test_mutated_frames_and_noise_decode_or_are_corrupt(cls: type[Any]) -> None:
     for version, seed in product(message_values.versions_of(cls), seed_range("mutated_frames", test=3, prove=100)):

@@ -21,7 +21,7 @@ def simulate(seed: int) -> DamageSimulation:
     return simulation
 
 
-@pytest.mark.slow
+@pytest.mark.large
 @pytest.mark.parametrize("first", SEEDS.pieces())
 def test_nothing_acknowledged_is_lost(first: int, result: Callable[..., None]) -> None:
     SEEDS.run(first, simulate, result)

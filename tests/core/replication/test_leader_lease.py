@@ -126,7 +126,7 @@ def create_stream(cluster: Cluster, replicas: int) -> None:
     cluster.wait_in_sync("accounts", replicas=replicas)
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_a_frozen_leader_that_wakes_up_alone_answers_no_query(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         create_stream(cluster, 3)

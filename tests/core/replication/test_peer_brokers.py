@@ -36,7 +36,7 @@ def simulate_all(seeds: Iterable[int]) -> int:
     return sum(len(simulate(seed).acknowledged) for seed in seeds)
 
 
-@pytest.mark.slow
+@pytest.mark.large
 @pytest.mark.parametrize("first", slow_after_first(range(0, amount("replica_seeds", test=20, prove=2000), 10)))
 def test_nothing_acknowledged_is_lost(first: int) -> None:
     assert simulate_all(range(first, first + 10)) > 50
@@ -130,7 +130,7 @@ class Racks(Simulation):
         assert all(held.get(base) == batch for base, batch in self.content.items()), "what was read is gone"
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_consumers_read_all_that_is_committed_and_nothing_else_in_their_rack() -> None:
     follower_reads = 0
     for seed in seed_range("rack_seeds", test=6, prove=300):
@@ -179,7 +179,7 @@ def lose_leaders(seed: int) -> None:
     simulation.check()
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_records_are_on_the_disks_of_all_replicas_in_sync(monkeypatch: pytest.MonkeyPatch) -> None:
     for seed in seed_range("lost_leader_seeds", test=20, prove=1000):
         lose_leaders(seed)

@@ -96,6 +96,7 @@ def pipeline(directory: Path, bootstrap: str, settings: Mapping[str, str]) -> It
         yield running
 
 
+@pytest.mark.large
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(
     "settings",

@@ -33,6 +33,7 @@ class InterruptibleS3(FakeS3):
         self.respond = self._respond
 
 
+@pytest.mark.large
 @pytest.mark.parametrize(
     ("server_class", "reason"),
     [(InterruptibleS3, "ServiceUnavailable"), pytest.param(S3Server, "Connection refused", marks=pytest.mark.prove)],

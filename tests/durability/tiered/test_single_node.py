@@ -63,6 +63,7 @@ def takeover_setting(broker):
     return broker.log_tail(200).rpartition("--set ")[2].partition("`")[0]
 
 
+@pytest.mark.large
 @pytest.mark.parametrize("broker", [MoldauBroker], indirect=True)
 def test_records_are_read_by_offset_and_time_after_a_kill(broker, topic):
     topic.write(range(500))
@@ -77,6 +78,7 @@ def test_records_are_read_by_offset_and_time_after_a_kill(broker, topic):
     assert [topic.offset(special) for special in (EARLIEST, LATEST_TIERED, MAX_TIMESTAMP)] == [0, 509, 509]
 
 
+@pytest.mark.large
 def test_aborted_records_stay_hidden_and_open_transactions_stay_local(topic):
     long, short = (topic.producer(**{"transactional.id": name}) for name in ("long", "short"))
     for producer in (long, short):
@@ -99,6 +101,7 @@ def test_aborted_records_stay_hidden_and_open_transactions_stay_local(topic):
     assert topic.read(**{"isolation.level": "read_uncommitted"}) == list(range(700))
 
 
+@pytest.mark.large
 @pytest.mark.parametrize("broker", [MoldauBroker], indirect=True)
 def test_trimming_retention_and_deletion_remove_objects(broker, topic, folder, moldau):
     topic.write(range(600))
@@ -131,6 +134,7 @@ def test_tiering_ends_only_with_the_deletion_of_its_records(topic, folder, molda
     assert topic.read() == list(range(100, 200))
 
 
+@pytest.mark.large
 @pytest.mark.parametrize("victim", ["0000.log", "index.json", "manifest.json"])
 @pytest.mark.parametrize("damage", ["missing", "changed"])
 def test_a_damaged_object_is_an_error_for_its_reader(broker, topic, folder, victim, damage):
@@ -172,6 +176,7 @@ def test_a_broker_without_tiered_storage_does_not_serve_a_part_of_a_topic(broker
     broker.start()
 
 
+@pytest.mark.large
 def test_a_lost_partition_continues_after_its_remote_records_if_unclean_elections_are_allowed(broker, topic):
     broker.configs["unclean.leader.election.enable"] = "true"
     topic.write(range(200))
@@ -255,6 +260,7 @@ def test_a_second_cluster_does_not_write_to_the_prefix(tmp_path, broker, topic, 
     assert sorted(objects(folder)) == before
 
 
+@pytest.mark.large
 def test_a_restored_cluster_keeps_newer_objects_even_after_a_takeover(tmp_path, broker, topic, folder, moldau):
     topic.write(range(100))
     topic.wait_remote(100)

@@ -232,7 +232,7 @@ def test_unknown_events_are_skipped_unless_they_have_a_handler(tmp_path: Path) -
     run(case)
 
 
-@pytest.mark.slow
+@pytest.mark.large
 @pytest.mark.parametrize("rebuild", [pytest.param(False, marks=pytest.mark.large), True])
 def test_a_second_process_may_run_before_any_statement(database: Engine, rebuild: bool) -> None:
     # The engines serve all rounds, because a new one compiles each statement again.

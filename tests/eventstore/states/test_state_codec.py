@@ -121,7 +121,7 @@ def test_every_nested_change_changes_the_fingerprint() -> None:
     assert prints == [fingerprint(each) for each in variants()]
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_the_fingerprint_is_the_same_in_every_process() -> None:
     program = (
         "import msgspec; from moldau.eventstore.states.state_types import fingerprint; print(fingerprint("

@@ -128,6 +128,7 @@ def test_parked_events_are_listed_replayed_and_discarded(shop: Shop, capsys: pyt
     assert "--target is for process managers" in said(Exit.USAGE, *subscribe, "--target", f"{topic}:store")
 
 
+@pytest.mark.large
 @pytest.mark.parametrize(
     "shop",
     [pytest.param("broker", marks=pytest.mark.slow), pytest.param("kafka", marks=pytest.mark.prove)],

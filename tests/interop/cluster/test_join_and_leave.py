@@ -69,6 +69,7 @@ def voters(connection: Connection) -> set[int]:
     return {each.id for each in quorum(connection).voters}
 
 
+@pytest.mark.large
 def test_two_voters_join_at_once_and_the_active_controller_leaves_for_good(
     tmp_path: Path, stack: ExitStack, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -192,6 +193,7 @@ def test_a_voter_joins_and_leaves_a_cluster_with_tls_and_logins(
     assert "this node needs listener.name.controller.plain.sasl.jaas.config" in node.log_tail()
 
 
+@pytest.mark.large
 def test_a_node_takes_over_the_clusters_settings_and_keeps_them(
     tmp_path: Path, stack: ExitStack, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -214,6 +216,7 @@ def test_a_node_takes_over_the_clusters_settings_and_keeps_them(
     assert "num.partitions is 2 on node 1 but 4 on node 2" in capsys.readouterr().out
 
 
+@pytest.mark.large
 def test_a_node_that_was_removed_while_down_stays_out_and_its_id_is_not_reused(
     tmp_path: Path, stack: ExitStack, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -239,6 +242,7 @@ def test_a_node_that_was_removed_while_down_stays_out_and_its_id_is_not_reused(
     assert set(nodes(connection).brokers) == {1, 2, 3}
 
 
+@pytest.mark.large
 def test_a_node_stays_if_it_has_the_only_replica_of_a_hidden_topic(tmp_path: Path, stack: ExitStack, capsys) -> None:
     open_unless_denied = {"authorizer.class.name": STANDARD_AUTHORIZER, "allow.everyone.if.no.acl.found": "true"}
     first = stack.enter_context(EmbeddedNode(tmp_path / "a", **open_unless_denied))
@@ -257,6 +261,7 @@ def test_a_node_stays_if_it_has_the_only_replica_of_a_hidden_topic(tmp_path: Pat
     assert set(nodes(connection).brokers) == {1, 2}
 
 
+@pytest.mark.large
 def test_controllers_that_log_in_with_scram_restart_together(tmp_path: Path, stack: ExitStack, capsys) -> None:
     first, password, client = first_node(tmp_path / "a", stack), tmp_path / "password", tmp_path / "client.properties"
     password.write_text("pw\n")
@@ -284,6 +289,7 @@ def test_controllers_that_log_in_with_scram_restart_together(tmp_path: Path, sta
     assert "can no longer reconnect" in capsys.readouterr().err
 
 
+@pytest.mark.large
 def test_a_new_static_quorum_logs_in_with_the_scram_user_from_formatting(tmp_path: Path, stack: ExitStack) -> None:
     password = tmp_path / "password"
     password.write_text("pw\n")
@@ -312,6 +318,7 @@ def test_a_new_static_quorum_logs_in_with_the_scram_user_from_formatting(tmp_pat
         node.wait_ready()
 
 
+@pytest.mark.large
 def test_a_joining_node_names_the_dynamic_configs_that_it_inherits(tmp_path: Path, stack: ExitStack) -> None:
     first = stack.enter_context(EmbeddedNode(tmp_path / "a"))
     lost, new = (Node(tmp_path / name, "--join", first.bootstrap, "-X", "node.id=2") for name in "bc")

@@ -6,6 +6,8 @@ import socket
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.support.brokers.cluster import CLUSTER_ID
 from tests.support.brokers.kafka_properties import BROKER, CONTROLLER, SERVER, properties
 from tests.support.brokers.moldau_broker import MoldauBroker
@@ -36,6 +38,7 @@ def listens(port: int) -> bool:
         return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
+@pytest.mark.large
 def test_kafkas_server_properties_start_a_node(tmp_path: Path) -> None:
     controller_port = free_port()
     with FromFile(tmp_path, SERVER, controller_port) as node:
@@ -44,6 +47,7 @@ def test_kafkas_server_properties_start_a_node(tmp_path: Path) -> None:
         assert listens(controller_port)
 
 
+@pytest.mark.large
 def test_kafkas_files_of_a_controller_and_a_broker_start_a_cluster(tmp_path: Path) -> None:
     controller_port = free_port()
     same = {"moldau.cluster.id": CLUSTER_ID}

@@ -7,6 +7,7 @@ import sys
 from pathlib import Path
 
 import confluent_kafka
+import pytest
 
 from tests.interop.commands.test_cli import Shell, cluster, moldau, topic
 from tests.support.waiting import wait_until
@@ -70,6 +71,7 @@ def test_groups_are_reset_and_deleted(moldau: Shell, topic: str, tmp_path: Path)
     assert moldau.code == 3
 
 
+@pytest.mark.large
 def test_a_group_with_members_is_not_reset(moldau: Shell, topic: str) -> None:
     moldau("produce", topic, "-p", "0", stdin=b"x\n")
     command = [sys.executable, "-m", "moldau", "consume", topic, "-g", f"busy-{topic}", "-f", r"%v\n"]

@@ -88,7 +88,7 @@ class Terminal:
         return done.returncode, done.stdout, done.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_the_commands_of_the_tour_run_as_shown(tmp_path: Path) -> None:
     port, metrics = free_port(), free_port()
     text = TOUR.read_text()

@@ -51,6 +51,7 @@ def in_topic(data_dir: Path) -> list[bytes]:
         return Shell(f"{broker.host}:{broker.port}")("consume", "logs", "-o", "start", "--exit").splitlines()
 
 
+@pytest.mark.large
 def test_a_directory_of_an_earlier_version_is_resumed(tmp_path: Path) -> None:
     """It was made by release 0.1, which read five lines of app.log and was killed when three were counted.
 
@@ -96,6 +97,7 @@ def test_kills_lose_and_double_no_line(tmp_path: Path) -> None:
     assert saved["totals"] == {str(log): {"info": written}}
 
 
+@pytest.mark.large
 def test_another_port_is_used_if_the_usual_one_is_taken(tmp_path: Path) -> None:
     log = tmp_path / "app.log"
     log.write_text("2026-11-24 14:49:01 ERROR one\n2026-11-24 14:49:02 INFO two\n")
@@ -120,6 +122,7 @@ def taken(port: int) -> socket.socket:
     return socket.socket()
 
 
+@pytest.mark.large
 def test_a_terminal_gets_the_live_view_until_ctrl_c(tmp_path: Path) -> None:
     log = tmp_path / "app.log"
     log.write_text("2026-11-24 14:49:01 ERROR one\n")

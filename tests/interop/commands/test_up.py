@@ -57,6 +57,7 @@ once = true
 """
 
 
+@pytest.mark.large
 def test_every_mistake_is_reported_and_nothing_starts(tmp_path):
     project = Project(
         tmp_path,
@@ -212,6 +213,7 @@ pathlib.Path("flushed").touch()
     assert project.processes() == {}
 
 
+@pytest.mark.large
 def test_a_comma_in_the_project_s_path_does_not_split_the_data_directory(tmp_path):
     project = Project(tmp_path / "one, two", BROKER + "brokers = 2")
     assert project.run("--once") == 0, project.output
@@ -276,6 +278,7 @@ def test_a_terminal_shows_states_and_the_error_of_a_program_that_keeps_failing(t
         os.close(terminal)
 
 
+@pytest.mark.large
 def test_without_a_file_the_servers_start_with_defaults(tmp_path):
     environment = {**clean_environment(), "XDG_DATA_HOME": str(tmp_path), "XDG_STATE_HOME": str(tmp_path / "state")}
     ports = [f"--set={name}.listener=0" for name in ("broker", "registry", "connect", "console")]
@@ -293,6 +296,7 @@ def test_without_a_file_the_servers_start_with_defaults(tmp_path):
     assert (tmp_path / "moldau" / "meta.properties").exists()
 
 
+@pytest.mark.large
 def test_a_secured_platform_requires_logins_everywhere_and_shows_no_secret(tmp_path):
     site = Site(tmp_path / "tls")
     certificate = f'certificate = "{site.broker}"'

@@ -134,6 +134,7 @@ def cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
         yield Cluster(sasl, root, Site(directory / "site"), directory)
 
 
+@pytest.mark.large
 def test_a_connect_worker_checks_logins_and_acls(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
     port, ask = free_port(), cluster.ask
     source = {"connector.class": "FileStreamSource", "file": "absent.log"}
@@ -226,6 +227,7 @@ def test_the_processes_of_a_stream_program_check_logins_and_acls(cluster: Cluste
     assert Admin(cluster.root).has_topic("words-query-key")
 
 
+@pytest.mark.large
 @pytest.mark.parametrize("cluster", ["moldau"], indirect=True)  # the event store needs Moldau brokers
 def test_the_status_of_a_projection_needs_an_authorized_login(cluster: Cluster) -> None:
     port, ask = free_port(), cluster.ask

@@ -58,6 +58,7 @@ def topic() -> str:
     return f"topic-{uuid.uuid4().hex[:8]}"
 
 
+@pytest.mark.large
 def test_the_confluent_avro_serializer_works_with_the_registry(
     registry: RegistryProcess, client: SchemaRegistryClient, topic: str
 ) -> None:
@@ -203,6 +204,7 @@ def test_serializers_of_other_languages_read_each_other(
     }
 
 
+@pytest.mark.large
 def test_the_registry_checks_logins_against_the_broker(broker: BrokerProcess, tmp_path: Path) -> None:
     listener = sasl_of(broker)
     options = [part for key, value in listener.librdkafka().items() for part in ("-X", f"{key}={value}")]
@@ -218,7 +220,7 @@ def test_the_registry_checks_logins_against_the_broker(broker: BrokerProcess, tm
         assert guarded.stop() == 0
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_nothing_acknowledged_is_lost_with_the_leader(broker: BrokerProcess, tmp_path: Path) -> None:
     """Two registries take writes while the one that leads is killed, and comes back."""
     place = ("--topic", f"schemas-{uuid.uuid4().hex[:8]}", "--group", f"group-{uuid.uuid4().hex[:8]}")

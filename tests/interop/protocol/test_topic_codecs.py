@@ -28,6 +28,7 @@ def codecs_of(broker: BrokerProcess, topic: str) -> set[int]:
     return {batch.codec for batch in read_batches(stored, cut_tail=True)}
 
 
+@pytest.mark.large
 @pytest.mark.parametrize("codec", NUMBERS)
 def test_every_topic_keeps_its_codec(codec: str, broker: BrokerProcess, new_topic: Any) -> None:
     topic = new_topic(1, **{"compression.type": codec}, **LEVELS.get(codec, {}))

@@ -46,7 +46,7 @@ def continue_streams(broker: BrokerProcess, topic: Topic, version: int) -> None:
         assert rejected.error_message == "MOLDAU_VERSION_CONFLICT expected=0 actual=1"
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_the_index_follows_a_move_and_is_part_of_a_backup(tmp_path: Path) -> None:
     roots = [tmp_path / "data", tmp_path / "more"]
     with ThreadedBroker(tmp_path, {"log.dirs": ",".join(map(str, roots))}) as broker:

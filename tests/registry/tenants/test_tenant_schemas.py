@@ -338,6 +338,7 @@ def test_a_schema_that_was_cached_before_a_share_is_used_only_for_its_topic(serv
     assert read_payment(cache, "red-pay") == OF_RED
 
 
+@pytest.mark.large
 @pytest.mark.parametrize("subject", ["pay-value", "pay-Pay", "Pay", "red-pay-value"])
 def test_a_share_stops_neither_reading_nor_writing_own_topics(served: Served, subject: str) -> None:
     import_payment(served.client("red/admin"), "pay-value", OF_RED)
@@ -421,6 +422,7 @@ def colliding_payments(served: Served) -> Connection:
     return served.site.connection("blue/admin")
 
 
+@pytest.mark.large
 def test_a_stream_program_reads_and_joins_each_topic_with_its_owners_schema(served: Served) -> None:
     blue = colliding_payments(served)
     app = App("payments")
@@ -435,6 +437,7 @@ def test_a_stream_program_reads_and_joins_each_topic_with_its_owners_schema(serv
     assert results == {"theirs": OF_RED, "ours": OF_BLUE, "joined": {"customer": 999, "cents": 999}}
 
 
+@pytest.mark.large
 def test_a_sink_reads_each_topic_with_its_owners_schema(served: Served, tmp_path: Path) -> None:
     colliding_payments(served)
     dead_letter(served, "red-pay")
@@ -509,6 +512,7 @@ def test_a_repaired_dead_letter_is_read_with_the_schema_of_its_new_topic(served:
     assert "is ambiguous" in decoded(served, "blue/admin", "repaired", "red-pay")
 
 
+@pytest.mark.large
 def test_the_origin_of_a_shared_dead_letter_is_a_name_in_its_owners_tenant(served: Served) -> None:
     colliding_payments(served)
     import_payment(served.tenant("green"), "red-pay-value", {"own": 0, "other": 0})
@@ -535,6 +539,7 @@ def test_a_stream_program_stops_at_a_dead_letter_with_another_tenants_schema(ser
         copying_worker(served, "dlq", ShutdownFlag(), once=True).run()
 
 
+@pytest.mark.large
 def test_a_stream_program_reads_the_dead_letters_of_its_own_topics(served: Served) -> None:
     blue = colliding_payments(served)
     dead_letter(served, "pay")
@@ -542,6 +547,7 @@ def test_a_stream_program_reads_the_dead_letters_of_its_own_topics(served: Serve
     assert list(map(json.loads, committed_values(blue, "out"))) == [OF_BLUE]
 
 
+@pytest.mark.large
 def test_a_stream_program_reads_a_dead_letter_with_an_id_that_only_its_origin_has(served: Served) -> None:
     import_payment(served.client("red/admin"), "pay-value", OF_RED)
     share_payments(served)
@@ -569,6 +575,7 @@ def move_share_to_green(served: Served) -> None:
     tenants.share_topic(served.site.root, "green", "pay", "blue", "red-pay")
 
 
+@pytest.mark.large
 def test_a_stream_program_follows_a_moved_share_with_the_new_owners_schema(
     served: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -611,6 +618,7 @@ def test_consume_reads_a_moved_share_from_its_start(
     assert records == [(0, OF_RED), (0, OF_BLUE), (1, OF_BLUE)]
 
 
+@pytest.mark.large
 def test_the_console_reads_a_moved_share_with_the_new_owners_schema(served: Served) -> None:
     blue = colliding_payments(served)
 
@@ -691,6 +699,7 @@ def copy_by_produce(served: Served, _: Path) -> None:
     copy_by_commands(served.site.connection("blue/admin"), "red-pay", "dlq")
 
 
+@pytest.mark.large
 @pytest.mark.parametrize(
     "copy", [copy_by_console, copy_by_sink, copy_by_stream_program, copy_by_raw_stream, copy_by_produce]
 )
@@ -722,6 +731,7 @@ def test_a_copy_is_not_read_with_the_readers_schema_when_its_owners_schemas_are_
     assert served.client("blue/admin").schema(1, topic=f"dlq,pay@{own.id}").id == 1
 
 
+@pytest.mark.large
 def test_a_copy_of_a_copy_keeps_its_owners_schema(served: Served) -> None:
     blue = colliding_payments(served)
     for source, target in (("red-pay", "dlq"), ("dlq", "second")):
@@ -738,6 +748,7 @@ def test_only_imported_ids_of_other_tenants_topics_are_marked(served: Served) ->
     assert not blue.added_headers("red-pay", b"key", b"\0\1\0\0\0 has a unique id", [])
 
 
+@pytest.mark.large
 def test_a_mark_holds_only_for_the_bytes_that_were_copied(served: Served) -> None:
     headers = OriginMarker(colliding_payments(served)).added_headers("red-pay", PAYMENT, PAYMENT, came_from("red-pay"))
     served.topic("blue", "dlq")
@@ -748,6 +759,7 @@ def test_a_mark_holds_only_for_the_bytes_that_were_copied(served: Served) -> Non
     assert (key.value, value.value) == (OF_RED, {"customer": 1, "cents": 2})
 
 
+@pytest.mark.large
 def test_a_copy_keeps_its_owners_schema_in_a_topic_that_has_another_with_its_id(served: Served) -> None:
     blue = colliding_payments(served)
     import_payment(served.client("blue/admin"), "replayed-value", OF_BLUE)
@@ -757,6 +769,7 @@ def test_a_copy_keeps_its_owners_schema_in_a_topic_that_has_another_with_its_id(
     assert decoded_copy(served, topic="replayed") == OF_RED
 
 
+@pytest.mark.large
 def test_a_copy_that_was_serialized_to_the_same_bytes_is_read_with_its_new_schema(served: Served) -> None:
     blue = colliding_payments(served)
     served.topic("blue", "dlq")
@@ -778,6 +791,7 @@ def test_a_key_that_a_stream_passes_on_keeps_its_owners_schema(served: Served) -
     assert key.value == OF_RED
 
 
+@pytest.mark.large
 def test_a_key_that_a_json_stream_passes_on_keeps_its_owners_schema(served: Served) -> None:
     for name, fields in (("red", OF_RED), ("blue", OF_BLUE)):
         import_payment(served.client(f"{name}/admin"), "pay-key", fields)
@@ -792,6 +806,7 @@ def test_a_key_that_a_json_stream_passes_on_keeps_its_owners_schema(served: Serv
     assert key.value == OF_RED
 
 
+@pytest.mark.large
 def test_a_reader_warns_of_records_that_may_be_unmarked_copies(
     served: Served, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -842,6 +857,7 @@ def test_every_reader_logs_that_a_record_may_be_an_unmarked_copy(
     assert warning in next(tmp_path.glob("worker-*.log")).read_text()
 
 
+@pytest.mark.large
 def test_the_console_shows_that_a_record_may_be_an_unmarked_copy(served: Served) -> None:
     with Web({"here": unmarked_copy(served)}, ConsoleOptions(registry=served.url)) as web:
         log_in(web, "blue/admin", PASSWORD)

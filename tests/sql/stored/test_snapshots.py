@@ -45,6 +45,7 @@ def open_transaction(topics: Topics, *names: str) -> Producer:
     return producer
 
 
+@pytest.mark.large
 @pytest.mark.parametrize("table", ["{}", "records('{}')", "topic(?)", "declared", "viewed"])
 def test_a_topic_that_is_opened_later_does_not_end_later(topics, monkeypatch, table: str) -> None:
     first, second = topics.new([{"n": 1}]), topics.new([{"n": 1}])

@@ -123,7 +123,7 @@ def plain(value):
 
 
 @pytest.mark.parametrize("seed", seed_range("aggregate_seeds", test=1, prove=30))
-@pytest.mark.slow
+@pytest.mark.large
 @pytest.mark.parametrize("functions", [BOUNDED, BOUNDED | GROWING], ids=["partial", "stored"])
 @pytest.mark.parametrize("is_windowed", [False, True])
 def test_aggregates_of_a_stream_equal_a_model(functions, is_windowed, seed):
@@ -193,7 +193,7 @@ def test_a_chain_of_three_tables_equals_a_model(seed):
 
 
 @pytest.mark.parametrize("seed", seed_range("aggregate_seeds", test=2, prove=40))
-@pytest.mark.slow
+@pytest.mark.large
 def test_window_results_are_grouped_again_while_they_are_corrected(seed):
     random_, app = random.Random(seed), App("app")
     bids = app.stream("bids", value=Bid, timestamp="at").filter(col("item") >= 0)

@@ -88,7 +88,7 @@ def random_run(seed, extra):
             driver.restart()
 
 
-@pytest.mark.slow
+@pytest.mark.large
 @pytest.mark.parametrize("seed", slow_after_first(range(45, 45 + amount("engines_agree", test=5, prove=600))))
 def test_an_unrelated_column_changes_nothing_else(seed):
     runs = random_run(seed, {}), random_run(seed, {"extra": s.count_distinct("large")})

@@ -254,7 +254,7 @@ def test_stored_fingerprints_stay_valid(load: Load, directory: str) -> None:
     assert [function_fingerprint(sample.f), type_fingerprint(sample.T)] == GOLDEN
 
 
-@pytest.mark.slow
+@pytest.mark.large
 @pytest.mark.parametrize(("hash_seed", "options"), [("1", []), ("2", ["-OO"])])
 def test_a_script_has_the_fingerprints_of_a_module(tmp_path: Path, hash_seed: str, options: list[str]) -> None:
     ending = """

@@ -168,7 +168,7 @@ def test_rows_within_the_grace_period_wait_for_a_later_run(rebuild):
     assert results(driver) == [(1500, 3), (2000, 4)]
 
 
-@pytest.mark.slow
+@pytest.mark.large
 @pytest.mark.parametrize(
     "options",
     [BY_TIME | {"grace": 5 * SECOND}, {"order_by": "price"}, {"order_by": "price", "window": streams.tumbling(MINUTE)}],

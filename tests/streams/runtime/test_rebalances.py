@@ -81,7 +81,7 @@ def produce(address: str) -> None:
     assert producer.flush(30) == 0
 
 
-@pytest.mark.slow
+@pytest.mark.large
 @pytest.mark.parametrize("strategy", ["range", "cooperative-sticky"])
 def test_tasks_that_stay_continue_even_if_a_commit_meets_a_new_generation(
     strategy: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -117,7 +117,7 @@ def test_tasks_that_stay_continue_even_if_a_commit_meets_a_new_generation(
             assert all(first.tasks[place] is before[place] for place in kept)
 
 
-@pytest.mark.slow
+@pytest.mark.large
 @pytest.mark.parametrize("missed", ["its expiry", "a generation"])
 def test_a_member_that_missed_something_during_a_rebalance_keeps_no_task(
     missed: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -165,7 +165,7 @@ def test_a_commit_has_the_offsets_of_paused_partitions(tmp_path: Path, monkeypat
     assert sent[0] == {"words", "test-counts-repartition"}
 
 
-@pytest.mark.slow
+@pytest.mark.large
 @pytest.mark.parametrize("by_key", [False, True])
 def test_added_partitions_never_split_a_count(by_key: bool, tmp_path: Path) -> None:
     with small_broker(tmp_path) as broker:

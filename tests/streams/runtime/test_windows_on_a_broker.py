@@ -31,7 +31,7 @@ def program():
     return app
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_each_record_counts_once_in_each_of_its_windows(tmp_path):
     with small_broker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"

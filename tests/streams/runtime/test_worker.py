@@ -117,7 +117,7 @@ class Results:
         wait_until(read_and_check, state=lambda: f"{len(self.rows)} results count {total()}")
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_each_record_counts_once(tmp_path: Path) -> None:
     with small_broker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
@@ -137,7 +137,7 @@ def test_each_record_counts_once(tmp_path: Path) -> None:
     assert len(windows) == len(set(windows)) == 5 * 2 * RECORDS // 100
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_a_client_that_does_not_come_back_costs_no_record(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     answer = threading.Event()
     stuck, limits = iter([True]), chain([0.1], repeat(60.0))
@@ -258,7 +258,7 @@ def joining_in_place() -> App:
     return app
 
 
-@pytest.mark.slow
+@pytest.mark.large
 @pytest.mark.parametrize(("build", "partitions"), [(joining, 2), (joining_in_place, 3)])
 def test_a_join_waits_for_its_table_and_goes_on_after_a_restart(
     build: Callable[[], App], partitions: int, tmp_path: Path
@@ -290,7 +290,7 @@ def test_a_join_waits_for_its_table_and_goes_on_after_a_restart(
         reader.close()
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_a_running_program_handles_added_partitions(tmp_path: Path) -> None:
     """The program's own topics say how many there are, and a join waits for so many."""
     with small_broker(tmp_path) as broker:

@@ -28,6 +28,7 @@ CALLS = {
 }
 
 
+@pytest.mark.large
 @pytest.mark.parametrize("source", SOURCES)
 @pytest.mark.parametrize("calls", CALLS)
 def test_functions_equal_duckdb(calls, source):
@@ -35,6 +36,7 @@ def test_functions_equal_duckdb(calls, source):
     assert check_query(f"SELECT g, {columns} FROM ({SOURCES[source]}) GROUP BY g", partitions=1)
 
 
+@pytest.mark.large
 @pytest.mark.parametrize(
     "query",
     [
@@ -72,6 +74,7 @@ def test_an_unsupported_function_is_rejected_at_its_place():
         view_app("SELECT\n  approx_top_k(item, 3) AS top FROM bids")
 
 
+@pytest.mark.large
 @pytest.mark.parametrize("total", ["sum({})", "sum(DISTINCT {})", "sum({}) OVER ()"])
 def test_a_sum_beyond_64_bits_fails_with_advice_that_works(total):
     def result(value):

@@ -56,11 +56,13 @@ SETS = [
 ]
 
 
+@pytest.mark.large
 @pytest.mark.parametrize("query", NAMES + SUBQUERIES + SETS)
 def test_a_view_equals_duckdb(query):
     assert check_query(query, commit_every=20)
 
 
+@pytest.mark.large
 @pytest.mark.parametrize("kind", ["VIEW", "MATERIALIZED VIEW"])
 def test_a_view_reads_another_one(kind):
     setup = f"CREATE {kind} counts(n) AS SELECT count(*) FROM bids GROUP BY item"

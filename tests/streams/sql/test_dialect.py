@@ -28,7 +28,7 @@ def sqlglot_tree(text):
     return tree.this
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_each_pair_of_operators_has_the_precedence_of_duckdb():
     pairs = [*product((f"a {each}" for each in SUFFIXES), SUFFIXES), *product(["- a", "NOT a", "~ a"], SUFFIXES)]
     wrong, compared = [], 0

@@ -90,6 +90,7 @@ def joins_of(app):
     return [text for step in app.plan().steps if "join v-join:" in (text := str(step.what))]
 
 
+@pytest.mark.large
 @pytest.mark.parametrize(
     ("condition", "zone", "bound"),
     [

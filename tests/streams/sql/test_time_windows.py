@@ -36,6 +36,7 @@ def checked_app(query, seed=1):
     return app
 
 
+@pytest.mark.large
 @pytest.mark.parametrize(
     "query",
     [
@@ -71,6 +72,7 @@ def test_bounds_are_ordinary_columns_elsewhere(query):
     checked_app(query)
 
 
+@pytest.mark.large
 @pytest.mark.parametrize("commit_every", [3, 40])
 def test_sessions_are_exact_in_microseconds(commit_every):
     rng, events = random.Random(1), []

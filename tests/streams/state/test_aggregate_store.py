@@ -59,7 +59,7 @@ def test_layered_frames_behave_like_a_dict(changes: list[tuple[bool, dict[int, i
             assert layers.get(frame({99: 0})).is_empty()
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_a_change_of_few_keys_costs_the_same_among_many(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(layered_frame, "_MIN_LAYER_ROWS", 100)
     layers = LayeredFrame(EMPTY, ["k"])

@@ -251,7 +251,7 @@ STEPS = st.lists(
 )
 
 
-@pytest.mark.slow
+@pytest.mark.large
 @pytest.mark.parametrize("piece", [line_reader._READ_BYTES, 100])  # with 100, most files have more after a poll
 @given(folder=st.booleans(), steps=STEPS)
 @settings(max_examples=examples(75), deadline=None)

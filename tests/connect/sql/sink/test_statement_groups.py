@@ -71,7 +71,7 @@ def test_the_postgresql_table_is_the_same_for_any_batching(
         _check(postgresql, kind, seed)
 
 
-@pytest.mark.slow
+@pytest.mark.large
 @pytest.mark.parametrize("kind", ["not null", "unique"])
 def test_the_sqlite_table_is_the_same_for_any_batching(sqlite: Target, kind: str) -> None:
     sqlite.sql(TABLES[kind])

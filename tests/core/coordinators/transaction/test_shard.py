@@ -330,7 +330,7 @@ def test_markers_of_an_earlier_end_do_not_complete_the_next() -> None:
     assert rig.known().state is TransactionState.PREPARE_COMMIT
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_partitions_have_a_limit() -> None:
     rig = Rig()
     me = rig.init()

@@ -86,7 +86,7 @@ def kill(made: Compactor) -> None:
     made.restart_cleaner()
 
 
-@pytest.mark.slow
+@pytest.mark.large
 @pytest.mark.parametrize(
     "stop", slow_after_first([lose_power(None), lose_power(1), kill]), ids=["power", "torn", "kill"]
 )

@@ -19,7 +19,7 @@ from tests.support.scale import only_in_prove, slow_after_first
 from tests.support.virtual_cluster.cluster_simulation import World
 
 
-@pytest.mark.slow
+@pytest.mark.large
 @pytest.mark.parametrize("lost", [None, 1, *only_in_prove(2, 3)])
 @pytest.mark.parametrize("minimum", slow_after_first([1, 2]))
 def test_after_a_power_cut_preferred_replicas_soon_lead_again(minimum: int, lost: int | None) -> None:

@@ -106,7 +106,7 @@ def test_only_a_lagging_replica_of_this_broker_counts_as_out_of_sync(partition: 
     assert out_of_sync_replica(MetadataImage(topics_by_name={"orders": topic(partition)}), 1) == behind
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_a_restarted_broker_is_ready_only_after_catching_up(tmp_path: Path) -> None:
     cluster, leaders_port = Cluster(tmp_path), free_port()
     cluster.nodes[1].configs["moldau.metrics.listener"] = f"127.0.0.1:{leaders_port}"
@@ -143,7 +143,7 @@ def test_one_log_directory_of_several_does_not_take_the_broker_away(tmp_path: Pa
         assert Samples(get(broker, "/metrics").body).get("kafka_log_logmanager_offlinelogdirectorycount") == 1
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_the_broker_works_on_while_ten_thousand_partitions_are_written_down(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

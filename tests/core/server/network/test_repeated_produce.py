@@ -114,7 +114,7 @@ def responses_and_logs(directory: Path, seed: int) -> list[bytes]:
     return results
 
 
-@pytest.mark.slow
+@pytest.mark.large
 @pytest.mark.parametrize("seed", range(3))
 def test_responses_and_logs_equal_those_of_the_general_path(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, taken: list[bool], seed: int

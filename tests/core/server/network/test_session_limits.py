@@ -40,7 +40,7 @@ def ask_without_reading(server: SessionServer, wire: Wire, wide: Topic) -> int:
     raise AssertionError("it never paused")
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_a_client_that_reads_no_responses_is_paused(server: SessionServer) -> None:
     wire, other = server.connect(), server.connect()
     count = ask_without_reading(server, wire, new_topic(other, 2000))

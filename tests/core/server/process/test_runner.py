@@ -72,7 +72,7 @@ def processes() -> Iterator[list[Process]]:
             each.process.communicate()
 
 
-@pytest.mark.slow
+@pytest.mark.large
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_a_signal_stops_the_broker_cleanly(tmp_path: Path, processes: list[Process], number: int) -> None:
     broker = Process(tmp_path)
@@ -86,7 +86,7 @@ def test_a_signal_stops_the_broker_cleanly(tmp_path: Path, processes: list[Proce
     assert "stopping" in broker.said
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_sighup_reloads_certificates_and_does_not_stop_the_broker(tmp_path: Path, processes: list[Process]) -> None:
     site = Site(tmp_path / "site")
     listeners = f"SSL://127.0.0.1:{free_port()}"
@@ -99,7 +99,7 @@ def test_sighup_reloads_certificates_and_does_not_stop_the_broker(tmp_path: Path
     assert running.end(signal.SIGTERM) == 0
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_a_second_broker_on_the_same_directory_is_rejected(tmp_path: Path, processes: list[Process]) -> None:
     first = Process(tmp_path)
     processes.append(first)
@@ -113,7 +113,7 @@ def test_a_second_broker_on_the_same_directory_is_rejected(tmp_path: Path, proce
         assert first.end(signal.SIGTERM) == 0
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_the_service_manager_is_notified_from_start_to_stop(
     tmp_path: Path, processes: list[Process], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -134,7 +134,7 @@ def test_the_service_manager_is_notified_from_start_to_stop(
         assert last == b"STOPPING=1\nSTATUS=stopping"
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_a_service_manager_hears_why_a_start_failed(
     tmp_path: Path, processes: list[Process], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -150,7 +150,7 @@ def test_a_service_manager_hears_why_a_start_failed(
         assert broker.end() == 1
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_a_missing_sibling_broker_is_named_with_the_flag_to_start_it(tmp_path: Path, processes: list[Process]) -> None:
     for id, name in ((1, "data"), (3, "data-3")):
         (tmp_path / name).mkdir()
@@ -166,7 +166,7 @@ def test_a_missing_sibling_broker_is_named_with_the_flag_to_start_it(tmp_path: P
     assert "holds orders-0 of broker 3: unless that broker runs separately, start with --brokers 3" in broker.said
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_the_json_log_format_writes_one_object_per_line(tmp_path: Path, processes: list[Process]) -> None:
     broker = Process(tmp_path, moldau_log_format="json", moldau_log_level="INFO")
     processes.append(broker)

@@ -111,7 +111,7 @@ def test_a_deletion_spares_names_that_begin_alike(open_store):
     assert neighbour.get("p/1/0.log") is not None
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_listing_and_deletion_continue_after_the_first_page(store, unlists_folders):
     names = [f"{number:04d}" for number in range(MORE_THAN_A_PAGE)]
     with ThreadPoolExecutor(WRITERS) as pool:

@@ -37,7 +37,7 @@ def can_log_in(site: Site, node: int) -> bool:
     return True
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_limits_hold_across_three_nodes(tmp_path: Path) -> None:
     with tenant_cluster(tmp_path, {"moldau.tenant.usage.interval.ms": "100"}, ["red"]) as site:
         cluster = site.server

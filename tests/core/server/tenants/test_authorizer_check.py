@@ -69,7 +69,7 @@ def _created(root: Connection) -> bool:
     return True
 
 
-@pytest.mark.slow
+@pytest.mark.large
 @pytest.mark.parametrize("role", ["broker", "controller"])
 def test_a_new_node_without_an_authorizer_exits(tmp_path: Path, role: str) -> None:
     controller = f"127.0.0.1:{free_port()}"

@@ -24,7 +24,7 @@ def topics(wire: Wire) -> list[str]:
     return [topic.name for topic in wire.call(MetadataRequest(None), MetadataResponse, 12).topics]
 
 
-@pytest.mark.slow
+@pytest.mark.large
 def test_every_broker_maps_forwarded_and_replicated_requests(tmp_path: Path) -> None:
     with tenant_cluster(tmp_path) as site:
         with site.wire("red/admin") as red:

@@ -17,6 +17,7 @@ READER = """CREATE TABLE v (t BIGINT) WITH (timestamp = 't');
     CREATE MATERIALIZED VIEW w AS SELECT count(*) AS n FROM tumble(v, t, INTERVAL '1 second') GROUP BY window_start"""
 
 
+@pytest.mark.large
 @pytest.mark.parametrize("is_rebuilt", [False, True])
 @pytest.mark.parametrize(
     "query",

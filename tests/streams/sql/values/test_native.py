@@ -110,7 +110,7 @@ def test_an_operand_after_a_guard_does_not_fail(utc: SampleRows, sql: str) -> No
     utc.check(sql, sql.replace("7 // n", "TRY(7 // n)").replace("big * 2", "TRY(big * 2)"))
 
 
-@pytest.mark.slow
+@pytest.mark.large
 @pytest.mark.parametrize("seed", seed_range("sql_expressions", test=2, prove=200))
 def test_random_expressions_equal_duckdb(seed: int) -> None:
     randomness, rows = random.Random(seed), SampleRows(COLUMNS, ("UTC", "Europe/Prague")[seed % 2], seed)

@@ -79,7 +79,7 @@ def test_a_chain_of_overlapping_subscriptions_is_balanced_over_several_rounds() 
     check(subscribers, topics, assign(subscribers, topics))
 
 
-@pytest.mark.slow
+@pytest.mark.large
 @settings(max_examples=examples(150))
 @given(alike, alike, counts)
 def test_equal_subscriptions_move_as_few_partitions_as_possible(
