@@ -132,6 +132,7 @@ def test_instances_run_side_by_side(tmp_path: Path) -> None:
             words[0] = sys.executable
             environment = clean_environment()
             process = stack.enter_context(subprocess.Popen(words, stderr=subprocess.PIPE, text=True, env=environment))
+            stack.callback(process.communicate)  # with a closed pipe, Python would exit with 120
             stack.callback(process.terminate)
             started.append((process, port))
         for process, port in started:
