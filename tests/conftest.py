@@ -18,6 +18,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
+from moldau.core.base.file_descriptors import raise_open_files_limit
 from moldau.core.base.memory import GC_THRESHOLDS
 from tests.support import requirements, scale
 from tests.support.threads import OwnThreads, own_threads
@@ -54,6 +55,9 @@ atexit.register(shutil.rmtree, os.environ["XDG_STATE_HOME"], ignore_errors=True)
 
 # As in a stream program, which sets this before it imports polars. A test module may import polars first.
 os.environ.setdefault("POLARS_MAX_THREADS", "1")
+
+# A broker in this process sizes itself by the limit at its start, which must not depend on an earlier test.
+raise_open_files_limit()
 
 # Hints spell the command by the program's name. They are the same under `pytest` and `python -m pytest`.
 sys.argv[0] = "pytest"
