@@ -31,6 +31,8 @@ QUICK_JVM = (
     *("-XX:+UnlockDiagnosticVMOptions", "-XX:-BytecodeVerificationRemote"),
 )
 SAME_NAMES = "PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL"
+# On a busy machine, creating and loading fifty partitions of each can take longer than a client waits.
+SMALL_INTERNAL_TOPICS = {"offsets.topic.num.partitions": "3", "transaction.state.log.num.partitions": "3"}
 TOOL_JVM = ("-Xmx256M", *QUICK_JVM)
 
 # The archives hold the classes that these commands load, in the tools and in the broker.
