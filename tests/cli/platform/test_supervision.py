@@ -1,10 +1,13 @@
 """The decisions of `moldau up` that need no process: order, drain, log files and the terminal's table."""
 
+import asyncio
 import io
 import re
 import shutil
 from itertools import pairwise
+from unittest.mock import Mock
 
+import pytest
 from rich.console import Console
 
 from moldau.cli.common import errors
@@ -12,6 +15,8 @@ from moldau.cli.platform.drain import pending_nodes
 from moldau.cli.platform.hints import platform_hint, program_advice
 from moldau.cli.platform.once import in_flow_order
 from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec
+from moldau.cli.platform.parts.supervised_part import SupervisedPart
+from moldau.cli.platform.platform_file import SupervisorConfig
 from moldau.cli.platform.state_dir import StateDirectory
 from moldau.cli.platform.supervisor import name_conflicts
 from moldau.cli.platform.terminal_view import StatusRow, render
@@ -99,3 +104,18 @@ def test_no_hint_names_a_flag_that_up_lacks():
 
 def test_a_programs_warning_names_an_option_that_up_has() -> None:
     assert program_advice("start with --rebuild-all.", "streams.a") == "start with --set streams.a.rebuild-all=true."
+
+
+@pytest.mark.parametrize(
+    ("kind", "exit_code", "is_orderly"),
+    [(PartKind.BROKER, 0, True), (PartKind.BROKER, 1, False), (PartKind.SERVICES, 1, True)],
+)
+def test_a_stop_is_not_orderly_if_the_broker_exits_with_an_error(kind, exit_code, is_orderly):
+    async def stop(_timeout_s):
+        process.exit_code = exit_code
+        return True
+
+    process = Mock(checked=None, exit_code=None, stop=stop)
+    process.spec = PartSpec(kind, "part", {})
+    part = SupervisedPart(process, SupervisorConfig(), spawn=Mock(), note=Mock(), may_restart=Mock())
+    assert asyncio.run(part.stop_in_time()) is is_orderly

@@ -14,10 +14,11 @@ import pytest
 from moldau.core.base.errors import ConfigError, ErrorCode, StorageError
 from moldau.core.metadata.topics.topic_creation import NewTopic
 from moldau.core.net.node_client import NodeAddress, RequestFailure
-from moldau.core.offline.quorum_recovery.probe import Peer, PeerState, probe_controller
+from moldau.core.offline.quorum_recovery.probe import Peer, PeerState, probe_broker, probe_controller
 from moldau.core.offline.quorum_recovery.report import refusal, report
 from moldau.core.offline.quorum_recovery.stored_log import StoredLog, read_log
 from moldau.core.offline.quorum_recovery.survivor import stopped_node
+from moldau.core.protocol.messages.api_versions import ApiVersionsResponse
 from moldau.core.protocol.messages.vote import VoteResponse
 from moldau.core.protocol.stored.metadata import PartitionChangeRecord
 from moldau.core.quorum.entries import ControlType
@@ -206,6 +207,18 @@ def test_a_controller_that_rejects_the_login_does_not_count_as_lost(
         return outcome
 
     assert asyncio.run(probe_controller(ask, 2, ADDRESS, stored)).state is state
+
+
+@pytest.mark.parametrize(("extra_records", "state"), [(0, PeerState.NOT_AHEAD), (1, PeerState.AHEAD)])
+def test_a_broker_with_one_more_metadata_record_is_ahead(
+    stored: StoredLog, extra_records: int, state: PeerState
+) -> None:
+    last_offset = stored.end.offset - 1
+
+    async def ask(_address: NodeAddress, _request: Any) -> Any:
+        return ApiVersionsResponse(finalized_features_epoch=last_offset + extra_records)
+
+    assert asyncio.run(probe_broker(ask, 2, ADDRESS, stored)).state is state
 
 
 def test_pre_votes_compare_the_logs_and_change_nothing(stored: StoredLog) -> None:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from moldau.client.errors import Unreachable
 from moldau.client.events import producer_pool
 from moldau.client.events.transactional import TransactionalProducer
 from moldau.core.base.errors import ErrorCode, KafkaError
@@ -77,6 +78,38 @@ def test_a_cancelled_call_leaves_nothing_open(store_broker: InProcessBroker, mon
             assert caller.cancelled()
             assert (await store.atomically(Transfer(0, 2, 5), id="one")).repeated
             assert await balances(store) == [5, 10, 15, 10]
+
+    asyncio.run(case())
+
+
+@pytest.mark.parametrize("is_stored", [True, False])
+def test_the_receipt_decides_a_commit_with_an_unknown_outcome(
+    store_broker: InProcessBroker, monkeypatch: pytest.MonkeyPatch, is_stored: bool
+) -> None:
+    commit, receipt = TransactionalProducer.commit, receipt_write(receipt_name(0, "id"), {})
+    writes = [*(StreamWrite(account(number), 0, [EVENT]) for number in range(6)), receipt]
+
+    async def case() -> None:
+        log = TopicLog(connection_to(store_broker.port), f"in-doubt-{is_stored}", 2)
+
+        async def lose_response(producer: TransactionalProducer) -> None:
+            if is_stored:
+                await commit(producer)
+            else:
+                await producer.abort()
+                await log.commit([receipt], {}, "id")  # another caller with the same id
+            raise Unreachable("the response was lost")
+
+        monkeypatch.setattr(TransactionalProducer, "commit", lose_response)
+        await log.open()
+        (outcome,) = await asyncio.gather(log.commit(writes, {}, "id"), return_exceptions=True)
+        await log.close()
+        if is_stored:
+            assert not isinstance(outcome, BaseException)
+            assert sum(outcome.values()) == len(writes)
+        else:
+            assert isinstance(outcome, Conflict)
+            assert outcome.stream == receipt.stream
 
     asyncio.run(case())
 

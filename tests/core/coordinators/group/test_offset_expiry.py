@@ -33,6 +33,19 @@ def test_offsets_live_as_long_as_their_group_was_not_empty_for_the_retention() -
     assert (groups.committed(), groups.state()) == ({}, ClassicGroupState.DEAD)
 
 
+def test_the_retention_of_an_old_offset_starts_when_its_group_becomes_empty() -> None:
+    groups = made()
+    member, _ = groups.enter(protocols=(("range", metadata(0, "t")),), session=2 * MINUTE)
+    groups.sync(member, 1, {})
+    groups.commit(7, member=member, generation=1)
+    beat_for(groups, member, RETENTION)
+    groups.leave(member)
+    groups.wait(RETENTION - CHECK)
+    assert groups.committed() == {("t", 0): 7}
+    groups.wait(2 * CHECK)
+    assert groups.committed() == {}
+
+
 def test_offsets_without_members_expire_from_their_own_commit_time() -> None:
     groups = made()
     groups.commit(7)

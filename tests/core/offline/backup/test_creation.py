@@ -16,8 +16,17 @@ from moldau.core.offline.backup.control_client import BrokerControlClient
 from moldau.core.offline.backup.creation import back_up
 from moldau.core.offline.backup.staging_area import BackupFile
 from moldau.core.offline.backup.targets import FolderTarget
+from moldau.core.protocol.messages.delete_records import (
+    DeleteRecordsPartition,
+    DeleteRecordsRequest,
+    DeleteRecordsResponse,
+    DeleteRecordsTopic,
+)
 from tests.support.brokers.control_socket import controlled
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.wire.batches import build
+from tests.support.wire.connection import Wire
+from tests.support.wire.simple_requests import new_topic, produce
 from tests.support.wire.topic_admin import make_topic
 
 
@@ -47,6 +56,15 @@ def test_the_backup_of_a_running_node_has_the_settings_that_it_joined_with(tmp_p
         (tmp_path / "data" / "join.json").write_text("{}")
         back_up([f"{tmp_path}/data"], FolderTarget(f"{tmp_path}/backup"))
     assert (tmp_path / "backup" / "join.json").read_text() == "{}"
+
+
+def test_the_backup_of_a_running_broker_has_the_start_offset_of_a_trimmed_partition(tmp_path: Path) -> None:
+    with controlled(tmp_path / "data") as (running, _), Wire(running.host, running.port) as wire:
+        produce(wire, new_topic(wire, name="orders"), build([b"deleted", b"deleted", b"kept"]))
+        trim = DeleteRecordsRequest([DeleteRecordsTopic("orders", [DeleteRecordsPartition(0, 2)])], 30_000)
+        wire.call(trim, DeleteRecordsResponse, 2)
+        back_up([f"{tmp_path}/data"], FolderTarget(f"{tmp_path}/backup"))
+    assert "orders 0 2" in (tmp_path / "backup" / "log-start-offset-checkpoint").read_text().splitlines()
 
 
 def test_a_stopped_broker_is_copied_as_it_is(tmp_path: Path) -> None:

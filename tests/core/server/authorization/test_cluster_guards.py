@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
-from moldau.core.protocol.messages import create_acls, describe_acls
+import pytest
+
+from moldau.core.base.errors import ErrorCode
+from moldau.core.protocol.messages import create_acls, delete_acls, describe_acls
 from moldau.core.protocol.messages.api_versions import ApiVersionsRequest, ApiVersionsResponse
 from moldau.core.protocol.messages.describe_configs import (
     DescribeConfigsRequest,
     DescribeConfigsResource,
     DescribeConfigsResponse,
 )
+from moldau.core.protocol.messages.elect_leaders import ElectLeadersRequest, ElectLeadersResponse
 from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
+from moldau.security.acl import AclOperation, AclPermissionType, AclResourceType, PatternType
+from tests.support.security.authorized_broker import STRANGER, allow
 from tests.support.wire.connection import Wire
 
 
@@ -33,3 +39,23 @@ def test_describing_configs_and_getting_producer_ids_need_access(stranger: Wire)
     assert [(row.error_code, row.configs) for row in results] == [(29, []), (31, [])]
     assert stranger.call(InitProducerIdRequest(None), InitProducerIdResponse, 4).error_code == 0
     assert stranger.call(InitProducerIdRequest("tx"), InitProducerIdResponse, 4).error_code == 53
+
+
+@pytest.mark.parametrize(
+    ("operation", "code"),
+    [
+        (AclOperation.DESCRIBE, ErrorCode.CLUSTER_AUTHORIZATION_FAILED),
+        (AclOperation.ALTER, ErrorCode.NONE),
+    ],
+)
+def test_an_election_needs_alter_on_the_cluster(
+    me: Wire, stranger: Wire, operation: AclOperation, code: ErrorCode
+) -> None:
+    allow(me, STRANGER, AclResourceType.CLUSTER, "kafka-cluster", operation)
+    try:
+        assert stranger.call(ElectLeadersRequest(topic_partitions=None), ElectLeadersResponse, 2).error_code == code
+    finally:
+        entry = delete_acls.DeleteAclsFilter(
+            AclResourceType.CLUSTER, None, PatternType.ANY, None, STRANGER, operation, AclPermissionType.ALLOW
+        )
+        me.call(delete_acls.DeleteAclsRequest([entry]), delete_acls.DeleteAclsResponse, 3)
