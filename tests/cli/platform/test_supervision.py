@@ -11,6 +11,7 @@ import pytest
 from rich.console import Console
 
 from moldau.cli.common import errors
+from moldau.cli.platform import once, resources
 from moldau.cli.platform.drain import pending_nodes
 from moldau.cli.platform.hints import platform_hint, program_advice
 from moldau.cli.platform.once import in_flow_order
@@ -33,6 +34,22 @@ def test_once_runs_a_program_after_those_that_write_its_input():
         "pong": CheckResult(inputs=["y"], outputs=["x"]),
     }
     assert in_flow_order(programs) == ["first", "loop", "middle", "last", "ping", "pong"]
+
+
+def test_once_runs_a_program_again_until_it_writes_nothing_to_its_own_input(monkeypatch):
+    part = Mock(checked=CheckResult(inputs=["retries"], outputs=["retries"]))
+    part.spec = PartSpec(PartKind.STREAMS, "loop", {})
+    supervisor = Mock(parts={part.spec.name: part}, of_kind=lambda _: [part])
+    supervisor.platform.file.config.once_runs_max = 5
+    sizes, writes = {"retries": 0}, [2, 1, 0]
+
+    async def run_stage(*_):
+        sizes["retries"] += writes.pop(0)
+
+    monkeypatch.setattr(once, "_run_stage", run_stage)
+    monkeypatch.setattr(resources, "topic_sizes", lambda _, topics: {topic: sizes[topic] for topic in topics})
+    asyncio.run(once._run_programs(supervisor))
+    assert writes == []
 
 
 def chain(logs, errors, state=NodeState.RUNNING):

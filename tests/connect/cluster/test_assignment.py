@@ -1,13 +1,19 @@
-"""Assignments are complete and balanced, and move no more tasks than balance needs."""
+"""Assignments are complete and balanced, and move no more tasks than balance needs. Workers follow them."""
 
 from __future__ import annotations
 
 from collections import Counter
-from itertools import product
+from itertools import count, product
 from random import Random
+from unittest.mock import Mock
 
+import pytest
+
+from moldau.connect.cluster import assigned_tasks
+from moldau.connect.cluster import config_state as records
 from moldau.connect.cluster.assignment import assign
-from moldau.connect.cluster.config_state import TaskId
+from moldau.connect.cluster.config_state import ConfigState, TaskId
+from tests.support.waiting import wait_until
 
 
 def spread(workers: list[str], members: list[str]) -> int:
@@ -44,3 +50,32 @@ def test_a_new_worker_takes_some_tasks_of_each_connector() -> None:
 
 def test_without_workers_nothing_is_assigned() -> None:
     assert assign([TaskId("a", 0)], [], {}) == {}
+
+
+def test_a_running_task_restarts_with_a_newer_committed_configuration(monkeypatch: pytest.MonkeyPatch) -> None:
+    control, context, offsets = Mock(), Mock(), count()
+    monkeypatch.setattr(assigned_tasks, "TaskControl", lambda *_: control)
+    control.create.side_effect = lambda _name, given, *_: Mock(given=given, stopping=Mock(is_requested=False))
+    context.statuses.state.latest.return_value = None
+    state = context.configs.state = ConfigState()
+    state.assignment[TaskId("a", 0)] = context.membership.name
+    tasks = assigned_tasks.AssignedTasks(context)
+
+    def configure(file: str) -> None:
+        """Replay a whole change before an update, so that the worker never sees the connector without tasks."""
+        division = records.division_records("a", [{}])
+        for record in (records.connector_record("a", {"file": file}), *division, records.fencing_record("a", 1)):
+            state.replay(next(offsets), *record)
+        tasks.update()
+
+    def running_files() -> list[str]:
+        tasks.update()
+        return [task.given["file"] for task in tasks.running.values()]
+
+    configure("old")
+    (old,) = tasks.running.values()
+    assert running_files() == ["old"]
+    old.request_stop.assert_not_called()
+    configure("new")
+    old.request_stop.assert_called_once()
+    wait_until(lambda: running_files() == ["new"])

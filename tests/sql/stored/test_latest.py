@@ -33,6 +33,12 @@ def test_each_key_has_its_newest_record_unless_it_is_deleted(topics, database) -
     assert "corrections of earlier results" in str(database.query(f'FROM "{topic}"').warnings)
 
 
+def test_a_part_of_a_topic_has_its_newest_records_whatever_the_order_of_the_keys(topics, database) -> None:
+    topic = topics.new([Sent({"n": 1}, key) for key in "abcdefgh" + "hgfedcba"])
+    result = database.query(f"SELECT _key, _offset FROM latest('{topic}') WHERE _offset >= 13 ORDER BY _key")
+    assert result.rows() == [("a", 15), ("b", 14), ("c", 13)]
+
+
 def test_a_table_keeps_its_columns_when_all_rows_are_deleted(topics, database) -> None:
     topic = topics.new([Sent({"n": 1}, "a"), Sent(None, "a")])
     assert database.query(f"SELECT sum(n) FROM latest('{topic}')").rows() == [(None,)]

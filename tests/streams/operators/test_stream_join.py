@@ -321,3 +321,17 @@ def test_a_lookup_in_many_chunks_reads_few_of_them(keys, monkeypatch):
     if keys > 3:
         read = np.sum([(each.first_code <= codes) & (codes <= each.last_code) for each in rows.chunks.values()], 0)
         assert read.max() < 25 < len(rows.chunks) / 3
+
+
+def test_merging_chunks_does_not_bring_back_taken_rows(monkeypatch):
+    monkeypatch.setattr(sorted_rows, "FANOUT", 2)
+    rows = SortedRows(KeyedStore(), b"0", ChunkCache())
+
+    def add(*codes):
+        rows.add(pl.DataFrame({CODE: codes, TIME: codes, SEQUENCE: codes}))
+
+    add(1, 2, 5)
+    assert pl.concat(rows.take_before(3))[CODE].to_list() == [1, 2]
+    add(3, 4, 6)
+    assert len(rows.chunks) == 1
+    assert pl.concat(rows.take_before(7))[CODE].to_list() == [3, 4, 5, 6]

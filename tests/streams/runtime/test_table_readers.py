@@ -1,15 +1,17 @@
-"""On a broker, with two processes: no record overtakes a row that was in its table's topic before it."""
+"""No record overtakes a row that was in its table's topic before it."""
 
 import json
+from unittest.mock import Mock
 
 import msgspec
 import pytest
 from confluent_kafka import Producer
 
 from moldau.client.config import Connection
-from moldau.client.consumer.bulk_reader import BulkReader
+from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition
 from moldau.client.model import LATEST
 from moldau.streams import App
+from moldau.streams.runtime import table_readers
 from tests.streams.brokers import small_broker
 from tests.streams.runtime.test_worker import User, View, working
 from tests.support.wire.topic_admin import make_topic
@@ -66,3 +68,17 @@ def test_each_record_gets_the_row_that_was_written_just_before_it(tmp_path):
                 for version in (3, 4, 5):
                     produce(version)
                     assert joined(6) == [(version,) * 3] * 6
+
+
+def test_the_held_records_of_a_lost_partition_never_pass(monkeypatch):
+    monkeypatch.setattr(table_readers, "BulkReader", Mock())
+    tables = Mock()
+    tables.awaited.return_value = [("users", 0)]
+    tables.have_rows.return_value = False
+    barrier = table_readers.TableBarrier(Mock(), Mock(join_tables=tables), Mock(positions={}))
+    lost, kept = (FetchedPartition("views", partition, 5, 7, [], 7) for partition in range(2))
+    assert barrier.passed([lost, kept]) == []
+    barrier.forget([("views", 0)])
+    assert barrier.positions == {("views", 1): 5}
+    tables.have_rows.return_value = True
+    assert barrier.passed([]) == [kept]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
+from unittest.mock import Mock
 
 import pytest
 from confluent_kafka import KafkaError, KafkaException
@@ -13,8 +14,9 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 
 from moldau.connect import SinkRecord, TopicPartition
 from moldau.connect.runtime import task_control
-from moldau.connect.runtime.sink.sink_task import commit
+from moldau.connect.runtime.sink.sink_task import SinkTask, commit
 from moldau.connect.runtime.tasks import TaskState
+from moldau.serialization.errors import RegistryUnavailable
 from moldau.worker.tracing import Tracer
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.connectors import JsonLines, written
@@ -170,3 +172,13 @@ def test_once_does_not_end_during_a_rebalance(rig: ConnectRig) -> None:
         other.close()
         wait_until(lambda: not task.alive)
     assert set(written(rig.output)) == set(range(1000))
+
+
+def test_records_fetched_during_a_registry_outage_follow_the_held_ones() -> None:
+    sink = SinkTask.__new__(SinkTask)  # its constructor connects to a broker
+    sink._task, sink._outage, sink._topic_ids, sink._held = Mock(state=TaskState.RUNNING), Mock(), Mock(), []
+    sink._put = Mock(side_effect=[RegistryUnavailable("down"), None])
+    for messages, retry_in_s in (([0, 1], 0), ([2], 1), ([3], 0)):
+        sink._outage.retries.left_s = retry_in_s
+        sink._put_or_hold(messages)
+    assert sink._put.call_args.args == ([0, 1, 2, 3],)
