@@ -32,6 +32,7 @@ FOLDERS = (
     *("tests/durability/layers", "tests/interop/commands", "tests/streams/runtime", "tests/connect/cdc", "tests/core"),
     *("tests/interop/layers", "tests/cli", "tests/connect/sql", "tests", "tests/core/server/cluster", "tests/console"),
     *("tests/deploy", "tests/examples", "tests/conformance", "tests/tenants", "tests/client", "tests/registry"),
+    "tests/testing",
 )
 ALONE_FOLDER = "tests/durability"  # the only one with tests that are marked `alone`
 COSTS = Path("build/test-costs")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 
 import aiokafka
 import confluent_kafka
@@ -95,6 +96,8 @@ def by_aiokafka(bootstrap: str, topic: str) -> bytes | None:
     return asyncio.run(run())
 
 
+# kafka-python does not close a socket that is still connecting when its client is closed.
+@pytest.mark.filterwarnings("ignore:unclosed <socket:ResourceWarning")
 @pytest.mark.parametrize("go_round", [by_confluent, by_kafka_python, by_aiokafka])
 def test_each_client_produces_and_consumes_despite_retriable_faults(
     broker: ThreadedBroker, faults: Faults, topic: str, go_round: object
@@ -104,6 +107,7 @@ def test_each_client_produces_and_consumes_despite_retriable_faults(
     met["OffsetCommit"] = faults.fail("OffsetCommit", "COORDINATOR_LOAD_IN_PROGRESS")
     assert go_round(broker.bootstrap_servers, topic) == b"one"
     assert {api: fault.hits for api, fault in met.items()} == dict.fromkeys(met, 1)
+    gc.collect()  # such a socket would otherwise fail a later test
 
 
 def test_a_producer_retries_a_failed_init_producer_id(broker: ThreadedBroker, faults: Faults, topic: str) -> None:
