@@ -84,6 +84,14 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
         random.seed(item.nodeid)
 
 
+@pytest.hookimpl(wrapper=True, trylast=True)
+def pytest_runtest_teardown(item: pytest.Item) -> Generator[None]:
+    """Collect the sockets that kafka-python leaves open while the test's own filter for their warning applies."""
+    yield
+    if "kafka" in sys.modules and item.get_closest_marker("filterwarnings"):
+        gc.collect()
+
+
 @pytest.fixture(autouse=True, scope="module")
 def _collect_test_drivers() -> Generator[None]:
     """A driver's finalizer stops its thread. It would fail in a later test that reaches the recursion limit."""

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import gc
 
 import aiokafka
 import confluent_kafka
@@ -107,7 +106,6 @@ def test_each_client_produces_and_consumes_despite_retriable_faults(
     met["OffsetCommit"] = faults.fail("OffsetCommit", "COORDINATOR_LOAD_IN_PROGRESS")
     assert go_round(broker.bootstrap_servers, topic) == b"one"
     assert {api: fault.hits for api, fault in met.items()} == dict.fromkeys(met, 1)
-    gc.collect()  # such a socket would otherwise fail a later test
 
 
 def test_a_producer_retries_a_failed_init_producer_id(broker: ThreadedBroker, faults: Faults, topic: str) -> None:
