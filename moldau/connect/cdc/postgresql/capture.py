@@ -136,6 +136,8 @@ class Capture:
             self._pending += [PendingTable(each, False) for each in self._captured if self._settings.snapshots(each)]
             self._decoder.incremental.newly_captured(self._captured)
         self._note_tables(has_new_lists)
+        if not self._streams:  # chunks need the stream
+            return
         self._decoder.incremental.read_added_columns(self._captured)
         if self._decoder.incremental.is_running:
             self._await_writers()
@@ -210,7 +212,9 @@ class Capture:
 
     def _is_at_end(self) -> bool:
         decoder = self._decoder
-        if self._streams and not (self._watch.is_settled and self._has_taken_last_reads):
+        if not self._streams:
+            return not self._pending
+        if not (self._watch.is_settled and self._has_taken_last_reads):
             return False
         return not self._pending and not decoder.incremental.is_running and decoder.place.lsn >= self._end
 

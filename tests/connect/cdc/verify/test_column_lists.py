@@ -43,6 +43,35 @@ def test_postgresql_reads_only_the_table_with_an_added_column_again(logical_serv
     assert summary(run.records[2:]) == [("r", 1, 2, 3)]
 
 
+def test_postgresql_reads_a_table_again_when_a_generated_column_returns(logical_server: PostgreSQL) -> None:
+    """The stream lacks such a column, so the comparison of the table's states does not show it."""
+    database = Database(logical_server)
+    with database.connection:
+        database.run(*TABLES, "ALTER TABLE t ADD c int GENERATED ALWAYS AS (a * 2) STORED")
+        run = Run(database)
+        run.catch_up()
+        database.run("UPDATE t SET a = 5")
+        assert summary(run.catch_up({"column.exclude.list": "public.t.c"})) == [("u", 1, 5, 3)]
+        assert summary(run.catch_up({"column.exclude.list": "public.t.none"})) == [("r", 1, 5, 3, 10)]
+
+
+@pytest.mark.parametrize("has_queued_read", [False, True])
+def test_initial_only_ends_although_a_column_was_added(logical_server: PostgreSQL, has_queued_read: bool) -> None:
+    """It has no stream, and so cannot read in chunks."""
+    database = Database(logical_server)
+    with database.connection:
+        database.run(*TABLES)
+        run = Run(database, {"column.exclude.list": "public.t.b", "snapshot.mode": "initial_only"})
+        run.catch_up()
+        if has_queued_read:
+            scans = '{"scans":[{"table":["public","t"],"is_reread":true}]}'
+            run.positions.set(run.source.partition, {**run.position, "moldau_incremental": scans})
+        with run:
+            run.restart({"column.exclude.list": "public.t.none"}, once=True)
+            assert [run.poll(), run.poll()] == [True, False]
+    assert (len(run.records), run.source.counts["rereads"]) == (2, 0)
+
+
 @pytest.fixture(params=["binlog_mariadb", "logical_server"])
 def capture(request):
     """A connector, the function that runs it to the end, and one that runs statements."""
