@@ -25,6 +25,7 @@ from moldau.worker.certificate import ReloadingCertificate
 from moldau.worker.rest import REQUESTS_MAX, RestError, RestRequest, RestResponse, RestRoute, route
 from moldau.worker.rest_server import BODY_MAX, RestServer
 from tests.support.security.certificates import Site, issued
+from tests.support.waiting import wait_until
 
 
 def _greet(request: RestRequest) -> Any:
@@ -318,14 +319,16 @@ def test_a_slow_handler_is_not_a_timeout(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 def test_a_client_that_does_not_read_loses_its_slot(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(rest_server, "INACTIVITY_S", 1)
     monkeypatch.setattr(rest_server, "REQUESTS_MAX", 1)
     large = bytes(range(256)) * 100_000
-    with serving(
-        route("GET", "/", lambda request: RestResponse(large, content_type="a/b")), keep_alive=True
-    ) as listener:
+    routes = [route("GET", "/", lambda request: RestResponse(large, content_type="a/b"))]
+    with closing(RestServer("127.0.0.1", 0, routes, keep_alive=True)) as listener:
         stalled = connect(listener, GET)
-        assert stalled.recv(12) == b"HTTP/1.1 200"
+        with monkeypatch.context() as patch:  # the short limit must not apply to the client that reads
+            patch.setattr(rest_server, "INACTIVITY_S", 0.05)
+            listener.start()
+            assert stalled.recv(12) == b"HTTP/1.1 200"
+            wait_until(lambda: not listener._state.connections)
         assert ask(listener, "GET", "/")[1] == large
         assert len(read_all(stalled)) < len(large)
 
