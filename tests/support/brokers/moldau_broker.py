@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import subprocess
 import sys
 from pathlib import Path
 
 from moldau.core.server.config.sasl_config import is_secret
+from tests.support.brokers.fork_server import Fork, ForkServer
 from tests.support.brokers.process import BrokerProcess
 
 # What tests want of every broker: no wait before the first rebalance, and the loopback listener only.
@@ -19,6 +21,7 @@ class MoldauBroker(BrokerProcess):
     """`moldau serve` from the environment the tests run in."""
 
     name = "moldau"
+    fork_server: ForkServer | None = None  # if set, it starts the brokers of this version that have no wrapper
 
     def __init__(self, directory: Path, configs: dict[str, str] | None = None, *, port: int | None = None) -> None:
         super().__init__(directory, {**TEST_CONFIGS, **(configs or {})}, port=port)
@@ -40,6 +43,12 @@ class MoldauBroker(BrokerProcess):
         secret = {variable_of(key): value for key, value in self.configs.items() if is_secret(key)}
         version = {"PYTHONPATH": str(self.source)} if self.source is not None else {}
         return {**super().environment(), **secret, **version}
+
+    def _spawn(self) -> subprocess.Popen[bytes] | Fork:
+        command = [*self.prefix, *self.entrance, *self.command()]
+        if self.fork_server is None or self.source is not None or command[:2] != [sys.executable, "-m"]:
+            return super()._spawn()
+        return self.fork_server.start(command, self.directory, self.environment(), self.log_path)
 
     def prepare(self) -> None:
         # The directory itself is left to the broker, as for a new user. A ready line of an earlier run does not count.

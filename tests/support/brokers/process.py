@@ -17,6 +17,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
+from tests.support.brokers.fork_server import Fork
 from tests.support.brokers.ports import free_port
 
 CLOCK_TICKS = os.sysconf("SC_CLK_TCK")
@@ -47,7 +48,7 @@ class BrokerProcess(ABC):
         self.log_path = directory / f"{self.name}.log"
         self.prefix: tuple[str, ...] = ()  # a wrapper, whose child the broker is
         self.entrance: tuple[str, ...] = ()  # words that end by running the rest in their own process (nsenter)
-        self._process: subprocess.Popen[bytes] | None = None
+        self._process: subprocess.Popen[bytes] | Fork | None = None
 
     @property
     def bootstrap(self) -> str:
@@ -75,8 +76,12 @@ class BrokerProcess(ABC):
         """Start without waiting."""
         self.directory.mkdir(parents=True, exist_ok=True)
         self.prepare()
+        self._process = self._spawn()
+        _alive.add(self)
+
+    def _spawn(self) -> subprocess.Popen[bytes] | Fork:
         with self.log_path.open("ab") as log:
-            self._process = subprocess.Popen(
+            return subprocess.Popen(
                 [*self.prefix, *self.entrance, *self.command()],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
@@ -84,7 +89,6 @@ class BrokerProcess(ABC):
                 cwd=self.directory,
                 env=self.environment(),
             )
-        _alive.add(self)
 
     def wait_ready(self, timeout_s: float = START_S) -> None:
         """Block until the broker serves. Raises StartFailed when it ends first or takes longer than `timeout_s`."""
