@@ -9,7 +9,9 @@ from __future__ import annotations
 import asyncio
 import logging
 import threading
+from collections.abc import Iterator
 from concurrent.futures import Future
+from contextlib import contextmanager
 from functools import cache, partial
 from pathlib import Path
 
@@ -29,7 +31,7 @@ from moldau.core.server.process.runner import loop_factory
 from moldau.core.server.remote.open_bucket import open_bucket
 from moldau.core.server.subprocesses.remote_child import RateLimit
 from moldau.core.server.subprocesses.remote_messages import FAILURES, Request, line_of
-from tests.support.brokers.cluster import Cluster
+from tests.support.brokers.cluster import NODES, Cluster
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.process import START_S, StartFailed
 
@@ -84,6 +86,17 @@ class ThreadedBroker(MoldauBroker):
     def kill(self) -> None:
         self.stop()
 
+    @contextmanager
+    def frozen(self) -> Iterator[None]:
+        """Block the broker's event loop. As after SIGSTOP, its connections stay open."""
+        is_frozen, thawed = threading.Event(), threading.Event()
+        self._loop.call_soon_threadsafe(lambda: is_frozen.set() or thawed.wait())
+        try:
+            assert is_frozen.wait(START_S)
+            yield
+        finally:
+            thawed.set()
+
     def _join(self, timeout_s: float) -> None:
         thread, self._thread = self._thread, None
         assert thread is not None
@@ -99,6 +112,7 @@ class ThreadedBroker(MoldauBroker):
             (self._ended if self._ready.done() else self._ready).set_exception(error)
 
     async def _serve(self, configs: NodeConfig) -> bool:
+        self._loop = asyncio.get_running_loop()
         broker = BrokerServer(_Environment(configs))
         await broker.start()
         control = ControlSocket(lambda: broker.directories.opened, broker.state, broker.coordinators.share.backups)
@@ -112,10 +126,10 @@ class ThreadedBroker(MoldauBroker):
 
 
 class ThreadedCluster(Cluster):
-    """Three `ThreadedBroker`s that form a cluster."""
+    """`ThreadedBroker`s that form a cluster."""
 
-    def __init__(self, directory: Path, configs: dict[str, str] | None = None) -> None:
-        super().__init__(directory, configs)
+    def __init__(self, directory: Path, configs: dict[str, str] | None = None, *, nodes: int = NODES) -> None:
+        super().__init__(directory, configs, nodes=nodes)
         self.nodes = {id: ThreadedBroker.like(node) for id, node in self.nodes.items()}
 
 
