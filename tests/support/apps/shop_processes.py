@@ -37,7 +37,8 @@ class ShopProcess:
         if name == "deposits":
             database = f"sqlite:///{directory}/views.db"
             words = ["eventstore", "project", f"{module}:{name}", f"{module}:store", "--database", database]
-        self._command = [sys.executable, "-m", "moldau", *words, "--http", address, "-b", bootstrap, *more]
+        self.arguments = [*words, "--http", address, "-b", bootstrap, *more]
+        self._command = [sys.executable, "-m", "moldau", *self.arguments]
 
     @contextmanager
     def running(self, **environment: str) -> Iterator[subprocess.Popen[bytes]]:
