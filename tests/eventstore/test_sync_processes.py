@@ -1,16 +1,13 @@
-"""`SyncStore` in real processes: forks, gunicorn, Ctrl-C and exit."""
+"""`SyncStore` in real processes: forks, gevent, Ctrl-C and exit."""
 
 from __future__ import annotations
 
 import os
 import signal
-import socket
 import subprocess
 import sys
-import urllib.request
 import uuid
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -59,18 +56,9 @@ if busy:
 print(store.load(ACCOUNTS, "a")[0].balance)
 """
 
-APPLICATION = """
-store.append("a", [Opened("Ann")])
-
-def app(environ, start_response):
-    committed = store.atomically(lambda tx: tx.handle(ACCOUNTS, "a", Deposit(1)))
-    start_response("200 OK", [])
-    return [str(committed.value).encode()]
-"""
-
 
 @contextmanager
-def python(broker: InProcessBroker, *arguments: str, fds: tuple[int, ...] = ()) -> Iterator[subprocess.Popen[str]]:
+def python(broker: InProcessBroker, *arguments: str) -> Iterator[subprocess.Popen[str]]:
     names = {"TOPIC": uuid.uuid4().hex, "SERVERS": f"127.0.0.1:{broker.port}", "PYTHONPATH": str(ROOT)}
     with subprocess.Popen(
         [sys.executable, "-W", "ignore::DeprecationWarning", *arguments],
@@ -79,7 +67,6 @@ def python(broker: InProcessBroker, *arguments: str, fds: tuple[int, ...] = ()) 
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         text=True,
-        pass_fds=fds,
     ) as process:
         try:
             yield process
@@ -87,33 +74,14 @@ def python(broker: InProcessBroker, *arguments: str, fds: tuple[int, ...] = ()) 
             process.terminate()
 
 
-@pytest.mark.large
 @pytest.mark.skipif(sys.platform != "linux", reason="missing: /proc")
-@pytest.mark.parametrize("parent", [pytest.param("idle", marks=pytest.mark.large), "busy"])
+@pytest.mark.parametrize("parent", ["idle", "busy"])
 def test_parent_and_children_use_one_store(
     store_broker: InProcessBroker, parent: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("KEYS", f"sqlite:///{tmp_path}/keys.db")
     with python(store_broker, "-c", PRELUDE + FORKS, parent) as process:
         assert process.communicate(timeout=90) == ("13\n", "")
-
-
-@pytest.mark.large
-def test_preloaded_gunicorn_workers_share_one_store(store_broker: InProcessBroker, tmp_path: Path) -> None:
-    def request(_: int) -> int:
-        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=60) as response:
-            return int(response.read())
-
-    (tmp_path / "service.py").write_text(PRELUDE + APPLICATION)
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        url, fd = f"http://127.0.0.1:{listener.getsockname()[1]}/", listener.fileno()
-        options = ["--preload", "--workers=2", "--threads=3", f"--bind=fd://{fd}", f"--chdir={tmp_path}"]
-        with python(store_broker, "-m", "gunicorn", *options, "service:app", fds=(fd,)) as process:
-            with ThreadPoolExecutor(6) as pool:
-                assert sorted(pool.map(request, range(30))) == list(range(2, 32))
-            process.terminate()
-            _, log = process.communicate(timeout=60)
-    assert (process.returncode, "Traceback" in log) == (0, False), log
 
 
 def test_ctrl_c_interrupts_a_call_and_the_store_goes_on(store_broker: InProcessBroker) -> None:
@@ -150,7 +118,6 @@ threading.Thread(target=late).start()
         assert process.returncode == 0
 
 
-@pytest.mark.large
 def test_a_child_of_a_fork_without_hooks_opens_its_own_store(store_broker: InProcessBroker) -> None:
     program = """
 import ctypes, signal

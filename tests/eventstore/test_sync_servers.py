@@ -68,17 +68,16 @@ def serving(broker: InProcessBroker, directory: Path, kind: str, at_import: str)
                     os.killpg(process.pid, signal.SIGKILL)
 
 
-@pytest.mark.large
 @pytest.mark.parametrize(
     ("kind", "at_import"),
     [
-        ("gevent-late", "used"),
-        pytest.param("gevent-early", "busy", marks=pytest.mark.large),
+        ("gevent-early", "busy"),
         ("uwsgi-threads", "used"),
         *(
             pytest.param(*case, marks=pytest.mark.prove)
             for case in [
                 ("gevent-late", "unused"),
+                ("gevent-late", "used"),
                 ("gevent-late", "busy"),
                 ("gevent-early", "unused"),
                 ("gevent-early", "used"),

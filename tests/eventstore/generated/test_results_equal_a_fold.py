@@ -194,9 +194,7 @@ def balance(events):
 
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("seed", SEEDS)
-@pytest.mark.parametrize(
-    "kind", ["in-process", pytest.param("moldau", marks=pytest.mark.large), *only_in_prove("kafka")]
-)
+@pytest.mark.parametrize("kind", ["in-process", *only_in_prove("moldau", "kafka")])
 def test_states_views_and_processes_equal_a_fold(kind, seed, tmp_path, result):
     if kind == "kafka":
         requirements.need_peer()

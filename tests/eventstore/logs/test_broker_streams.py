@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
-import os
-import signal
 import uuid
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -37,10 +35,10 @@ from moldau.eventstore.logs.loss_watch import LossWatch
 from moldau.eventstore.logs.outages import with_retries
 from moldau.eventstore.logs.topic_log import TopicLog
 from tests.support.apps.event_store_connections import connection_to
-from tests.support.brokers.cluster import Cluster
 from tests.support.brokers.earlier_releases import source_of
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.threaded_broker import ThreadedBroker, ThreadedCluster
 from tests.support.wire.topic_admin import delete_records
 
 EVENT = EncodedEvent("t", b"{}")
@@ -216,47 +214,43 @@ def test_a_throttled_read_is_repeated(store_broker: InProcessBroker) -> None:
     asyncio.run(case())
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_an_earlier_release_is_read_through_a_local_copy_until_it_is_upgraded(tmp_path: Path) -> None:
     broker = MoldauBroker(tmp_path / "broker")
-    current, broker.source = broker.source, source_of("e7dcdba1", tmp_path)
+    broker.source, upgraded = source_of("e7dcdba1", tmp_path), ThreadedBroker.like(broker)
 
     async def case() -> None:
         async with client(connection_to(broker.port)) as it:
             await it.log.append("a", [EVENT, EVENT], 0, "one")
             assert [await it.versions("a") for _ in range(3)] == [[1, 2]] * 3
             assert it.topic.requests == 1
-            broker.source = current
-            await asyncio.to_thread(broker.restart)
+            await asyncio.to_thread(broker.stop)
+            await asyncio.to_thread(stack.enter_context, upgraded)
             await it.topic.open()
             it.streams.close()
             (page,) = await it.streams.read_streams([StreamQuery("a", id="one")])
             assert (len(page.events), page.found, it.streams._local) == (2, IdMatch(2, 1), None)
 
-    with broker:
+    with broker, ExitStack() as stack:
         asyncio.run(case())
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_reads_have_everything_acknowledged_when_the_leader_freezes(tmp_path: Path) -> None:
-    async def case(cluster: Cluster) -> None:
+    async def case(cluster: ThreadedCluster) -> None:
         connection = Connection.build(cluster.bootstrap, "")
         async with client(connection, "t") as writer, client(connection, "t") as reader:
             for version in range(5):
                 await writer.log.append("a", [EVENT], version, f"id-{version}")
             assert await reader.versions("a") == [1, 2, 3, 4, 5]
             await writer.log.append("a", [EVENT], 5, "id-5")  # the followers do not know yet that it is committed
-            leader = cluster.leader("t")
-            os.kill(leader.pid, signal.SIGSTOP)
-            try:
+            with cluster.leader("t").frozen():
                 assert await reader.versions("a") == [1, 2, 3, 4, 5, 6]
                 await writer.log.append("a", [EVENT], 6, "id-6")
-            finally:
-                os.kill(leader.pid, signal.SIGCONT)
             for each in (writer, reader):
                 assert await each.versions("a") == [1, 2, 3, 4, 5, 6, 7]
 
-    with Cluster(tmp_path) as cluster:
+    with ThreadedCluster(tmp_path) as cluster:
         asyncio.run(case(cluster))
 
 

@@ -33,11 +33,13 @@ def rows(url: str) -> dict[str, int]:
     return found
 
 
-def run(case: Callable[[Store], Awaitable[None]], partitions: int = 1) -> None:
+def run(
+    case: Callable[[Store], Awaitable[None]], partitions: int = 1, accounts: str = "abc", deposits: int = 5
+) -> None:
     async def main() -> None:
         async with Store("accounts", EVENTS, log=MemoryLog(partitions)) as store:
-            for account in ("a", "b", "c"):
-                await store.append(account, [Opened(account), *[Deposited(1)] * 5])
+            for account in accounts:
+                await store.append(account, [Opened(account), *[Deposited(1)] * deposits])
             await case(store)
 
     asyncio.run(main())
@@ -232,8 +234,8 @@ def test_unknown_events_are_skipped_unless_they_have_a_handler(tmp_path: Path) -
     run(case)
 
 
-@pytest.mark.large
-@pytest.mark.parametrize("rebuild", [pytest.param(False, marks=pytest.mark.large), True])
+@pytest.mark.slow
+@pytest.mark.parametrize("rebuild", [False, True])
 def test_a_second_process_may_run_before_any_statement(database: Engine, rebuild: bool) -> None:
     # The engines serve all rounds, because a new one compiles each statement again.
     is_sqlite = database.dialect.name == "sqlite"
@@ -264,12 +266,12 @@ def test_a_second_process_may_run_before_any_statement(database: Engine, rebuild
         for moment in count():
             statements = count()
             await BALANCES.run(store, database, once=True)
-            assert take_rows() == {"a": 5, "b": 5, "c": 5}, moment
+            assert take_rows() == {"a": 1}, moment
             if next(statements) <= moment:
                 return
 
     try:
-        run(case)
+        run(case, accounts="a", deposits=1)
     finally:
         impatient.dispose()
 

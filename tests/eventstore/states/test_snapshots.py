@@ -208,6 +208,17 @@ def test_a_state_that_reads_back_differently_is_not_stored(caplog: pytest.LogCap
     assert "state is of type defaultdict and comes back as dict" in caplog.text
 
 
+def test_a_stream_that_is_gone_when_its_snapshot_is_due_gets_none(caplog: pytest.LogCaptureFixture) -> None:
+    async def case() -> None:
+        log = MemoryLog()
+        async with Store("t", EVENTS, log=log) as store:
+            store._loader.snapshots.reached(Amounts().decider, "gone", 10)
+        assert await log.sibling("snapshots").end(0) == 0
+
+    asyncio.run(case())
+    assert caplog.records == []
+
+
 def test_a_stored_snapshot_stays_readable() -> None:
     stored = (
         b'{"type":"moldau.snapshot","version":2,"first_offset":0,"last_event":"2:1:5:0","latest_ms":5,'

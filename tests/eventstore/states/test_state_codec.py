@@ -121,14 +121,15 @@ def test_every_nested_change_changes_the_fingerprint() -> None:
     assert prints == [fingerprint(each) for each in variants()]
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_the_fingerprint_is_the_same_in_every_process() -> None:
+    fields = "[('a', frozenset[str], frozenset('abcdef')), ('b', list[int | str], [])]"
     program = (
-        "import msgspec; from moldau.eventstore.states.state_types import fingerprint; print(fingerprint("
-        "msgspec.defstruct('S', [('a', frozenset[str], frozenset('abcdef')), ('b', list[int | str], [])])))"
+        "import msgspec; from moldau.eventstore.states.state_types import fingerprint; "
+        f"print(fingerprint(msgspec.defstruct('S', {fields}, module='shop')))"
     )
-    prints = {
-        subprocess.check_output([sys.executable, "-c", program], env={**os.environ, "PYTHONHASHSEED": seed})
-        for seed in "12"
-    }
-    assert len(prints) == 1
+    printed = subprocess.check_output([sys.executable, "-c", program], env={**os.environ, "PYTHONHASHSEED": "1"})
+    state = msgspec.defstruct(
+        "S", [("a", frozenset[str], frozenset("abcdef")), ("b", list[int | str], [])], module="shop"
+    )
+    assert printed.decode() == f"{fingerprint(state)}\n"

@@ -11,12 +11,18 @@ import uuid
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
+from moldau.cli.platform import once, resources
+from moldau.cli.platform.parts.messages import CheckResult, PartKind, PartSpec, StartRequest
+from moldau.cli.platform.parts.part_commands import prepare
+from moldau.client.errors import Unreachable
 from moldau.eventstore import Store
 from tests.support.apps.subscription_shop import EVENTS, Approved, Changed, Deposit, Noted, Requested, accounts
 from tests.support.brokers.ports import free_port
@@ -26,6 +32,8 @@ from tests.support.waiting import async_wait_until
 
 ROOT = str(Path(__file__).parents[3])
 SHOP = """
+from pathlib import Path
+
 from moldau.eventstore import Projection, Store, Subscription, SyncStore
 from tests.support.apps.subscription_shop import EVENTS, Noted, Requested, manager, notes
 
@@ -35,7 +43,7 @@ blocking = SyncStore({topic!r}, EVENTS, partitions=2)
 relay = Subscription("relay")
 relay.on(Requested)(lambda recorded: blocking.append("relayed", [Noted()]))
 view = Projection("view", [])
-view.on(Noted)(lambda _, recorded: print(recorded.event_id, file=open("view.txt", "a"), flush=True))
+view.on(Noted)(lambda _, recorded: Path("view.txt").write_text(recorded.event_id))
 """
 
 
@@ -128,12 +136,8 @@ def test_parked_events_are_listed_replayed_and_discarded(shop: Shop, capsys: pyt
     assert "--target is for process managers" in said(Exit.USAGE, *subscribe, "--target", f"{topic}:store")
 
 
-@pytest.mark.large
-@pytest.mark.parametrize(
-    "shop",
-    [pytest.param("broker", marks=pytest.mark.slow), pytest.param("kafka", marks=pytest.mark.prove)],
-    indirect=True,
-)
+@pytest.mark.slow
+@pytest.mark.parametrize("shop", ["broker", pytest.param("kafka", marks=pytest.mark.prove)], indirect=True)
 def test_each_transfer_ends_once_although_one_of_two_processes_is_killed(shop: Shop) -> None:
     count, ports = 24, [free_port(), free_port()]
     command = [*MOLDAU, "eventstore", "subscribe", f"{shop.topic}:manager", f"{shop.topic}:store", "-b", shop.server]
@@ -188,7 +192,7 @@ def test_each_transfer_ends_once_although_one_of_two_processes_is_killed(shop: S
             process.wait()
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_up_runs_a_subscription_and_waits_for_it_at_the_end(shop: Shop, tmp_path: Path) -> None:
     section = f'[subscriptions.notes]\nsubscription = "{shop.topic}:notes"\nstore = "{shop.topic}:store"\n'
     Path("platform.toml").write_text(f'bootstrap = "{shop.server}"\nstate = "state"\n{section}')
@@ -199,20 +203,57 @@ def test_up_runs_a_subscription_and_waits_for_it_at_the_end(shop: Shop, tmp_path
     assert Path("notes.txt").read_text().split() == [f"a@{version}" for version in range(1, 201)]
 
 
-@pytest.mark.large
-def test_up_once_delivers_the_events_that_handlers_append(shop: Shop) -> None:
-    Path("platform.toml").write_text(
-        f'bootstrap = "{shop.server}"\nstate = "state"\n'
-        f'[subscriptions.notes]\nsubscription = "{shop.topic}:notes"\nstore = "{shop.topic}:blocking"\n'
-        f'[subscriptions.relay]\nsubscription = "{shop.topic}:relay"\nstore = "{shop.topic}:blocking"\n'
-        f'[projections.view]\nprojection = "{shop.topic}:view"\nstore = "{shop.topic}:blocking"\n'
-        'database = "sqlite:///view.db"\n'
-    )
-
+@pytest.mark.slow
+def test_the_parts_of_up_once_run_to_the_end_of_their_store(shop: Shop) -> None:
     async def request() -> None:
         async with shop.store() as store:
             await store.append("t", [Requested("a", "b", 1)])
 
+    def run_part(kind: PartKind, **section: str) -> CheckResult:
+        sys.modules.pop(shop.topic, None)  # each part imports it in a process of its own
+        values = {"store": f"{shop.topic}:blocking", **section}
+        checked, start = prepare(PartSpec(kind, "part", values, "127.0.0.1:0", bootstrap=shop.server, once=True))
+        assert (checked.problems, start(StartRequest())) == ([], 0)
+        return checked
+
     asyncio.run(request())
-    subprocess.run([*MOLDAU, "up", "--once"], env={**clean_environment(), "PYTHONPATH": ROOT}, check=True)
-    assert Path("notes.txt").read_text() == Path("view.txt").read_text() == "relayed@1\n"
+    assert run_part(PartKind.SUBSCRIPTIONS, subscription=f"{shop.topic}:relay").store == shop.topic
+    run_part(PartKind.PROJECTIONS, projection=f"{shop.topic}:view", database="sqlite:///view.db")
+    assert Path("view.txt").read_text() == "relayed@1"
+
+
+@pytest.mark.parametrize(
+    ("appends", "stages", "warnings"),
+    [
+        ([], "notes relay view", 0),
+        (["notes"], "notes relay notes view", 0),
+        (["relay"], "notes relay notes relay view", 0),
+        (["relay"] * 3, "notes relay notes relay notes relay view", 1),
+        (None, "notes relay view", 0),  # the store's size is unknown
+    ],
+)
+def test_up_once_repeats_subscriptions_while_handlers_append_events(
+    appends: list[str] | None, stages: str, warnings: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def part(name: str) -> SimpleNamespace:
+        return SimpleNamespace(spec=SimpleNamespace(name=name), checked=CheckResult(store="shop"))
+
+    async def run_stage(_supervisor: object, part: SimpleNamespace, _request: StartRequest) -> None:
+        ran.append(part.spec.name)
+        if appends and appends.count(part.spec.name) >= ran.count(part.spec.name):
+            sizes["shop"] += 1
+
+    def topic_sizes(_connection: object, topics: list[str]) -> dict[str, int]:
+        if appends is None:
+            raise Unreachable("no broker")
+        return {topic: sizes[topic] for topic in topics}
+
+    ran: list[str] = []
+    sizes, supervisor = {"shop": 0}, Mock()
+    parts = {PartKind.SUBSCRIPTIONS: [part("notes"), part("relay")], PartKind.PROJECTIONS: [part("view")]}
+    supervisor.of_kind = lambda kind: parts.get(kind, [])
+    supervisor.platform.file.config.once_runs_max = 3
+    monkeypatch.setattr(once, "_run_stage", run_stage)
+    monkeypatch.setattr(resources, "topic_sizes", topic_sizes)
+    asyncio.run(once.run_once(supervisor))
+    assert (ran, supervisor.note.call_count) == (stages.split(), warnings)

@@ -27,16 +27,20 @@ def test_the_invariants_hold_under_faults(scenario: Scenario, seeds: int) -> Non
     assert sum(sum(simulate(scenario, seed).successes()) for seed in range(seeds)) > seeds
 
 
-@pytest.mark.prove
+def shares_under_contention(scenario: Scenario) -> list[int]:
+    return simulate(replace(scenario, processes=4, streams="abcdefghijklmnopqrstuvwxyz", fault_rate=0), 0).successes()
+
+
+@pytest.mark.slow
 def test_taking_turns_gives_every_process_its_share() -> None:
-    """The reason for the choice: without turns, processes abort each other."""
-    contended = {
-        name: simulate(replace(scenario, processes=4, streams="abcdefghijklmnopqrstuvwxyz", fault_rate=0), 0)
-        for name, scenario in PROTOCOLS.items()
-    }
-    shares = {name: simulation.successes() for name, simulation in contended.items()}
-    assert min(shares["queued"]) > max(shares["queued"]) / 2
-    assert min(shares["queued"]) > max(min(shares["unqueued"]), min(shares["fenced"]))
+    shares = shares_under_contention(QUEUED)
+    assert min(shares) > max(shares) / 2
+
+
+@pytest.mark.prove
+def test_without_turns_processes_abort_each_other() -> None:
+    queued, unqueued, fenced = (min(shares_under_contention(scenario)) for scenario in (QUEUED, UNQUEUED, FENCED))
+    assert queued > max(unqueued, fenced)
 
 
 class ReadsAreNotChecked(IntentWriter):
