@@ -7,13 +7,14 @@ from collections.abc import Iterator
 import pytest
 
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.brokers.threaded_broker import SMALL_INTERNAL_TOPICS
 from tests.support.console.asgi_client import Web
 from tests.support.console.browser import Chromium
 
 
 @pytest.fixture(scope="session")
 def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcessBroker]:
-    with InProcessBroker(tmp_path_factory.mktemp("console")) as started:
+    with InProcessBroker(tmp_path_factory.mktemp("console"), SMALL_INTERNAL_TOPICS) as started:
         yield started
         assert started.errors == []
 

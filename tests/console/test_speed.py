@@ -23,6 +23,7 @@ from moldau.core.protocol.messages.produce import ProduceResponse
 from tests.conftest import Result
 from tests.support import scale
 from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.threaded_broker import SMALL_INTERNAL_TOPICS, ThreadedBroker
 from tests.support.console.browser import Chromium, Console
 from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
@@ -58,7 +59,8 @@ MAP_NODES, MAP_MS = scale.amount("console_map_nodes", test=40, prove=200), 1000
 
 @pytest.fixture(scope="module")
 def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[MoldauBroker]:
-    with MoldauBroker(tmp_path_factory.mktemp("busy"), {"offsets.topic.num.partitions": "1"}) as started:
+    kind = MoldauBroker if scale.proving() else ThreadedBroker  # a thread would distort the times
+    with kind(tmp_path_factory.mktemp("busy"), SMALL_INTERNAL_TOPICS) as started:
         yield started
 
 
@@ -108,7 +110,6 @@ class Browser:
         return self._connection.getresponse()
 
 
-@pytest.mark.large
 def test_pages_of_a_large_cluster_load_within_the_time_limit(
     console: Console, broker: MoldauBroker, result: Result
 ) -> None:

@@ -56,7 +56,7 @@ def test_names_of_groups_stay_text(full: Full) -> None:
     assert "<img src=x" not in page.text
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("asked", "new"),
     [("to=earliest", 0), ("to=offset&value=7", 7), ("to=shift&value=-50", 50), ("to=time&value=2020-01-01T00:00", 0)],

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
@@ -11,6 +12,8 @@ import pytest
 from playwright.sync_api import expect
 
 from moldau import streams
+from moldau.cli.common.errors import Exit
+from moldau.cli.main import run
 from moldau.client.pipeline.parts import PartAddress
 from moldau.client.pipeline.reports import TableReport, TopologyStep
 from moldau.console.monitoring.program_tables import masked_row
@@ -60,8 +63,9 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
         asyncio.run(append())
         patch.setenv("MOLDAU_STATUS_DIR", sales.status_dir)
         found = Shop(team, sales, deposits)
-        with sales.running(), deposits.running() as failing, Web({"here": team.admin}, found.options()) as web:
-            assert failing.wait(100) == 1
+        sys.modules.pop("tests.support.apps.shop", None)  # the command rejects a store that was opened before
+        assert run(deposits.arguments) == Exit.ERROR
+        with sales.running(), Web({"here": team.admin}, found.options()) as web:
             log_in(web, "alice", "secret")
             wait_until(lambda: HOSTILE in web.get(BY_CITY).text and "ann@" in web.get(BY_CUSTOMER).text, "the rows")
             wait_until(lambda: "unmatched" in web.get("/programs/show?program=sales").text, "the join")
@@ -110,7 +114,7 @@ def test_a_cluster_without_programs_says_so(web: Web) -> None:
         assert web.get(path).status == 404
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_rows_are_sorted_looked_up_and_readable(alice: Web) -> None:
     page = alice.get(f"{BY_CITY}&sort=-total")
     assert "Window from 2023-11-14 22:14:00 to 2023-11-14 22:15:00 UTC" in page.text
@@ -137,7 +141,7 @@ def test_masking_rules_hide_columns_and_messages(shop: Shop, tmp_path: Path) -> 
         assert "it may quote a record that has masked fields" in web.get("/programs/show?program=sales").text
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_sql_sees_a_table_with_its_masks(shop: Shop, tmp_path: Path) -> None:
     (tmp_path / "rules").write_text('[[mask]]\ntopics = ["orders"]\nvalue = ["time"]\n')
     with Web({"here": shop.team.admin}, shop.options(masking=masking.read(str(tmp_path / "rules")))) as web:

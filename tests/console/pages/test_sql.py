@@ -18,6 +18,7 @@ from moldau.console.sql.messages import SqlLimits
 from moldau.eventstore import SyncStore
 from moldau.serialization.changes.headers import VALUES_HEADER
 from tests.support.apps.accounts import EVENTS, Deposited
+from tests.support.brokers.threaded_broker import SMALL_INTERNAL_TOPICS
 from tests.support.console.asgi_client import Web
 from tests.support.console.browser import Chromium, Console
 from tests.support.console.sql_queries import run_query
@@ -51,7 +52,7 @@ ODD = [
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
-    with tenant_broker(tmp_path_factory.mktemp("sql"), names=("red", "blue")) as site:
+    with tenant_broker(tmp_path_factory.mktemp("sql"), SMALL_INTERNAL_TOPICS, names=("red", "blue")) as site:
         site.add_user("red/nobody")
         red, blue = site.connection("red/admin"), site.connection("blue/admin")
         for connection, topic in ((red, "orders"), (red, "odd"), (blue, "orders"), (blue, "salaries")):
@@ -90,7 +91,6 @@ def log_in(web: Web, user: str) -> Web:
     return web
 
 
-@pytest.mark.large
 def test_sql_never_sees_masked_data(console: Web) -> None:
     red = log_in(console, "red/admin")
     assert run_query(red, "SELECT DISTINCT email, card.number, _key, _headers['Token'] FROM orders")["rows"] == [

@@ -70,7 +70,7 @@ def evil(full: Full) -> Iterator[Full]:
     delete_user(connection, NAME, [ScramMechanism.SCRAM_SHA_512])
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_user_input_stays_text_on_every_linked_page(evil: Full) -> None:
     seen: set[str] = set()
     written: dict[str, str] = {}

@@ -26,6 +26,7 @@ from moldau.serialization.registry_client import RegistryClient
 from moldau.worker.rest_server import RestServer
 from tests.support.apps.connect_rig import QUICK
 from tests.support.brokers.ports import free_port
+from tests.support.brokers.threaded_broker import SMALL_INTERNAL_TOPICS
 from tests.support.registry.memory_registry import MemoryLeader, MemoryTopic
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
@@ -35,6 +36,7 @@ BROKER: Mapping[str, str] = {
     "authorizer.class.name": STANDARD_AUTHORIZER,
     "super.users": "User:ANONYMOUS",
     "moldau.audit.topic": "audit",
+    **SMALL_INTERNAL_TOPICS,
 }
 HOSTILE = "<img src=x onerror=alert(1)>\u202e"
 ORDER = '{"type":"record","name":"Order","fields":[{"name":"id","type":"string"}]}'

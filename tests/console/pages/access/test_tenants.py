@@ -64,7 +64,6 @@ def log_in(web: Web, user: str) -> None:
     assert page.status == 200, page.text
 
 
-@pytest.mark.large
 def test_a_tenant_sees_only_its_own_on_every_page(site: Site) -> None:
     with console(site) as web:
         for user, program in (("root", "operators-program"), ("azure/admin", "azures-program")):
@@ -121,7 +120,6 @@ def test_the_operator_sees_usage_against_limits_and_shares(site: Site) -> None:
         assert web.get("/tenants/green").status == 404
 
 
-@pytest.mark.large
 def test_masking_rules_match_both_names_of_a_tenants_topic(site: Site, tmp_path: Path) -> None:
     rules = {"salaries": "email", "azure.salaries": "iban", "crimson.salaries": "team"}
     (tmp_path / "rules").write_text("".join(f'[[mask]]\ntopics=["{k}"]\nvalue=["{v}"]\n' for k, v in rules.items()))

@@ -73,7 +73,7 @@ def test_records_are_produced_in_a_format(full: Full) -> None:
     assert full.web.post("/topics/typed/produce", {**given, "key_form": "avro"}).status == 400
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_no_format_column_filter_or_download_shows_a_masked_field(full: Full, tmp_path: Path) -> None:
     value = json.dumps({"email": "hush", "n": 1}).encode()
     fill(
