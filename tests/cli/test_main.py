@@ -16,6 +16,7 @@ from moldau.cli import main
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.main import COMMANDS, cli, run
 from moldau.core.base.errors import ConfigError, StorageError
+from tests.support.brokers.ports import refusing_port
 
 # What `moldau version` and `moldau --help` have no time for (250 ms in all).
 HEAVY = ("confluent_kafka", "rich", "asyncio", "uvloop", "msgspec", "cramjam", "moldau.core.server", "moldau.core.log")
@@ -157,13 +158,30 @@ def test_ctrl_c_while_modules_load_shows_no_traceback() -> None:
     assert (done.returncode, done.stderr) == (-signal.SIGINT, b"")
 
 
-@pytest.mark.large
-@pytest.mark.parametrize("closed", ["<&-", ">&-", "2>&-", "<&- >&- 2>&-"])
-def test_streams_may_be_closed(closed: str) -> None:
-    command = f'"{sys.executable}" -m moldau produce orders -b localhost:1 {closed}'
-    done = subprocess.run(["sh", "-c", command], capture_output=True, text=True, timeout=60)
-    assert done.returncode == Exit.TIMEOUT
-    assert "2>&-" in closed or "no broker answers" in done.stderr
+@pytest.mark.parametrize("closed", [["stdin"], ["stdout"], ["stderr"], ["stdin", "stdout", "stderr"]], ids="-".join)
+def test_streams_may_be_closed(closed: list[str], monkeypatch, capsys) -> None:
+    def use_all_streams(_arguments: list[str]) -> int:
+        assert "stdin" not in closed or sys.stdin.buffer.read() == b""
+        sys.stdout.write("out")
+        sys.stderr.write("err")
+        return 7
+
+    with monkeypatch.context() as patch:
+        patch.setattr(main, "run", use_all_streams)
+        for name in closed:
+            patch.setattr(sys, name, None)  # as Python does after `<&-`
+        with pytest.raises(SystemExit, match="7"):
+            main.main()
+        for name in closed:
+            getattr(sys, name).close()
+    assert capsys.readouterr() == ("" if "stdout" in closed else "out", "" if "stderr" in closed else "err")
+
+
+@pytest.mark.slow
+def test_a_process_without_standard_streams_exits_with_its_commands_code() -> None:
+    with refusing_port() as port:
+        command = f'"{sys.executable}" -m moldau produce orders -b 127.0.0.1:{port} <&- >&- 2>&-'
+        assert subprocess.run(["sh", "-c", command], timeout=60).returncode == Exit.TIMEOUT
 
 
 def test_unbuffered_output_that_is_cut_short_fails(tmp_path) -> None:

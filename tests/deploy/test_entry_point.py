@@ -10,6 +10,7 @@ import pytest
 
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import clean_environment
+from tests.support.cli.in_process import run_with_files
 from tests.support.deploy.deploy_files import command
 from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
@@ -26,7 +27,6 @@ def as_process(word: str) -> list[str]:
     return [sys.executable, "-m", "moldau", *rest]
 
 
-@pytest.mark.large
 def test_it_gets_healthy_serves_and_stops(tmp_path: Path) -> None:
     port, controller_port, log = free_port(), free_port(), tmp_path / "broker.log"
     environment = {
@@ -68,9 +68,8 @@ def test_it_gets_healthy_serves_and_stops(tmp_path: Path) -> None:
     assert check().returncode == 5
 
 
-@pytest.mark.large
 def test_an_invalid_setting_exits_with_2_and_names_its_variable(tmp_path: Path) -> None:
-    environment = {**clean_environment(), "KAFKA_NUM_PARTITIONS": "none", "KAFKA_LOG_DIRS": str(tmp_path)}
-    done = subprocess.run(as_process("ENTRYPOINT"), env=environment, capture_output=True, text=True, timeout=60)
-    assert done.returncode == 2
-    assert "KAFKA_NUM_PARTITIONS" in done.stderr
+    environment = {"KAFKA_NUM_PARTITIONS": "none", "KAFKA_LOG_DIRS": str(tmp_path)}
+    code, _, messages = run_with_files(command("ENTRYPOINT")[1:], environment)
+    assert code == 2
+    assert "KAFKA_NUM_PARTITIONS" in messages

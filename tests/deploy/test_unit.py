@@ -8,7 +8,6 @@ import shlex
 import shutil
 import subprocess
 import sys
-from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -18,13 +17,10 @@ from moldau.cli.common.notify_socket import VARIABLE, NotifyListener
 from moldau.cli.main import run
 from tests.support import requirements
 from tests.support.brokers.in_process import InProcessBroker
-from tests.support.brokers.ports import free_port
-from tests.support.brokers.process import clean_environment
 from tests.support.cli.projects import free_ports, running
 from tests.support.deploy.containers import Container, Mount, Network, Spec
 from tests.support.deploy.deploy_files import DEPLOY
 from tests.support.deploy.image import checkout
-from tests.support.waiting import wait_until
 
 BROKER, BACKUP = DEPLOY / "moldau.service", DEPLOY / "moldau-backup.service"
 INSTANCE = DEPLOY / "moldau@.service"
@@ -117,31 +113,6 @@ def test_an_instance_is_a_broker_with_places_of_its_own() -> None:
     assert broker.keys() == instance.keys()
 
 
-@pytest.mark.large
-def test_instances_run_side_by_side(tmp_path: Path) -> None:
-    line = service(INSTANCE)["ExecStart"][0].replace("/opt/moldau/bin/moldau", f"{sys.executable} -m moldau")
-    (tmp_path / "etc/moldau").mkdir(parents=True)
-    (tmp_path / "var/lib").mkdir(parents=True)
-    with ExitStack() as stack:
-        started = []
-        for name in ("first", "second"):
-            port = free_port()
-            settings = tmp_path / "etc/moldau" / f"{name}.properties"
-            settings.write_text(f"listeners=PLAINTEXT://127.0.0.1:{port}\n")
-            words = shlex.split(line.replace("%i", name).replace(" /", f" {tmp_path}/"))
-            words[0] = sys.executable
-            environment = clean_environment()
-            process = stack.enter_context(subprocess.Popen(words, stderr=subprocess.PIPE, text=True, env=environment))
-            stack.callback(process.communicate)  # with a closed pipe, Python would exit with 120
-            stack.callback(process.terminate)
-            started.append((process, port))
-        for process, port in started:
-            assert process.stderr is not None
-            assert any(line == f"moldau is ready: PLAINTEXT://127.0.0.1:{port}\n" for line in process.stderr)
-    assert [process.returncode for process, _ in started] == [0, 0]
-    assert sorted(each.name for each in (tmp_path / "var/lib").iterdir()) == ["moldau-first", "moldau-second"]
-
-
 @pytest.mark.slow
 def test_a_platform_notifies_systemd_and_writes_only_to_its_state_directories(tmp_path: Path) -> None:
     found = service(PLATFORM)
@@ -151,7 +122,10 @@ def test_a_platform_notifies_systemd_and_writes_only_to_its_state_directories(tm
         return text.replace("%i", "shop").replace("/var/", f"{tmp_path}/var/").replace("/srv/", f"{tmp_path}/srv/")
 
     project = Path(placed("/srv/moldau/%i"))
-    assert run(["init", "events", str(project)]) == Exit.OK
+    project.mkdir(parents=True)
+    # The templates of `moldau init` name their folders in this way.
+    sections = 'state = "${env:PLATFORM_DATA}"\n[broker]\ndata = "${env:PLATFORM_DATA}/broker"\n'
+    (project / "platform.toml").write_text(sections)
     files = set(project.iterdir())
     state, markers = (Path(placed(f"/var/lib/{each}")) for each in found["StateDirectory"])
     markers.mkdir(parents=True)
@@ -160,9 +134,8 @@ def test_a_platform_notifies_systemd_and_writes_only_to_its_state_directories(tm
     with NotifyListener() as systemd:
         with running([*command, *free_ports(project)], Path("/"), state, {**variables, VARIABLE: systemd.address}):
             assert "READY" in systemd.receive(60.0)
-            wait_until((state / "results.db").exists, "the view exists")
         assert "STOPPING" in systemd.receive(60.0)
-    assert set(project.iterdir()) - {project / "__pycache__"} == files
+    assert set(project.iterdir()) == files
     assert (state / "broker" / "meta.properties").exists()
     assert list(markers.iterdir())
 

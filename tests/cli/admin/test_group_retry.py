@@ -20,11 +20,12 @@ from tests.support.wire.simple_requests import new_topic, produce, wait_for_topi
 pytestmark = pytest.mark.slow
 
 COPY = "errors.deadletterqueue.copy.record.enable"
+QUICK = {"transaction.state.log.num.partitions": "1", "moldau.durability": "page-cache"}
 
 
 @pytest.fixture(scope="module")
 def broker(tmp_path_factory):
-    with share_broker(tmp_path_factory.mktemp("broker")) as running:
+    with share_broker(tmp_path_factory.mktemp("broker"), QUICK) as running:
         yield running
 
 
@@ -83,7 +84,6 @@ def records(moldau, topic, form="%p:%v:%h"):
     return moldau.out.split()
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("copy", ["true", "false"])
 def test_jobs_return_once_to_their_topic_and_partition(moldau, queue, copy):
     queue.configure({COPY: copy})
@@ -174,7 +174,6 @@ def test_a_job_with_a_future_timestamp_is_queued(moldau, queue):
     assert records(moldau, queue.topic.name, "%v") == ["job", "job"]
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("size", [2 << 20, 9 << 20])  # the broker does not decode the larger one
 def test_a_job_that_fits_only_compressed_is_queued(moldau, queue, size):
     send(queue, bytes(size), b"small", compression="zstd")
@@ -219,7 +218,6 @@ def test_an_offset_after_the_end_restarts_at_the_first_dead_letter(moldau, queue
     assert records(moldau, queue.topic.name, "%v") == ["a", "b"]
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("offset_survives", [False, True])
 def test_a_recreated_dead_letter_topic_is_read_from_its_start(moldau, queue, offset_survives):
     cluster, progress_group = Admin(Connection.build(moldau.bootstrap, "")), f"{queue.group}-moldau-retry"
@@ -237,12 +235,11 @@ def test_a_recreated_dead_letter_topic_is_read_from_its_start(moldau, queue, off
     assert records(moldau, queue.topic.name, "%v") == list("abxyz")
 
 
-@pytest.mark.large
 @pytest.mark.parametrize(("new", "was_reset"), [("x", False), ("xyz", False), ("xyz", True)])
 def test_dead_letters_that_reuse_truncated_offsets_are_queued(tmp_path, capsys, new, was_reset):
     data, replica = tmp_path / "data", tmp_path / "replica"
     retry = "group retry workers --from dlq.jobs"
-    with share_broker(data) as broker:
+    with share_broker(data, QUICK) as broker:
         moldau = Commands(f"127.0.0.1:{broker.port}", capsys)
         for topic in ("jobs", "dlq.jobs"):
             moldau(f"topic create {topic} --partitions 1")
@@ -250,7 +247,7 @@ def test_dead_letters_that_reuse_truncated_offsets_are_queued(tmp_path, capsys, 
         moldau(retry)
     (log,) = data.rglob("dlq.jobs-0")
     shutil.copytree(log, replica)
-    with share_broker(data) as broker:
+    with share_broker(data, QUICK) as broker:
         moldau = Commands(f"127.0.0.1:{broker.port}", capsys)
         write_letters(moldau, "dlq.jobs", "workers", "jobs", "bc")
         assert "warning" not in moldau(retry)  # a new leader epoch alone is no truncation
@@ -259,7 +256,7 @@ def test_dead_letters_that_reuse_truncated_offsets_are_queued(tmp_path, capsys, 
             assert "no new dead letters" in moldau(retry)
     shutil.rmtree(log)
     shutil.copytree(replica, log)
-    with share_broker(data) as broker:
+    with share_broker(data, QUICK) as broker:
         moldau = Commands(f"127.0.0.1:{broker.port}", capsys)
         write_letters(moldau, "dlq.jobs", "workers", "jobs", new)
         assert ("read from its start" if was_reset else "truncated to offset 1") in moldau(retry)
@@ -267,9 +264,10 @@ def test_dead_letters_that_reuse_truncated_offsets_are_queued(tmp_path, capsys, 
         assert records(moldau, "jobs", "%v") == list(("abca" if was_reset else "abc") + new)
 
 
-@pytest.mark.large
-@pytest.mark.parametrize("copy", ["true", "false"])
-@pytest.mark.parametrize("fails_while_open", [True, False])
+@pytest.mark.parametrize(
+    ("copy", "fails_while_open"),
+    [("true", True), ("true", False), ("false", False), pytest.param("false", True, marks=pytest.mark.prove)],
+)
 @pytest.mark.parametrize("commits", [True, False])
 def test_a_job_is_queued_only_if_its_transaction_is_committed(moldau, queue, copy, fails_while_open, commits):
     queue.configure({COPY: copy})

@@ -119,7 +119,7 @@ def test_work_that_ends_within_the_grace_period_is_not_cut_short() -> None:
         ending.begin()
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "command", [["consume", "t"], ["consume", "t", "-g", "g"], ["produce", "t"], ["bench", "produce"]]
 )

@@ -15,6 +15,8 @@ from tests.core.server.test_secrets import MARK, settings
 from tests.support.brokers.moldau_broker import variable_of
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import clean_environment
+from tests.support.cli.in_process import run_with_files
+from tests.support.waiting import wait_until
 
 PARTS_WANTED = {
     "versions.json",
@@ -31,7 +33,7 @@ PARTS_WANTED = {
 }
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_the_bundle_has_all_parts_and_no_secrets(tmp_path: Path) -> None:
     port, metrics_port = free_port(), free_port()
     given = settings(tmp_path, port, metrics_port)
@@ -53,28 +55,23 @@ def test_the_bundle_has_all_parts_and_no_secrets(tmp_path: Path) -> None:
             stderr=said,
         )
     try:
-        while b"moldau is ready" not in log.read_bytes():
-            assert serving.poll() is None, log.read_text()
+        wait_until(lambda: serving.poll() is not None or b"moldau is ready" in log.read_bytes())
+        assert serving.poll() is None, log.read_text()
         with log.open("a") as more:  # what other programs write beside it
             more.write(f"db password={MARK}-db https://shop:{MARK}-url@host/ {MARK}-of-a-shop Bearer {MARK}\n")
         command = ["debug", "bundle", str(tmp_path / "out.tgz"), "-c", str(file), "--log", str(log)]
-        ran = subprocess.run(
-            [sys.executable, "-m", "moldau", *command, "--command-config", str(client)],
-            env=environment,
-            capture_output=True,
-            text=True,
-        )
+        code, printed, messages = run_with_files([*command, "--command-config", str(client)], environment)
     finally:
         serving.terminate()
         serving.wait(60)
-    assert ran.returncode == 0, ran.stderr
+    assert code == 0, messages
     with tarfile.open(tmp_path / "out.tgz") as archive:
         found = {info.name.partition("/")[2]: archive.extractfile(info).read() for info in archive}  # type: ignore[union-attr]
     outcomes = json.loads(found["parts.json"])
     assert outcomes == dict.fromkeys(PARTS_WANTED - {"parts.json"}, "ok")
     assert found.keys() == PARTS_WANTED
     assert [name for name, content in found.items() if MARK.encode() in content] == []
-    assert MARK not in ran.stdout + ran.stderr
+    assert MARK not in printed.decode() + messages
     assert (tmp_path / "out.tgz").stat().st_mode & 0o777 == 0o600
     assert b"threads" in found["broker.json"]
     assert b"[hidden]" in found["log-1.txt"]

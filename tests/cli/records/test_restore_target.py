@@ -19,6 +19,7 @@ from moldau.cli.main import run
 from moldau.client.admin.admin_client import Admin
 from moldau.core.offline.topic_reader import stored_layout
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.brokers.threaded_broker import SMALL_INTERNAL_TOPICS
 from tests.support.cli.commands import Commands
 
 FIELDS = ("partition", "timestamp", "key", "key_base64", "value", "value_base64", "headers")
@@ -26,7 +27,7 @@ FIELDS = ("partition", "timestamp", "key", "key_base64", "value", "value_base64"
 
 @pytest.fixture
 def moldau(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> Iterator[Commands]:
-    with InProcessBroker(tmp_path / "data") as broker:
+    with InProcessBroker(tmp_path / "data", SMALL_INTERNAL_TOPICS) as broker:
         commands = Commands(f"127.0.0.1:{broker.port}", capfd)
         commands("topic create prices -p 5 -X cleanup.policy=compact")  # the last partition stays empty
         producer = Producer({"bootstrap.servers": commands.bootstrap, "transactional.id": "writer"})
@@ -107,7 +108,7 @@ def test_a_setting_that_is_fixed_at_creation_is_restored(moldau: Commands, resto
     assert "retention.ms=-1" in moldau.out
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize(("limit", "codec"), [(3_000_000, "none"), (1_000_000, "gzip")])
 def test_a_large_record_that_the_topic_accepted_is_restored(
     moldau: Commands, restore: Callable[..., str], limit: int, codec: str
@@ -118,8 +119,8 @@ def test_a_large_record_that_the_topic_accepted_is_restored(
     producer.produce("prices", b"x" * 2_000_000, b"large", 1)
     producer.flush(60)
     assert "warning" not in restore("again")
-    assert len(records(moldau, "again")) == 9
-    assert records(moldau, "again") == records(moldau, "prices")
+    restored = records(moldau, "again")
+    assert (len(restored), restored) == (9, records(moldau, "prices"))
     moldau("topic create tiny -p 5 -X max.message.bytes=100")
     assert "the restore is incomplete" in restore("tiny", expected=Exit.ERROR)
 

@@ -26,6 +26,7 @@ from moldau.client.errors import Unreachable
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ConfigError
 from tests.support.brokers.ports import free_port
+from tests.support.brokers.threaded_broker import SMALL_INTERNAL_TOPICS
 from tests.support.tenants import ROOT, Site, tenant_broker
 from tests.support.waiting import wait_until
 
@@ -50,7 +51,7 @@ class Shell:
 
 @pytest.fixture
 def site(tmp_path: Path) -> Iterator[Site]:
-    with tenant_broker(tmp_path / "data", names=["blue"]) as made:
+    with tenant_broker(tmp_path / "data", SMALL_INTERNAL_TOPICS, names=["blue"]) as made:
         yield made
 
 
@@ -112,7 +113,7 @@ def test_a_full_user_name_is_rejected_where_the_tenants_own_is_meant(moldau: She
         assert "alice instead of " in moldau(line, Exit.USAGE)
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_errors_point_to_the_limit_and_not_to_acls_or_passwords(
     moldau: Shell, site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -352,7 +353,7 @@ def test_apply_rejects_a_bad_plan_before_it_changes_anything(moldau: Shell, site
     assert tenants.tenant_names(site.root) == ["blue"]
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_apply_of_a_tenants_administrator_works_inside_the_tenant(moldau: Shell, site: Site) -> None:
     login = f"--command-config {site.properties('blue/admin', Path('blue.properties'))}"
     Path("team.toml").write_text(

@@ -16,7 +16,7 @@ from moldau.connect.runtime.config import validate_config
 from moldau.connect.runtime.worker_settings import WorkerSettings
 
 
-@pytest.mark.large
+@pytest.mark.external
 @pytest.mark.parametrize(("kind", "name"), [("source", "OpenMeteoSource"), ("sink", "OpenMeteoSink")])
 def test_a_new_package_passes_its_tests_and_is_found_once_installed(kind, name, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
@@ -31,6 +31,19 @@ def test_a_new_package_passes_its_tests_and_is_found_once_installed(kind, name, 
     config = validate_config({"name": given["name"], **given["config"]}, WorkerSettings({}))
     assert config.kind.__name__ == name
     assert name in [plugin.name for plugin, _ in plugins.loadable()]
+
+
+@pytest.mark.parametrize(("kind", "name"), [("source", "open-meteo"), ("sink", "open_meteo-Sink")])
+def test_the_files_of_a_new_package_agree_on_its_names(kind, name, tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    assert run([kind, name], new) == Exit.OK
+    project, module, class_name = tmp_path / f"open-meteo-{kind}", f"open_meteo_{kind}", f"OpenMeteo{kind.title()}"
+    files = {path.name: path.read_text() for path in project.iterdir()}
+    assert files.keys() == {"pyproject.toml", f"{module}.py", f"test_{module}.py", "connector.json"}
+    assert f'"{module}:{class_name}"' in files["pyproject.toml"]
+    assert f"class {class_name}(" in files[f"{module}.py"]
+    assert json.loads(files["connector.json"])["config"]["connector.class"] == class_name
+    assert f"cd {project.name}\n" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize("name", ["1st", "a b", "../up", "jdbc", "wetter-ä"])

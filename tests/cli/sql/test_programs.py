@@ -1,19 +1,43 @@
 """A SQL file as the PROGRAM of `moldau streams`, and in a platform."""
 
 import json
+import signal
+import subprocess
+from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import Mock
 
+import click
 import pytest
-from confluent_kafka import Producer
 
+from moldau.cli.common import readiness
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
 from moldau.cli.platform.parts.messages import PartKind, PartSpec
 from moldau.cli.platform.parts.part_commands import prepare
 from moldau.cli.platform.platform_file import InvalidPlatform, parse_platform
-from tests.support.apps.platform_project import BROKER, Project
-from tests.support.registry.confluent_serdes import serialized
+from moldau.cli.sql import command
+from moldau.cli.sql.programs import load_when_registered
+from moldau.client.config import Connection
+from moldau.client.pipeline.parts import PartAddress
+from moldau.console.forms.produce_form import send
+from moldau.serialization.schemas import parse
+from moldau.serialization.wire_format import prefix
+from moldau.worker.shutdown import ShutdownFlag
+from tests.support.apps.connect_cluster import committed_values
+from tests.support.apps.shop_processes import produce
+from tests.support.brokers.in_process import InProcessBroker
+from tests.support.brokers.ports import refusing_port
+from tests.support.brokers.process import clean_environment
+from tests.support.brokers.threaded_broker import SMALL_INTERNAL_TOPICS
+from tests.support.cli.projects import MOLDAU
+from tests.support.registry.memory_registry import MemoryTopic
+from tests.support.registry.registry_api import Api
+from tests.support.wire.topic_admin import make_topics
 
+REGISTRY_URL = "schema.registry.url"
+BID = {"type": "record", "name": "Bid", "fields": [{"name": "price", "type": "long"}]}
 TABLE = "CREATE TABLE bids (price BIGINT);\n"
 VIEW = "CREATE MATERIALIZED VIEW total AS SELECT sum(price) AS cents FROM bids;"
 
@@ -46,6 +70,23 @@ def test_a_section_names_one_program(section):
         parse_platform("platform.toml", {"broker": {}, "streams": {"a": section}}, (), {})
 
 
+def test_a_section_with_a_file_needs_no_app():
+    platform = parse_platform("platform.toml", {"broker": {}, "streams": {"a": {"sql": "a.sql"}}}, (), {})
+    assert [part.values for part in platform.sections if part.kind is PartKind.STREAMS] == [{"sql": "a.sql"}]
+
+
+@pytest.mark.slow
+def test_a_process_runs_a_file_and_writes_its_view(tmp_path):
+    Path("shop.sql").write_text(TABLE + VIEW)
+    with InProcessBroker(tmp_path / "data", SMALL_INTERNAL_TOPICS) as broker:
+        connection = Connection.build(f"127.0.0.1:{broker.port}", "")
+        make_topics(connection.bootstrap, ["bids"])
+        produce(connection, "bids", ['{"price": 7}', '{"price": 5}'])
+        options = ["--once", "-b", connection.bootstrap, "-X", "state.dir=state"]
+        subprocess.run([*MOLDAU, "streams", "run", "shop.sql", *options], env=clean_environment(), check=True)
+        assert json.loads(committed_values(connection, "total")[-1]) == {"cents": 12}
+
+
 @pytest.mark.slow
 def test_a_check_reports_the_file_to_watch_and_the_topics_not_to_create(tmp_path):
     spec = PartSpec(PartKind.STREAMS, "streams.a", {"sql": "./shop.sql"})
@@ -57,22 +98,62 @@ def test_a_check_reports_the_file_to_watch_and_the_topics_not_to_create(tmp_path
     assert (checked.application, checked.inputs, checked.created) == ("shop", ["bids"], ["total"])
 
 
-@pytest.mark.large
-def test_a_program_in_a_platform_waits_for_its_schema(tmp_path, capsys):
-    def answer(*arguments):
-        run(["sql", "-b", project.addresses["bootstrap"], *arguments, "--output", "name"])
-        return capsys.readouterr().out.strip()
-
+@pytest.fixture
+def registry():
+    """A registry that still lacks the schema which shop.sql needs."""
     Path("shop.sql").write_text("CREATE TABLE bids;" + VIEW)
-    sections = '[registry]\nlistener = 0\n[topics.bids]\n[streams.totals]\nsql = "shop.sql"'
-    with Project(tmp_path, BROKER + sections).cleaned_up() as project:
-        project.start()
-        project.wait_for(lambda: "waiting for a schema" in project.output, "its note")
-        schema = json.dumps({"type": "record", "name": "Bid", "fields": [{"name": "price", "type": "long"}]})
-        producer = Producer({"bootstrap.servers": project.addresses["bootstrap"]})
-        producer.produce("bids", serialized(project.addresses["registry"], "AVRO", "bids", schema, {"price": 7}))
-        assert producer.flush(30) == 0
-        del producer
-        assert answer("--file", "shop.sql") == "7"
-        project.wait_for(lambda: answer("SELECT cents FROM latest('total')") == "7", "the view")
-        assert project.stop() == 0
+    with closing(Api(MemoryTopic())) as api:
+        api.url = f"http://{api.listener.address}"
+        yield api
+
+
+@pytest.mark.slow
+def test_a_check_finds_the_topics_of_a_program_whose_schema_is_missing(registry):
+    checked = prepare(PartSpec(PartKind.STREAMS, "streams.a", {"sql": "shop.sql", REGISTRY_URL: registry.url}))[0]
+    assert (checked.problems, checked.application, checked.inputs) == ([], "shop", ["bids"])
+    assert checked.outputs == checked.created == ["total"]
+
+
+@pytest.mark.slow
+def test_a_program_waits_for_its_schema_and_says_so_once(registry, monkeypatch, capsys):
+    pauses, manager = [], Mock()
+
+    def pause(_flag, seconds):
+        pauses.append(seconds)
+        if len(pauses) == 2:
+            registry.register("bids-value", json.dumps(BID))
+
+    monkeypatch.setattr(ShutdownFlag, "wait", pause)
+    monkeypatch.setattr(readiness, "service_manager", lambda: manager)
+    app = load_when_registered("shop.sql", {REGISTRY_URL: registry.url})
+    assert (list(app.plan().outputs), len(pauses)) == (["total"], 2)
+    assert capsys.readouterr().err.count("waiting for a schema") == 1
+    problem, ready = (call.args[0] for call in manager.send.call_args_list)
+    assert (problem.partition("=")[0], "bids" in problem, ready) == (readiness.PROBLEM, True, "READY=1")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("flags", "code"), [([], Exit.OK), (["--once"], Exit.ERROR)])
+def test_a_signal_ends_the_wait_for_a_schema_and_a_single_run_does_not_wait(registry, flags, code, monkeypatch, capsys):
+    monkeypatch.setattr(ShutdownFlag, "wait", lambda *_: signal.raise_signal(signal.SIGTERM))
+    with refusing_port() as port:
+        options = ["-b", f"127.0.0.1:{port}", "-X", f"{REGISTRY_URL}={registry.url}", *flags]
+        assert run(["streams", "run", "shop.sql", *options]) == code
+    assert ("waiting for a schema" in capsys.readouterr().err) == (not flags)
+
+
+@pytest.mark.slow
+def test_a_query_uses_the_registry_and_the_programs_of_the_platform(registry, tmp_path, monkeypatch, capsys):
+    addresses = {"registry": registry.url, "streams.totals": "http://127.0.0.1:1"}
+    monkeypatch.setattr(command, "platform_at", lambda _: SimpleNamespace(addresses=addresses))
+    with InProcessBroker(tmp_path / "data") as broker:
+        connection = Connection.build(f"127.0.0.1:{broker.port}", "")
+        schema_id = registry.register("bids-value", json.dumps(BID))
+        make_topics(connection.bootstrap, ["bids"])
+        send(connection, "bids", None, prefix(schema_id) + parse("AVRO", json.dumps(BID)).encode({"price": 7}), [])
+        assert run(["sql", "-b", connection.bootstrap, "--file", "shop.sql", "--output", "name"]) == Exit.OK
+    assert capsys.readouterr().out == "7\n"
+    programs = []
+    listing = click.command()(lambda: programs.extend(command._programs((), connection)))
+    assert run([], listing) == Exit.OK
+    assert programs == [PartAddress("totals", addresses["streams.totals"])]
