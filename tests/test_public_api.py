@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 
 from tests.support import public_surface
-from tests.support.brokers import earlier_releases
+from tests.support.brokers.earlier_releases import RELEASES, source_of
+from tests.support.scale import only_in_prove
 
 ROOT = Path(__file__).parent.parent
 
@@ -30,9 +31,10 @@ def today():
     return surface(ROOT)
 
 
-@pytest.fixture(scope="module", params=earlier_releases.RELEASES)
+# Each release has passed these tests, so the latest offers everything that the earlier ones did.
+@pytest.fixture(scope="module", params=[RELEASES[-1], *only_in_prove(*RELEASES[:-1])])
 def released(request, tmp_path_factory):
-    return surface(earlier_releases.source_of(request.param, tmp_path_factory.mktemp("released")))
+    return surface(source_of(request.param, tmp_path_factory.mktemp("released")))
 
 
 def test_commands_and_flags_are_kept(released, today):

@@ -119,7 +119,7 @@ def contents(wheel: Path) -> dict[str, bytes]:
         return {name: archive.read(name) for name in archive.namelist()}
 
 
-@pytest.mark.large
+@pytest.mark.external
 def test_the_sdist_builds_the_very_same_wheel(sdist: Path, wheel: Path, tmp_path: Path) -> None:
     with tarfile.open(sdist) as archive:
         safely = {"filter": "data"} if hasattr(tarfile, "data_filter") else {}  # early releases of 3.11 have none
@@ -131,7 +131,7 @@ def test_the_sdist_builds_the_very_same_wheel(sdist: Path, wheel: Path, tmp_path
     assert again.read_bytes() == wheel.read_bytes(), "the build is not reproducible"
 
 
-@pytest.mark.large
+@pytest.mark.external
 def test_the_wheel_holds_the_package_and_nothing_else(wheel: Path) -> None:
     with zipfile.ZipFile(wheel) as archive:
         names = archive.namelist()
@@ -144,7 +144,7 @@ def test_the_wheel_holds_the_package_and_nothing_else(wheel: Path) -> None:
     assert f"{info}licenses/LICENSE" in names
 
 
-@pytest.mark.slow
+@pytest.mark.external
 def test_the_record_of_the_wheel_is_true(wheel: Path) -> None:
     files = contents(wheel)
     record = next(name for name in files if name.endswith(".dist-info/RECORD"))
@@ -156,7 +156,7 @@ def test_the_record_of_the_wheel_is_true(wheel: Path) -> None:
             assert rows[name] == [f"sha256={digest}", str(len(data))], name
 
 
-@pytest.mark.large
+@pytest.mark.external
 def test_metadata_is_what_an_index_takes(wheel: Path, sdist: Path) -> None:
     files = contents(wheel)
     raw = next(data for name, data in files.items() if name.endswith(".dist-info/METADATA"))
@@ -181,7 +181,7 @@ def test_metadata_is_what_an_index_takes(wheel: Path, sdist: Path) -> None:
     assert licence == (ROOT / "LICENSE").read_bytes()
 
 
-@pytest.mark.slow
+@pytest.mark.external
 def test_the_artifacts_contain_no_stray_files_or_private_data(wheel: Path, sdist: Path) -> None:
     with tarfile.open(sdist) as archive:
         members = archive.getmembers()

@@ -14,7 +14,7 @@ from tests.support.brokers.ports import free_port
 
 ROOT = Path(__file__).parents[2]
 
-pytestmark = [pytest.mark.slow, pytest.mark.large]
+pytestmark = pytest.mark.external
 
 
 def test_the_example_prints_the_five_most_viewed_pages(tmp_path: Path) -> None:

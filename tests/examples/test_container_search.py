@@ -23,7 +23,7 @@ FIELDS = ("pod", "container", "stream", "message", "http_status")
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(
     ("server", "runs"),
-    [pytest.param(FakeSearch, 1, marks=pytest.mark.large), pytest.param(OpenSearch, 2, marks=pytest.mark.prove)],
+    [pytest.param(FakeSearch, 1, marks=pytest.mark.external), pytest.param(OpenSearch, 2, marks=pytest.mark.prove)],
 )
 def test_each_record_is_indexed_once(tmp_path: Path, server: type[FakeSearch | OpenSearch], runs: int) -> None:
     project, pods = copy_of("container_search", tmp_path), str(tmp_path / "pods")

@@ -19,7 +19,7 @@ from tests.support.waiting import wait_until
 EXAMPLE = Path(__file__).parents[2] / "examples" / "flask_accounts"
 
 
-@pytest.mark.large
+@pytest.mark.external
 def test_concurrent_transfers_neither_overdraw_nor_repeat(tmp_path: Path) -> None:
     data, port = tmp_path / "data", free_port()
 

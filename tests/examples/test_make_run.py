@@ -14,6 +14,8 @@ import pytest
 from tests.support.brokers.process import clean_environment
 from tests.support.cli.projects import free_ports, running, wait_until_records_move
 
+pytestmark = pytest.mark.external
+
 ROOT = Path(__file__).parents[2]
 COMMAND = [sys.executable, "tools/run.py"]
 PORTS = free_ports(ROOT / "examples" / "log_pipeline")
@@ -27,7 +29,6 @@ ODD_LINES = b"""2031-01-01 00:00:00 ERROR from the future
 """
 
 
-@pytest.mark.large
 @pytest.mark.timeout(300)
 def test_lines_move_on_a_quiet_machine_and_all_are_counted(tmp_path: Path) -> None:
     data, log = tmp_path / "data", tmp_path / "odd.log"
@@ -46,7 +47,6 @@ def test_lines_move_on_a_quiet_machine_and_all_are_counted(tmp_path: Path) -> No
     assert counted == sum(by_file.values())
 
 
-@pytest.mark.prove
 def test_the_run_ends_by_itself_without_a_feedback_loop(tmp_path: Path) -> None:
     environment = {**clean_environment(), "PLATFORM_DATA": str(tmp_path)}
     command = [*COMMAND, "", *PORTS, f"--set=connectors.log-files.file={tmp_path}/logs"]

@@ -11,7 +11,7 @@ import pytest
 from tests.support.apps.example_project import FREE_PORTS, copy_of, sample
 from tests.support.apps.web_server import Reply, WebServer
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 
 def test_the_bad_minute_is_reported(tmp_path: Path) -> None:

@@ -23,7 +23,7 @@ EXAMPLE = Path(__file__).parents[2] / "examples" / "orders"
 ANN = {"customer": "c1", "email": "ann@example.com", "sku": "tea", "quantity": 2}
 BO = {**ANN, "customer": "c2", "email": "bo@example.com"}
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.external
 
 
 class Service:
@@ -58,14 +58,12 @@ def started(data: Path, payment_s: int) -> Iterator[Service]:
         yield service
 
 
-@pytest.mark.large
 def test_its_own_tests_pass() -> None:
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "test_rules.py"]
     done = subprocess.run(command, cwd=EXAMPLE, capture_output=True, text=True, timeout=100)
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-@pytest.mark.large
 @pytest.mark.timeout(300)
 def test_orders_are_reserved_confirmed_forgotten_and_expired(tmp_path: Path) -> None:
     data, key = tmp_path / "data", str(uuid.uuid4())

@@ -36,9 +36,10 @@ from tests.support.brokers.earlier_releases import RELEASES, REPOSITORY, source_
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
 from tests.support.requirements import need
+from tests.support.scale import only_in_prove
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.prove, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.external, pytest.mark.timeout(900)]
 
 PATIENCE_S = 120
 
@@ -321,7 +322,14 @@ SCENARIOS: dict[tuple[str, str], Callable[[Version, Version, Path], None]] = {
 }
 
 
-@pytest.mark.parametrize(("release", "example"), SCENARIOS)
+# It continues a platform's state, an event store, its keys, a view, a subscription and a process manager.
+IN_TEST_ALL = (RELEASES[-1], "orders")
+
+
+@pytest.mark.parametrize(
+    ("release", "example"),
+    [pytest.param(*case, marks=() if case == IN_TEST_ALL else pytest.mark.prove) for case in SCENARIOS],
+)
 def test_a_released_example_continues_with_todays_code(tmp_path: Path, release: str, example: str) -> None:
     SCENARIOS[release, example](*versions_of(release, example, tmp_path), tmp_path)
 
@@ -332,8 +340,8 @@ def test_every_example_of_every_release_has_a_scenario(tmp_path: Path) -> None:
     assert examples == SCENARIOS.keys()
 
 
-@pytest.mark.parametrize("release", RELEASES[1:])  # the first had no connectors
-@pytest.mark.parametrize("evolve", [{}, {"auto.evolve": "false"}], ids=["default", "never"])
+@pytest.mark.parametrize("release", [RELEASES[1], *only_in_prove(*RELEASES[2:])])  # the first had no connectors
+@pytest.mark.parametrize("evolve", [*only_in_prove({}), {"auto.evolve": "false"}], ids=["default", "never"])
 def test_a_table_of_parsed_lines_takes_todays_records(tmp_path: Path, release: str, evolve: dict[str, str]) -> None:
     log, database, broker = tmp_path / "app.log", tmp_path / "logs.db", MoldauBroker(tmp_path / "broker")
     source = {"connector.class": "FileStreamSource", "file": str(log), "topic": "logs", "parser": "json"}

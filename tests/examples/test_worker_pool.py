@@ -13,7 +13,7 @@ from tests.support.waiting import wait_until
 EXAMPLE = Path(__file__).parents[2] / "examples" / "worker_pool"
 
 
-@pytest.mark.large
+@pytest.mark.external
 def test_every_job_is_done_or_becomes_a_dead_letter(tmp_path):
     data = tmp_path / "data"
     with running([sys.executable, "-m", "moldau", "up"], EXAMPLE, data, {"PLATFORM_DATA": str(data)}) as addresses:

@@ -48,7 +48,7 @@ def test_a_docstring_keeps_its_placeholders_and_hides_its_implementation():
     assert as_markdown(docstring) == "Read &lt;topic> or `<id>`.\n\n**Arguments:**\n\n- `n`: The count."
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_the_reference_has_every_setting():
     reference = "".join(page.read_text() for page in (DOCS / "reference").rglob("*.md"))
     missing = set()
