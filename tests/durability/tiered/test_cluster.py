@@ -13,8 +13,7 @@ from tests.support.workloads.tiered_topic import TIERED, TieredTopic, tiered_set
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.large
-@pytest.mark.parametrize("cluster_class", [ThreadedCluster, pytest.param(Cluster, marks=pytest.mark.large)])
+@pytest.mark.parametrize("cluster_class", [ThreadedCluster, pytest.param(Cluster, marks=pytest.mark.prove)])
 def test_a_new_replica_copies_only_the_local_part_and_then_leads(tmp_path, cluster_class):
     with cluster_class(tmp_path, tiered_settings(tmp_path / "archive")) as cluster:
         make_topic(cluster.bootstrap, "logs", configs={**TIERED, "local.retention.bytes": "9000"}, replicas=[(1, 2)])

@@ -147,7 +147,6 @@ def lose_index(broker):
         path.unlink()
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("broker", [MoldauBroker], indirect=True)
 def test_remote_events_are_loaded_and_keep_their_versions_and_ids(broker, model):
     model.archive(90)
@@ -199,7 +198,6 @@ def test_a_lost_partition_gets_its_versions_from_the_bucket(broker, model, folde
     model.check()
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("broker", [MoldauBroker], indirect=True)
 def test_a_damaged_chunk_fails_the_load_and_not_the_local_log(broker, model, folder):
     model.archive(90)
@@ -213,7 +211,6 @@ def test_a_damaged_chunk_fails_the_load_and_not_the_local_log(broker, model, fol
         store.append("a", [Noted(90)], expected=30)
 
 
-@pytest.mark.large
 def test_commands_and_the_console_name_remote_storage_as_the_cause(broker, model, folder, capsys):
     moldau = Commands(broker.bootstrap, capsys)
     model.archive(60)
@@ -275,7 +272,6 @@ def test_old_copies_of_the_index_are_deleted_and_keys_are_rotated(tmp_path, fold
         wait_until(lambda: not objects(folder, "0/*/*"), "only the manifest is left")
 
 
-@pytest.mark.large
 def test_a_new_replica_downloads_the_index_and_a_deleted_stream_stays_hidden(tmp_path, folder, caplog):
     with ThreadedCluster(tmp_path, {**tiered_settings(folder), "log.cleaner.backoff.ms": "100"}) as cluster:
         make_topic(cluster.bootstrap, "events", configs={**CONFIGS, "local.retention.bytes": "9000"}, replicas=[(1,)])
@@ -294,8 +290,6 @@ def test_a_new_replica_downloads_the_index_and_a_deleted_stream_stays_hidden(tmp
         assert "before this replica indexed them" not in cluster.nodes[3].log_tail(200)
 
 
-@pytest.mark.large
-@pytest.mark.parametrize("broker", [MoldauBroker], indirect=True)
 def test_segments_that_the_cleaner_rewrote_during_slow_uploads_are_replayed(broker, folder, capsys):
     moldau = Commands(broker.bootstrap, capsys)
     moldau("cluster alter --default --set remote.log.manager.copy.max.bytes.per.second=6000")

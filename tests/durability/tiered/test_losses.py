@@ -134,7 +134,6 @@ def test_a_partition_that_is_lost_before_its_first_upload_waits_for_acceptance_t
         assert topic.read() == list(range(1000, 1010))
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("commits", [True, False])
 def test_a_transaction_whose_marker_is_lost_with_the_disk_ends_as_it_had(broker, commits, capsys):
     make_topic(broker.bootstrap, "logs", configs={**TIERED, "local.retention.bytes": "8000"})
@@ -170,7 +169,6 @@ def test_a_partition_that_was_empty_at_the_backup_stays_empty(tmp_path, broker, 
     assert topic.read() == list(range(1000, 1100))
 
 
-@pytest.mark.large
 def test_a_node_with_a_copy_of_the_store_uploads_nothing(tmp_path, folder, capsys):
     with ThreadedCluster(tmp_path, tiered_settings(folder) | {"moldau.remote.storage.purge.ms": "600000"}) as cluster:
         moved = next(node for node in cluster.nodes if node != cluster.active_controller())
@@ -195,7 +193,7 @@ def test_a_node_with_a_copy_of_the_store_uploads_nothing(tmp_path, folder, capsy
         assert topic.read() == list(range(300))
 
 
-@pytest.mark.large
+@pytest.mark.external  # git provides the earlier release
 def test_a_leader_of_an_earlier_release_does_not_make_its_followers_delete_remote_records(tmp_path, folder, capsys):
     settings = tiered_settings(folder)
     with Cluster(tmp_path, settings) as cluster:
@@ -224,7 +222,6 @@ def test_a_leader_of_an_earlier_release_does_not_make_its_followers_delete_remot
         assert topic.read() == list(range(230))
 
 
-@pytest.mark.large
 def test_a_transaction_that_was_open_at_the_backup_is_aborted_although_the_bucket_has_it(tmp_path, broker, capsys):
     make_topic(broker.bootstrap, "logs", configs={**TIERED, "local.retention.bytes": "8000"})
     topic = TieredTopic(broker.bootstrap)
@@ -242,7 +239,6 @@ def test_a_transaction_that_was_open_at_the_backup_is_aborted_although_the_bucke
     assert topic.read() == list(range(1000, 1200))
 
 
-@pytest.mark.large
 def test_a_partition_that_was_empty_and_not_tiered_at_the_backup_stays_empty(tmp_path, broker, capsys):
     make_topic(broker.bootstrap, "other", configs=TIERED)
     make_topic(broker.bootstrap, "logs", configs={"internal.segment.bytes": "8192"})
@@ -262,7 +258,6 @@ def test_a_partition_that_was_empty_and_not_tiered_at_the_backup_stays_empty(tmp
     assert topic.read() == list(range(1000, 1100))
 
 
-@pytest.mark.large
 def test_a_disk_snapshot_leaves_the_objects_of_the_running_original_alone(tmp_path, folder, capsys):
     settings = tiered_settings(folder) | {"moldau.remote.storage.claim.interval.ms": "100"}
 
@@ -288,7 +283,6 @@ def test_a_disk_snapshot_leaves_the_objects_of_the_running_original_alone(tmp_pa
         assert len(topic.read()) == 400
 
 
-@pytest.mark.large
 def test_a_disk_snapshot_deletes_nothing_before_it_can_know_that_it_is_one(tmp_path, folder, capsys):
     settings, names = tiered_settings(folder), ("deleted", "trimmed", "expired")
     with ThreadedBroker(tmp_path / "node", settings) as original:

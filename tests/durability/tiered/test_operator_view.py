@@ -125,7 +125,6 @@ def test_a_start_during_an_outage_reports_the_lag_but_no_remote_size(broker, top
         assert f"\n{TOPIC}remotelogsizebytes" not in ask("127.0.0.1", port, "/metrics").body
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("victim", ["0000.log", "manifest.json"])
 def test_unreadable_records_are_reported(broker, topic, folder, moldau, metric, victim):
     broker.stop()
@@ -138,7 +137,6 @@ def test_unreadable_records_are_reported(broker, topic, folder, moldau, metric, 
     assert metric("moldau_remote_unreadable_partitions") == 1
 
 
-@pytest.mark.large
 def test_a_tenant_sees_sizes_but_not_the_reason_of_a_problem(tmp_path, folder, capsys):
     with TenantBroker(tmp_path / "node", tiered_settings(folder)) as broker:
         make_topic(broker.bootstrap, "logs", configs=TIERED)

@@ -89,7 +89,6 @@ def archive(tmp_path, capsys):
         yield Archive(broker, folder, capsys)
 
 
-@pytest.mark.large
 def test_commands_wait_for_a_slow_store(archive):
     archive.slow_down()
     archive.moldau("consume logs --offset start --exit")
@@ -99,7 +98,6 @@ def test_commands_wait_for_a_slow_store(archive):
     assert archive.moldau.out.splitlines()[-1] == f"{COUNT},{sum(range(COUNT))}"
 
 
-@pytest.mark.large
 def test_a_stream_program_and_its_rebuild_wait_for_a_slow_store(archive):
     archive.slow_down()
     assert archive.run_counter(0) == COUNT
@@ -123,7 +121,6 @@ def test_a_search_by_time_names_a_missing_object(archive):
         assert re.search("logs.* damaged or missing", archive.moldau(command, Exit.ERROR))
 
 
-@pytest.mark.large
 def test_hints_during_an_outage_do_not_blame_the_broker(archive):
     with archive.outage():
         archive.broker.restart()

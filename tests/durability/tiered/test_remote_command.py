@@ -126,7 +126,6 @@ def test_verify_compares_an_incomplete_copy_with_the_logs_of_the_cluster(tmp_pat
         assert "does not list" not in printed
 
 
-@pytest.mark.large
 def test_a_new_cluster_restores_a_topic_and_writes_only_after_a_takeover(tmp_path, folder, bucket, capsys):
     before = contents(folder)
     with ThreadedCluster(tmp_path / "new", tiered_settings(folder) | KEYS) as cluster:
@@ -253,7 +252,6 @@ def test_records_are_printed_from_the_bucket_and_a_gap_is_an_error(folder, bucke
     assert f"offsets {int(lost.stem)} to 299" in printed.err
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("keys", [{}, KEYS])
 def test_the_committed_records_that_a_takeover_keeps_aside_are_printed(tmp_path, capsys, offline, keys):
     settings = tiered_settings(tmp_path / "archive") | keys

@@ -1,4 +1,4 @@
-"""Tiered storage with a broker process, real clients and an S3 server: our fake, and MinIO in `make prove`."""
+"""Tiered storage with real clients and an S3 server: our fake, and in `make prove` MinIO with a broker process."""
 
 import pytest
 
@@ -6,6 +6,8 @@ from tests.support.apps.fake_s3 import FakeS3
 from tests.support.apps.s3_server import SECRET_KEY, S3Server, broker_settings, client_for
 from tests.support.apps.web_server import Reply
 from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.threaded_broker import ThreadedBroker
+from tests.support.scale import prove_after_first
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import delete_topic, make_topic
 from tests.support.workloads.tiered_topic import (
@@ -33,15 +35,19 @@ class InterruptibleS3(FakeS3):
         self.respond = self._respond
 
 
-@pytest.mark.large
 @pytest.mark.parametrize(
-    ("server_class", "reason"),
-    [(InterruptibleS3, "ServiceUnavailable"), pytest.param(S3Server, "Connection refused", marks=pytest.mark.prove)],
+    ("server_class", "broker_class", "reason"),
+    prove_after_first(
+        [
+            (InterruptibleS3, ThreadedBroker, "ServiceUnavailable"),
+            (S3Server, MoldauBroker, "Connection refused"),
+        ]
+    ),
 )
-def test_records_outlast_an_outage_of_s3_and_are_deleted_with_their_topic(tmp_path, server_class, reason):
+def test_records_outlast_an_outage_of_s3_and_are_deleted_with_their_topic(tmp_path, server_class, broker_class, reason):
     with (
         server_class(tmp_path / "s3") as server,
-        MoldauBroker(tmp_path / "node", tiered_settings(tmp_path) | broker_settings(server.url)) as broker,
+        broker_class(tmp_path / "node", tiered_settings(tmp_path) | broker_settings(server.url)) as broker,
     ):
 
         def keys():

@@ -84,7 +84,6 @@ def accept_until(member, last_number):
     return numbers
 
 
-@pytest.mark.large
 def test_committed_remote_records_are_delivered_before_local_ones(queue):
     producer = queue.log.producer(**{"transactional.id": "writer"})
     producer.init_transactions(PATIENCE_S)

@@ -63,22 +63,22 @@ def takeover_setting(broker):
     return broker.log_tail(200).rpartition("--set ")[2].partition("`")[0]
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("broker", [MoldauBroker], indirect=True)
-def test_records_are_read_by_offset_and_time_after_a_kill(broker, topic):
+def test_records_are_read_by_offset_and_time_after_a_trim_and_a_kill(broker, topic, moldau):
     topic.write(range(500))
     topic.wait_remote(500)
+    moldau("topic trim logs --before 7 --yes")
     broker.kill()
+    broker.configs |= QUICK_STAMPS  # if the bucket has missed the trim, uploads wait for the stamps too
     broker.start()
     topic.write(range(500, 510))
-    assert topic.read() == list(range(510))
+    assert topic.read() == list(range(7, 510))
     assert topic.read(333, **{"fetch.message.max.bytes": 600, "fetch.wait.max.ms": 0}) == list(range(333, 510))
-    assert [topic.offset(FIRST_MS + number) for number in (0, 17, 499, 505, 510)] == [0, 17, 499, 505, -1]
+    assert [topic.offset(FIRST_MS + number) for number in (7, 17, 499, 505, 510)] == [7, 17, 499, 505, -1]
     topic.wait_remote(510)
-    assert [topic.offset(special) for special in (EARLIEST, LATEST_TIERED, MAX_TIMESTAMP)] == [0, 509, 509]
+    assert [topic.offset(special) for special in (EARLIEST, LATEST_TIERED, MAX_TIMESTAMP)] == [7, 509, 509]
 
 
-@pytest.mark.large
 def test_aborted_records_stay_hidden_and_open_transactions_stay_local(topic):
     long, short = (topic.producer(**{"transactional.id": name}) for name in ("long", "short"))
     for producer in (long, short):
@@ -101,16 +101,13 @@ def test_aborted_records_stay_hidden_and_open_transactions_stay_local(topic):
     assert topic.read(**{"isolation.level": "read_uncommitted"}) == list(range(700))
 
 
-@pytest.mark.large
-@pytest.mark.parametrize("broker", [MoldauBroker], indirect=True)
 def test_trimming_retention_and_deletion_remove_objects(broker, topic, folder, moldau):
     topic.write(range(600))
     topic.wait_remote(600)
     count = len(objects(folder))
     moldau("topic trim logs --before 301 --yes")
-    broker.kill()
     broker.configs |= QUICK_STAMPS
-    broker.start()
+    broker.restart()
     assert topic.read() == list(range(301, 600))
     wait_until(lambda: len(objects(folder)) < 0.7 * count, "half of the objects are gone")
     moldau("topic alter logs --set retention.bytes=10000")
@@ -134,12 +131,11 @@ def test_tiering_ends_only_with_the_deletion_of_its_records(topic, folder, molda
     assert topic.read() == list(range(100, 200))
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("victim", ["0000.log", "index.json", "manifest.json"])
 @pytest.mark.parametrize("damage", ["missing", "changed"])
 def test_a_damaged_object_is_an_error_for_its_reader(broker, topic, folder, victim, damage):
-    topic.write(range(200))
-    topic.wait_remote(200)
+    topic.write(range(80))
+    topic.wait_remote(80)
     broker.stop()
     path = min(path for path in objects(folder) if path.name.endswith(victim))
     content = path.read_bytes()
@@ -149,7 +145,7 @@ def test_a_damaged_object_is_an_error_for_its_reader(broker, topic, folder, vict
         topic.read(0)
     path.write_bytes(content)
     broker.restart()
-    assert topic.read() == list(range(200))
+    assert topic.read() == list(range(80))
 
 
 def test_nothing_is_deleted_while_the_store_is_down(broker, topic, folder):
@@ -176,7 +172,6 @@ def test_a_broker_without_tiered_storage_does_not_serve_a_part_of_a_topic(broker
     broker.start()
 
 
-@pytest.mark.large
 def test_a_lost_partition_continues_after_its_remote_records_if_unclean_elections_are_allowed(broker, topic):
     broker.configs["unclean.leader.election.enable"] = "true"
     topic.write(range(200))
@@ -260,7 +255,6 @@ def test_a_second_cluster_does_not_write_to_the_prefix(tmp_path, broker, topic, 
     assert sorted(objects(folder)) == before
 
 
-@pytest.mark.large
 def test_a_restored_cluster_keeps_newer_objects_even_after_a_takeover(tmp_path, broker, topic, folder, moldau):
     topic.write(range(100))
     topic.wait_remote(100)

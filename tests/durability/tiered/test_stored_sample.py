@@ -12,8 +12,8 @@ import pytest
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
 from tests.durability.tiered.test_event_store import STREAMS, Model
-from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import refusing_port
+from tests.support.brokers.threaded_broker import ThreadedBroker
 from tests.support.workloads.tiered_topic import TieredTopic, tiered_settings
 
 pytestmark = pytest.mark.slow
@@ -31,7 +31,7 @@ def test_the_sample_opens(tmp_path, source):
     options = [f"-X{name}={value}" for name, value in settings.items()]
     with refusing_port() as port:
         assert run(["remote", "verify", "-b", f"127.0.0.1:{port}", *options]) == Exit.OK
-    with MoldauBroker(tmp_path / ("node" if source == "directory" else "new"), settings) as broker:
+    with ThreadedBroker(tmp_path / ("node" if source == "directory" else "new"), settings) as broker:
         for topic in ("logs", "events") if source == "bucket" else ():
             assert run(["remote", "restore", topic, "--yes", "-b", broker.bootstrap, *options]) == Exit.OK
         assert TieredTopic(broker.bootstrap).read() == [*range(10, 100), *range(120, 200)]

@@ -78,14 +78,12 @@ def record_bytes(folder):
     return sum(path.stat().st_size for path in objects(folder) if path.suffix == ".log")
 
 
-@pytest.mark.large
 def test_remote_bytes_count_once_for_all_replicas(tmp_path, folder, capsys):
     with tenant_site(tmp_path / "nodes", folder, ["red"], is_cluster=True) as site:
         tenants = Tenants(site, tmp_path, capsys, replicas=3)
         wait_until(lambda: tenants.remote_bytes() == record_bytes(folder) > 0, "the objects are counted")
 
 
-@pytest.mark.large
 def test_at_the_remote_limit_a_tenant_reads_but_writes_only_after_a_deletion(tenants, folder):
     wait_until(lambda: tenants.remote_bytes() == record_bytes(folder), "the objects are counted")
     file = folder.with_name("tenants.toml")
@@ -116,7 +114,6 @@ def test_after_a_start_during_an_outage_the_remote_bytes_are_unknown_and_command
     assert "warning" not in tenants.moldau("tenant describe red")
 
 
-@pytest.mark.large
 def test_remote_records_are_read_only_through_a_share(tenants, folder):
     (original,) = (folder / "topics" / "red.logs").iterdir()
     restore = f"{CONFIGS} -X {RESTORE_EPOCH}=5 -X {RESTORE_ID}="
@@ -134,7 +131,6 @@ def test_remote_records_are_read_only_through_a_share(tenants, folder):
     assert tenants.log.read() == list(range(200))
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("keeps_data", [False, True])
 def test_deleting_a_tenant_removes_its_objects_unless_its_data_is_kept(tenants, folder, keeps_data):
     tenants.moldau(f"tenant delete red --yes {'--keep-data' if keeps_data else ''}")
