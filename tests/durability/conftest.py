@@ -7,6 +7,7 @@ import pytest
 
 from tests.support.brokers.fork_server import ForkServer
 from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.plugins.tiers import tier_of
 from tests.support.scale import proving
 
 
@@ -18,6 +19,6 @@ def fork_server() -> Iterator[ForkServer]:
 
 @pytest.fixture(autouse=True)
 def _fork_brokers(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch, fork_server: ForkServer) -> None:
-    """Start each broker as a fork, except in `make prove`, which also measures the time and memory of a start."""
-    if not (proving() or request.node.get_closest_marker("prove")):
+    """Start each broker as a fork in `make test`. The other commands can afford new interpreters."""
+    if tier_of(request.node) == "slow" and not proving():
         monkeypatch.setattr(MoldauBroker, "fork_server", fork_server)

@@ -77,7 +77,6 @@ def descendants(ancestor: int) -> set[int]:
     return family - {ancestor}
 
 
-@pytest.mark.large
 def test_records_survive_a_kill_and_a_backup_of_the_running_broker(tmp_path: Path) -> None:
     records = "".join(f"{os.urandom(500).hex()}\n" for _ in range(1000))  # enough for sendfile
     monitoring = f"127.0.0.1:{free_port()}"
@@ -100,7 +99,6 @@ def test_records_survive_a_kill_and_a_backup_of_the_running_broker(tmp_path: Pat
     assert "Traceback" not in broker.log_path.read_text()
 
 
-@pytest.mark.large
 def test_the_fixtures_serve_a_users_test(tmp_path: Path) -> None:
     (tmp_path / "test_user.py").write_text(USERS_TEST)
     assert "2 passed" in python("-m", "pytest", tmp_path / "test_user.py")
@@ -125,7 +123,6 @@ def test_a_killed_platform_leaves_no_process_and_continues_without_loss(tmp_path
     assert project.stored() == list(range(60))
 
 
-@pytest.mark.large
 def test_ctrl_c_stops_several_brokers_and_waits_for_the_children_of_a_service(tmp_path: Path) -> None:
     project = Project(tmp_path, BROKER + "brokers = 2" + WRAPPED_SERVICE, child=SLOW_TO_STOP)
     with project.cleaned_up():

@@ -243,7 +243,6 @@ def test_all_nodes_of_a_cluster_are_restored(tmp_path: Path) -> None:
         assert [acl_text.format_acl(each) for each in acls(connection)] == [f"allow User:{USER} read on topic {INPUT}"]
 
 
-@pytest.mark.large
 def test_a_replica_that_moved_between_the_backups_is_not_taken_for_complete(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path, {})
 

@@ -72,7 +72,6 @@ def ended(pid: int) -> bool:
         return True
 
 
-@pytest.mark.large
 def test_nothing_is_lost_by_kills_while_logs_are_compacted(tmp_path: Path, result: Result) -> None:
     dice = random.Random(8)
     model: Model = {}

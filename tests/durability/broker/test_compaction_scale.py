@@ -33,7 +33,7 @@ from tests.support.wire import batches
 from tests.support.wire.connection import Wire
 from tests.support.wire.topic_admin import make_topic
 
-pytestmark = [pytest.mark.slow, pytest.mark.large, pytest.mark.timeout(3600), *scale.alone_in_prove()]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(3600), *scale.alone_in_prove()]
 
 RECORDS = scale.amount("compaction_records", test=50_000, prove=10_000_000)
 KEYS = RECORDS // 5

@@ -110,7 +110,6 @@ def clean_log(broker: MoldauBroker) -> bool:
 # -- descriptors
 
 
-@pytest.mark.large
 def test_a_flood_of_connections_leaves_descriptors_to_those_who_work(tmp_path: Path, result: Result) -> None:
     with Limited(tmp_path) as broker, Wire(broker.host, broker.port) as wire:
         topic = new_topic(wire)
@@ -137,7 +136,6 @@ def test_a_flood_of_connections_leaves_descriptors_to_those_who_work(tmp_path: P
         assert clean_log(broker), broker.log_tail()
 
 
-@pytest.mark.large
 def test_running_out_of_descriptors_loses_no_acknowledged_record(tmp_path: Path, result: Result) -> None:
     """Partitions that find no descriptor are refused, the others go on, and nothing that was acknowledged is lost."""
     broker = Limited(tmp_path)
@@ -165,7 +163,6 @@ def test_running_out_of_descriptors_loses_no_acknowledged_record(tmp_path: Path,
 # -- connections
 
 
-@pytest.mark.large
 def test_many_clients_that_reconnect_at_once_are_served_in_time(tmp_path: Path, result: Result) -> None:
     """Each asks what a client asks first: versions, then the metadata of its topics."""
     count = scale.amount("reconnecting_clients", test=300, prove=2000)
@@ -190,7 +187,6 @@ def test_many_clients_that_reconnect_at_once_are_served_in_time(tmp_path: Path, 
         assert clean_log(broker), broker.log_tail()
 
 
-@pytest.mark.large
 def test_an_idle_connection_takes_little_memory(tmp_path: Path, result: Result) -> None:
     with MoldauBroker(tmp_path) as broker:
         wires: list[Wire] = []
@@ -221,7 +217,6 @@ READERS = 40
 CONFIGS = {"moldau.receive.budget.bytes": str(32 * MIB), "moldau.send.budget.bytes": str(32 * MIB)}
 
 
-@pytest.mark.large
 def test_slow_clients_take_bounded_memory_and_do_not_starve_others(tmp_path: Path, result: Result) -> None:
     """Clients that sent the beginning of a large request, and clients that ask for much and read nothing."""
     with MoldauBroker(tmp_path, CONFIGS) as broker:

@@ -19,7 +19,7 @@ from tests.support.wire.simple_requests import new_topic
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.producer_load import CommittingConsumer, IdempotentProducer, RawProducer, produce_request
 
-pytestmark = [pytest.mark.slow, pytest.mark.large, pytest.mark.timeout(7200), *alone_in_prove()]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(7200), *alone_in_prove()]
 
 KIB, MIB = 1 << 10, 1 << 20
 PER_TOPIC = 500
@@ -37,7 +37,9 @@ def test_many_sparsely_used_partitions_take_little_memory_each(tmp_path: Path, r
     partitions = amount("partitions", test=2000, prove=10_000)
     used = max(50, partitions // 50)
     dice = random.Random(1)
-    with MoldauBroker(tmp_path) as broker:
+    broker = MoldauBroker(tmp_path)
+    broker.fork_server = None  # a fork also grows by the pages of code that it touches for the first time
+    with broker:
         with Wire(broker.host, broker.port) as wire:
             new_topic(wire, 1)
             before = broker.rss_bytes()
@@ -72,10 +74,11 @@ def test_many_sparsely_used_partitions_take_little_memory_each(tmp_path: Path, r
 
 def test_a_broker_with_a_long_topic_stays_within_its_memory_bound(tmp_path: Path, result: Result) -> None:
     """Many segments: the start does not read them, old and new offsets are served at once."""
-    total = amount("topic_mib", test=128, prove=20 * 1024) * MIB
+    total = amount("topic_mib", test=64, prove=20 * 1024) * MIB
     batch = make_batch([b"x" * 1000] * 1000)
     with MoldauBroker(tmp_path, {"moldau.durability": "page-cache"}) as broker:
         make_topic(broker.bootstrap, "long", 1, {"segment.bytes": str(max(total // 64, MIB)), "retention.ms": "-1"})
+        before = broker.rss_bytes()
         with Wire(broker.host, broker.port) as wire:
             for _ in range(total // len(batch)):
                 request = produce_request("long", 0, [b"?"], acks=1)
@@ -88,9 +91,10 @@ def test_a_broker_with_a_long_topic_stays_within_its_memory_bound(tmp_path: Path
         broker.start()
         started = time.monotonic() - begun
         result(mib=total // MIB, start_s=round(started, 2), rss_mib=memory // MIB, descriptors=descriptors_of(broker))
-        assert memory < 256 * MIB
+        assert memory < min(256 * MIB, before + total // 2)
 
 
+@pytest.mark.prove
 def test_memory_does_not_grow_under_a_long_mixed_load(tmp_path: Path, result: Result) -> None:
     """Memory and the slowest answers of the last third are those of the first: nothing grows."""
     seconds = amount("soak_seconds", test=3, prove=1800)

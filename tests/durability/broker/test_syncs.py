@@ -86,7 +86,6 @@ class Watcher:
         self._connection.close()
 
 
-@pytest.mark.large
 def test_no_acknowledgement_and_no_consumer_comes_sooner_than_the_sync(broker: Faulty, result: Result) -> None:
     with connect(broker) as connection:
         assert produce(connection, b"before")[0] == 0
@@ -109,7 +108,6 @@ def test_no_acknowledgement_and_no_consumer_comes_sooner_than_the_sync(broker: F
     assert min(shown) >= DELAY_S
 
 
-@pytest.mark.large
 def test_the_retry_of_a_batch_that_is_not_synced_yet_waits_for_its_sync(broker: Faulty) -> None:
     with connect(broker) as first, connect(broker) as second:
         granted = first.call(InitProducerIdRequest(transactional_id=None), InitProducerIdResponse, 4)
@@ -132,7 +130,6 @@ def test_the_retry_of_a_batch_that_is_not_synced_yet_waits_for_its_sync(broker: 
     assert [value for _, value in stored] == [b"once 0", b"once 1", b"once 2"]
 
 
-@pytest.mark.large
 def test_when_syncs_fail_nothing_is_acknowledged_and_the_node_stops(broker: Faulty) -> None:
     with connect(broker) as connection:
         assert produce(connection, b"kept") == (0, 0)
@@ -155,7 +152,6 @@ def test_when_syncs_fail_nothing_is_acknowledged_and_the_node_stops(broker: Faul
         assert (code, offset) == (0, len(stored))
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("broker", [*only_in_prove(TracedBroker), FaultyBroker], ids=["strace", "files"], indirect=True)
 def test_no_acknowledged_record_is_lost_when_syncs_fail_under_load(broker: Faulty, result: Result) -> None:
     idempotent = IdempotentProducer(broker, TOPIC, 2, "idempotent")

@@ -29,9 +29,9 @@ from tests.support.wire.connection import Closed, Wire
 from tests.support.wire.simple_requests import Place, Topic, produce
 from tests.support.wire.topic_admin import make_topic
 
-pytestmark = [pytest.mark.slow, pytest.mark.large]
+pytestmark = pytest.mark.slow
 
-TRIPLE, SINGLE = "triple", "single"
+TRIPLE, PAIR, SINGLE = "triple", "pair", "single"
 PARTITIONS = range(4)
 RATE = 300_000
 AHEAD = 1000  # records of a kilobyte in each partition before the first move
@@ -51,12 +51,15 @@ CONFIGS = {
 }
 
 
-def load(bootstrap: str, topic: str, ahead: Event, stop: Event) -> int:
-    """Produce numbers to the partitions in turn until `stop`. Returns how many; all are acknowledged."""
+def load(bootstrap: str, topic: str, ahead: Event, stop: Event, backlog: int = AHEAD) -> int:
+    """Produce numbers to the partitions in turn until `stop`. Returns how many; all are acknowledged.
+
+    `ahead` is set once each partition has `backlog` records. The later ones come slowly.
+    """
     producer = Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True, "batch.size": 20_000})
     failures: list[object] = []
     for number in count():
-        if number == AHEAD * len(PARTITIONS):
+        if number == backlog * len(PARTITIONS):
             assert producer.flush(60) == 0
             ahead.set()
         if ahead.is_set() and stop.wait(0.1):
@@ -167,6 +170,31 @@ def copy_rate(node: MoldauBroker) -> float:
     return (stored() - before) / (time.monotonic() - began)
 
 
+def expected_numbers(sent: int) -> dict[int, list[int]]:
+    return {index: list(range(index, sent, len(PARTITIONS))) for index in PARTITIONS}
+
+
+def test_an_empty_node_is_filled_and_a_killed_one_is_replaced(tmp_path: Path) -> None:
+    stop, ahead = Event(), Event()
+    configs = CONFIGS | {"broker.session.timeout.ms": "4000", "broker.heartbeat.interval.ms": "500"}
+    with Cluster(tmp_path, configs) as cluster, ThreadPoolExecutor(1) as pool:
+        make_topic(cluster.bootstrap, PAIR, 4, replicas=[[1, 2], [2, 1]] * 2)
+        loading = pool.submit(load, cluster.bootstrap, PAIR, ahead, stop, backlog=10)
+        try:
+            assert ahead.wait(60)
+            wait_until(lambda: sorted(counts(cluster, PAIR).values()) == [2, 3, 3], "each node has its share")
+            cluster.nodes[cluster.active_controller()].kill()
+        finally:
+            stop.set()
+        healed = dict.fromkeys(cluster.running, len(PARTITIONS))
+        wait_until(lambda: counts(cluster, PAIR) == healed, "the killed node's replicas are replaced")
+        sent = loading.result(120)
+        assert read(cluster.bootstrap, PAIR) == expected_numbers(sent)
+        for node in cluster.running.values():
+            node.kill()  # the last node of a cluster would wait for a controller
+
+
+@pytest.mark.prove
 def test_a_new_node_gets_its_share_and_a_killed_controller_is_replaced_under_load(tmp_path: Path) -> None:
     stop, stop_probe, ahead = Event(), Event(), {TRIPLE: Event(), SINGLE: Event()}
     with Cluster(tmp_path, CONFIGS) as cluster, ThreadPoolExecutor(3) as pool:
@@ -204,5 +232,4 @@ def test_a_new_node_gets_its_share_and_a_killed_controller_is_replaced_under_loa
             stop_probe.set()
         for topic, loading in loads.items():
             sent = loading.result(120)
-            expected = {index: list(range(index, sent, len(PARTITIONS))) for index in PARTITIONS}
-            assert read(cluster.bootstrap, topic) == expected
+            assert read(cluster.bootstrap, topic) == expected_numbers(sent)

@@ -27,12 +27,14 @@ from confluent_kafka.admin import AdminClient, NewTopic
 
 from tests.conftest import Result
 from tests.support import requirements
-from tests.support.brokers.cluster import NODES, Cluster
+from tests.support.brokers.cluster import NODES, Cluster, Nodes
+from tests.support.brokers.process import BrokerProcess
 from tests.support.clients.java_consumer import JavaConsumer
 from tests.support.clients.transformer_processes import StableReader, read_stable
 from tests.support.faults.fault_cluster import FaultCluster, Fencing, fencings
 from tests.support.scale import amount, proving
 from tests.support.waiting import wait_until
+from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads import payment_checker
 from tests.support.workloads.log_history import group_problems, problems
 from tests.support.workloads.other_client_loads import AiokafkaProducer
@@ -268,6 +270,35 @@ def test_nothing_acknowledged_is_lost_doubled_or_reordered_by_faults_of_nodes(
     kafkas = [0] if nodes == "moldau" else [1, 2] if proving() else [moments.choice((1, 2))]
     for count in kafkas:
         result(kafkas=count, seed=seed, **run(tmp_path / str(count), moments, seconds, count))
+
+
+def test_no_acknowledged_record_is_lost_when_either_kind_of_leader_of_a_mixed_cluster_is_killed(tmp_path: Path) -> None:
+    requirements.need_peer()
+    with FaultCluster(tmp_path, CONFIGS | {"auto.leader.rebalance.enable": "false"}, kafkas=1) as cluster:
+        moldau, kafka = cluster.nodes[1], cluster.nodes[NODES]
+        make_topic(moldau.bootstrap, TOPIC, replicas=[(1, NODES, 2)])
+        producer = IdempotentProducer(cluster, TOPIC, 1, "confluent", pause_s=0.05)
+
+        def wait_for_writes_to(leader: BrokerProcess) -> None:
+            wait_until(lambda: cluster.leader(TOPIC) is leader, f"{leader.name} leads")
+            sent = len(producer.sends())
+            wait_until(lambda: producer.acknowledged > sent + 10, "new records are acknowledged")
+
+        producer.start()
+        try:
+            wait_for_writes_to(moldau)
+            cluster.wait_in_sync(TOPIC)
+            moldau.kill()
+            wait_for_writes_to(kafka)
+            moldau.start()
+            wait_until(lambda: len(Nodes({NODES: kafka}).partition(TOPIC).isr_nodes) == NODES, "it is in sync again")
+            kafka.kill()
+            wait_for_writes_to(moldau)
+        finally:
+            producer.stop()
+        broken = problems(producer.sends(), read_all(moldau.bootstrap, TOPIC, 1))
+        assert unexplained(moldau.bootstrap, TOPIC, broken, producer.epochs.ended, [NODES]) == []
+        assert producer.refused == []
 
 
 def test_a_java_consumer_follows_each_change_of_leader(tmp_path: Path) -> None:

@@ -79,7 +79,6 @@ def kill_all(cluster: Nodes[MoldauBroker]) -> None:
         node.kill()
 
 
-@pytest.mark.large
 def test_a_static_quorum_is_recovered_from_a_lagging_survivor_and_grows_back(tmp_path: Path) -> None:
     with Cluster(tmp_path, FAST) as cluster:
         survivor, second, third = cluster.nodes.values()
@@ -185,7 +184,6 @@ class Controller(MoldauBroker):
         return command[:at] + command[at + 2 :]
 
 
-@pytest.mark.large
 def test_a_controller_recovers_with_the_longer_log_of_a_broker_and_running_brokers_follow(tmp_path: Path) -> None:
     with separate_roles(tmp_path) as cluster:
         survivor, second, third, running, stopped = cluster.nodes.values()
@@ -206,7 +204,6 @@ def test_a_controller_recovers_with_the_longer_log_of_a_broker_and_running_broke
         kill_all(cluster)
 
 
-@pytest.mark.prove
 def test_a_running_broker_with_dropped_metadata_stops_and_deletes_nothing(tmp_path: Path) -> None:
     with separate_roles(tmp_path) as cluster:
         survivor, second, third, ahead, other = cluster.nodes.values()
@@ -225,7 +222,6 @@ def test_a_running_broker_with_dropped_metadata_stops_and_deletes_nothing(tmp_pa
         kill_all(cluster)
 
 
-@pytest.mark.large
 def test_the_other_controllers_are_asked_with_the_nodes_login(tmp_path: Path) -> None:
     with Cluster(tmp_path, {**LOGINS, **Site(tmp_path / "site").keys(), **FAST}) as cluster:
         survivor, second, _ = cluster.nodes.values()

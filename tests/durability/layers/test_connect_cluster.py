@@ -9,7 +9,7 @@ import signal
 import threading
 import time
 import urllib.request
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
@@ -21,11 +21,13 @@ from tests.support.apps.connect_cluster import CLUSTER, WorkerProcess, committed
 from tests.support.apps.connectors import written
 from tests.support.apps.divided_source import Files
 from tests.support.brokers.broker_under_test import chosen
+from tests.support.brokers.threaded_broker import SMALL_INTERNAL_TOPICS
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
-BROKER = {"group.min.session.timeout.ms": "1000", "group.initial.rebalance.delay.ms": "0"}
+BROKER = {"group.min.session.timeout.ms": "1000", "group.initial.rebalance.delay.ms": "0", **SMALL_INTERNAL_TOPICS}
 SHORT_SESSION = {"session.timeout.ms": "3000", "heartbeat.interval.ms": "300", "moldau.restart.delay.ms": "100"}
+SHORT_STOP = {"task.shutdown.graceful.timeout.ms": "5000"}
 TASKS = 5  # three of the source, two of the sink
 
 
@@ -86,17 +88,23 @@ class Pipeline:
 
 
 @contextmanager
-def pipeline(directory: Path, bootstrap: str, settings: Mapping[str, str]) -> Iterator[Pipeline]:
+def pipeline(directory: Path, bootstrap: str, settings: dict[str, str]) -> Iterator[Pipeline]:
     make_topic(bootstrap, "lines", 4)
     with ExitStack() as stack:
-        workers = [stack.enter_context(WorkerProcess(directory, bootstrap, {**CLUSTER, **settings})) for _ in range(2)]
+        workers = [
+            stack.enter_context(WorkerProcess(directory, bootstrap, CLUSTER | SHORT_STOP | settings)) for _ in range(2)
+        ]
         running = Pipeline(directory, bootstrap, workers)
         stack.callback(running.stop_writing)
         running.start()
         yield running
 
 
-@pytest.mark.large
+def has_tasks(worker: WorkerProcess) -> bool:
+    with urllib.request.urlopen(f"http://{worker.address}/metrics", timeout=60) as response:
+        return b"moldau_connect_running{" in response.read()
+
+
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(
     "settings",
@@ -121,25 +129,14 @@ def test_tasks_move_and_each_record_is_written_once(tmp_path: Path, result: Resu
         two.process.send_signal(signal.SIGCONT)
         running.await_shared()
 
-        one.stop()
-        stopped_s = running.await_takeover(two)
-        running.check()
-    result(killed_s=killed_s, frozen_s=frozen_s, stopped_s=stopped_s)
-
-
-@pytest.mark.large
-@pytest.mark.timeout(600)
-def test_workers_without_a_broker_stop_their_tasks(tmp_path: Path) -> None:
-    def has_tasks(worker: WorkerProcess) -> bool:
-        with urllib.request.urlopen(f"http://{worker.address}/metrics", timeout=60) as response:
-            return b"moldau_connect_running{" in response.read()
-
-    settings = {**SHORT_SESSION, "task.shutdown.graceful.timeout.ms": "5000"}
-    with chosen(tmp_path / "broker", BROKER) as broker, pipeline(tmp_path, broker.bootstrap, settings) as running:
         broker.kill()
         for worker in running.workers:
             wait_until(lambda worker=worker: not has_tasks(worker), "its tasks have stopped")  # type: ignore[misc]
             assert (worker("GET", "/health")[0], worker("PUT", "/connectors/out/pause")[0]) == (500, 503)
         broker.start(180)
         running.await_shared()
+
+        one.stop()
+        stopped_s = running.await_takeover(two)
         running.check()
+    result(killed_s=killed_s, frozen_s=frozen_s, stopped_s=stopped_s)

@@ -97,7 +97,7 @@ def inflict(fault: str, cluster: Nodes[Any], clients: Clients, partition: int, d
 @pytest.mark.parametrize(
     ("brokers", "partitions", "rounds"),
     [
-        pytest.param("moldau", 3, 2, marks=pytest.mark.large),
+        pytest.param("moldau", 3, 2, marks=pytest.mark.slow),
         pytest.param("moldau", 3, None, marks=pytest.mark.prove),
         pytest.param("moldau", 1, None, marks=pytest.mark.prove),
         pytest.param("kafka", 3, None, marks=pytest.mark.prove),

@@ -17,7 +17,7 @@ from tests.conftest import Result
 from tests.support.apps.page_view_counter import GRACE, WINDOW_MS, User, View
 from tests.support.apps.stream_processes import BROKER, PARTITIONS, Outputs, Program
 from tests.support.brokers.moldau_broker import MoldauBroker
-from tests.support.scale import amount
+from tests.support.scale import amount, proving
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.producer_load import PATIENCE_S, Worker
 
@@ -25,7 +25,7 @@ pytestmark = pytest.mark.slow
 
 APP = "tests.support.apps.page_view_counter:app"
 USERS = 20
-LEAST = amount("streams_records", test=3000, prove=10_000)  # records, in any case
+LEAST = amount("streams_records", test=500, prove=10_000)  # records, in any case
 LEAD = 100_000  # else slow programs would have millions left to do at the end
 BEGIN = 1_700_000_000_000
 SMALL = {"offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1"}
@@ -51,7 +51,7 @@ class Views(Worker):
                 producer.produce("views", value, user, timestamp=BEGIN + self.sent)
                 self.sent += 1
             producer.poll(0)
-            self._stopping.wait(0.05)
+            self._stopping.wait(0.05 if proving() else 0.5)
             while self.sent - self._joined() > LEAD and not self._stopping.wait(0.05):
                 producer.poll(0)
         # In each partition a last one that closes all windows.

@@ -22,7 +22,7 @@ from tests.support.scale import amount, proving
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.producer_load import PATIENCE_S, Worker
 
-pytestmark = [pytest.mark.slow, pytest.mark.large, pytest.mark.timeout(7200)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(7200)]
 
 APP = "tests.support.apps.click_bursts:app"
 SLOW_APP = "tests.support.apps.slow_calls:app"
@@ -44,7 +44,7 @@ class Clicks(Worker):
 
     def work(self) -> None:
         producer = self._connection.producer({"enable.idempotence": True})
-        while not self._stopping.wait(0.05 if proving() else 0.2):
+        while not self._stopping.wait(0.05 if proving() else 0.5):
             for _ in range(10 * BURST if self.sent - BURST * len(self._outputs.rows["timed"]) < LEAD else 0):
                 value = msgspec.json.encode(Click(f"u{self.sent // BURST % USERS}", self.sent))
                 producer.produce("clicks", value, None, self.sent % PARTITIONS, timestamp=BEGIN + self.sent)

@@ -16,7 +16,7 @@ from tests.support.scale import amount
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.producer_load import PATIENCE_S
 
-pytestmark = [pytest.mark.slow, pytest.mark.large, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(3600)]
 
 SMALL = {"offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1"}
 CITIES = ("Brno", "Graz")

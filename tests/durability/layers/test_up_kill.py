@@ -7,20 +7,28 @@ import threading
 import pytest
 
 from moldau.cli.main import run
-from tests.support.apps.platform_project import BROKER, PIPELINE, PROGRAM, Project
+from tests.support.apps.platform_project import BROKER, FILE_SOURCE, PIPELINE, PROGRAM, SQL_SINK, Project
 from tests.support.scale import amount, proving, seed_range
 
-pytestmark = [pytest.mark.slow, pytest.mark.large, pytest.mark.timeout(amount("UP_TIMEOUT_S", test=300, prove=3600))]
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(amount("UP_TIMEOUT_S", test=300, prove=3600))]
 
-SERVERS = """
+FAMILY = """
 "group.min.session.timeout.ms" = 1000
+[services.family]
+command = ["sh", "-c", "sleep 1000 & sleep 1001"]
+"""
+SERVERS = f"""{FAMILY}
 [registry]
 listener = 0
 [console]
 listener = 0
-[services.family]
-command = ["sh", "-c", "sleep 1000 & sleep 1001"]
 """
+# The source writes to the sink's topic, so that no stream program is needed.
+CONNECTORS = f"""
+[connect]
+listener = 0
+"offset.storage.partitions" = 1
+{FILE_SOURCE.replace('"logs"', '"errors"')}{SQL_SINK}"""
 # A killed worker's partitions are reassigned after its session has timed out.
 SHORT_SESSION = """
 "consumer.override.session.timeout.ms" = 3000
@@ -29,6 +37,31 @@ SHORT_SESSION = """
 PARTS = ["connect", "streams.errors", "broker", "registry", "console"]
 
 
+def test_killed_parts_are_restarted_and_end_with_a_killed_up(tmp_path):
+    project = Project(tmp_path, BROKER + FAMILY + CONNECTORS + SHORT_SESSION)
+
+    def new_lines_arrive_once():
+        project.append(10)
+        expected = sorted([f"ERROR line {number}" for number in range(project.lines)] + ["INFO fine"] * project.lines)
+        project.wait_for(lambda: len(messages()) >= len(expected), "the last line")
+        assert messages() == expected
+
+    def messages():
+        return sorted(message for (message,) in project.query("errors.db", "select message from errors"))
+
+    with project.cleaned_up():
+        project.start()
+        new_lines_arrive_once()
+        for part in ("connect", "broker"):
+            project.append(10)
+            project.kill_part(part)
+        new_lines_arrive_once()
+        assert sum(words[0] == "sleep" for words in project.processes().values()) == 2
+        assert project.stop(signal.SIGKILL) == -signal.SIGKILL
+        project.wait_for(lambda: not project.processes(), "end of all parts", while_running=False)
+
+
+@pytest.mark.prove
 def test_every_line_arrives_once_and_no_process_is_left(tmp_path):
     project = Project(tmp_path, BROKER + SERVERS + PIPELINE + SHORT_SESSION, jobs=PROGRAM)
     stopping = threading.Event()
