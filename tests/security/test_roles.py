@@ -26,6 +26,7 @@ from moldau.streams import App, count
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
 from tests.support.apps.connect_rig import ConnectRig
+from tests.support.brokers.threaded_broker import SMALL_INTERNAL_TOPICS
 from tests.support.tenants import Site, tenant_broker
 
 GRANTS: list[dict[str, Any]] = [
@@ -119,7 +120,7 @@ def test_role_markers_have_their_stored_names() -> None:
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
-    with tenant_broker(tmp_path_factory.mktemp("roles"), {"group.initial.rebalance.delay.ms": "0"}, ["red"]) as running:
+    with tenant_broker(tmp_path_factory.mktemp("roles"), SMALL_INTERNAL_TOPICS, ["red"], plain=True) as running:
         yield running
 
 
@@ -174,7 +175,7 @@ class View(msgspec.Struct):
     page: str
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize("tenant", [pytest.param("", marks=pytest.mark.prove), "red"])
 def test_the_writer_stream_and_reader_roles_suffice_for_a_pipeline(site: Site, tmp_path: Path, tenant: str) -> None:
     writer = holder(site, tenant, "web", role="writer", topics="views", transactional_ids="web-*")
@@ -217,7 +218,7 @@ class Noted(msgspec.Struct, frozen=True, tag="noted"):
     text: Annotated[str, Personal(mask="-")]
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize("tenant", ["", "red"])
 def test_the_event_store_role_suffices_for_all_store_features(
     site: Site, tmp_path: Path, tenant: str, caplog: pytest.LogCaptureFixture

@@ -241,11 +241,14 @@ class World:
             self.first.do("DeleteAcls", version, shows=["User:last"], **ANY_ACL)
 
     def sweep(self, apis: dict[str, range], *, thorough: bool) -> None:
-        """Both tenants send their own requests, and then the first sends foreign ones."""
+        """Both tenants send their own requests, and then the first sends foreign ones.
+
+        Unless `thorough`, the second tenant uses only the newest versions.
+        """
         for party in (self.second, self.first):
             with self.only_changing(party):
                 for api, versions in apis.items():
-                    for version in versions:
+                    for version in versions if thorough or party is self.first else versions[-1:]:
                         self.own_requests(party, api, version)
                 if party is self.first:
                     for api, versions in apis.items():

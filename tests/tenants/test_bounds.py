@@ -32,11 +32,11 @@ from moldau.streams.runtime.queries.query_key import QueryKey
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
 from tests.support.apps.accounts import ACCOUNTS, EVENTS, Account, Deposit, Deposited, Opened
-from tests.support.apps.connect_cluster import committed_values
+from tests.support.apps.connect_cluster import ConnectApi, committed_values
 from tests.support.tenants import PASSWORD, Site, tenant_broker
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import delete_records
-from tests.tenants.test_layers import SETTINGS, file_source, worker_of
+from tests.tenants.test_layers import SETTINGS, file_source, local_worker, worker_of
 
 pytestmark = pytest.mark.slow
 
@@ -57,7 +57,7 @@ CLUSTER = {
 @pytest.fixture
 def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
-    with tenant_broker(tmp_path / "data", SETTINGS, ["red"]) as running:
+    with tenant_broker(tmp_path / "data", SETTINGS, ["red"], plain=True) as running:
         yield running
 
 
@@ -98,7 +98,6 @@ def running(connection: Connection, program: Callable[..., StreamWorker] = count
         thread.join()
 
 
-@pytest.mark.large
 def test_a_stream_program_runs_within_bounds_and_stops_if_they_cost_it_records(site: Site, red: Connection) -> None:
     limit(site, BOUNDS)
     write(red, "words", b"nut")
@@ -135,7 +134,6 @@ def copying(connection: Connection, stopping: ShutdownFlag | None = None, *, rou
     return StreamWorker(app.plan(), connection, stopping or ShutdownFlag(), once=stopping is None)
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("routes", [False, True])
 def test_batches_stay_within_a_bound_on_their_size(site: Site, red: Connection, routes: bool) -> None:
     limit(site, {"topic.max.max.message.bytes": "32768"})
@@ -153,7 +151,6 @@ def test_a_record_above_a_bound_on_the_size_names_the_bound(site: Site, red: Con
     assert "limited by topic.max.max.message.bytes=2000" in limit_note(red, rejected.value.args[0].str())
 
 
-@pytest.mark.large
 @pytest.mark.parametrize(("setting", "value"), [("max.partitions", "1"), ("max.storage.bytes", "0")])
 def test_a_stream_program_with_a_backlog_names_the_limit_on_its_output(
     site: Site, red: Connection, setting: str, value: str
@@ -176,7 +173,6 @@ def test_a_key_for_queries_in_an_uncompacted_topic_stays_valid(red: Connection) 
     assert QueryKey(red, "app").is_valid(hmac.new(b"k" * 32, b"member\n/", "sha256").hexdigest(), "member", "/")
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("setting", ["max.storage.bytes", "max.groups", "max.producer.ids"])
 def test_a_stream_program_names_its_limit(site: Site, red: Connection, setting: str) -> None:
     write(red, "words", b"nut")
@@ -185,29 +181,37 @@ def test_a_stream_program_names_its_limit(site: Site, red: Connection, setting: 
         wait_until(lambda: f"limited by {setting}=0" in str(worker.retried_error), "it is named")
 
 
-@pytest.mark.large
-@pytest.mark.parametrize(
-    ("worker_settings", "setting"), [({}, "max.storage.bytes"), (CLUSTER, "max.storage.bytes"), ({}, "max.groups")]
-)
+def copy_a_line_then_limit(site: Site, worker: ConnectApi, folder: Path, setting: str) -> object:
+    """Run a source within the bounds, set a limit to 0, and return the response to the creation of a sink."""
+    red, lines = site.connection("red/admin"), folder / "in.log"
+    lines.write_text("one\n")
+    assert worker.put(file_source(lines, "lines")) == 201
+    admin = Admin(red)
+    wait_until(lambda: admin.has_topic("lines") and bool(committed_values(red, "lines")), "it is copied")
+    limit(site, {setting: "0"})
+    lines.write_text("one\ntwo\n")
+    sink = {"connector.class": "FileStreamSink", "topics": "lines", "file": str(folder / "out")}
+    return worker("PUT", "/connectors/out/config", sink)
+
+
+@pytest.mark.parametrize(("setting", "connector"), [("max.storage.bytes", "logs"), ("max.groups", "out")])
 def test_connectors_run_within_bounds_and_name_their_limit(
-    site: Site, red: Connection, tmp_path: Path, worker_settings: dict[str, str], setting: str
+    site: Site, tmp_path: Path, setting: str, connector: str
 ) -> None:
     limit(site, BOUNDS)
-    lines = tmp_path / "in.log"
-    lines.write_text("one\n")
-    with worker_of(site, "red", tmp_path, {"offset.storage.partitions": "1", **worker_settings}) as worker:
+    with local_worker(site, "red", {}) as worker:
+        copy_a_line_then_limit(site, worker, tmp_path, setting)
+        wait_until(lambda: "FAILED" in worker.states(connector), "it fails")
+        assert f"limited by {setting}=0" in str(worker("GET", f"/connectors/{connector}/status"))
+
+
+def test_a_worker_of_a_cluster_names_the_limit_that_rejects_a_new_connector(site: Site, tmp_path: Path) -> None:
+    limit(site, BOUNDS)
+    with worker_of(site, "red", tmp_path, CLUSTER) as worker:
         worker.await_ready()
-        assert worker.put(file_source(lines, "lines")) == 201
-        wait_until(lambda: Admin(red).has_topic("lines") and bool(committed_values(red, "lines")), "it is copied")
-        limit(site, {setting: "0"})
-        lines.write_text("one\ntwo\n")
-        sink = {"connector.class": "FileStreamSink", "topics": "lines", "file": str(tmp_path / "out")}
-        response = worker("PUT", "/connectors/out/config", sink)
-        if not worker_settings:  # a cluster can store neither the new connector nor a status
-            name = "out" if setting == "max.groups" else "logs"
-            wait_until(lambda: "FAILED" in worker.states(name), "it fails")
-            response = worker("GET", f"/connectors/{name}/status")
-        assert f"limited by {setting}=0" in str(response)
+        assert "limited by max.storage.bytes=0" in str(
+            copy_a_line_then_limit(site, worker, tmp_path, "max.storage.bytes")
+        )
 
 
 def test_an_offsets_topic_beyond_the_limit_names_its_setting(site: Site, red: Connection) -> None:

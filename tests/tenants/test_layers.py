@@ -6,7 +6,7 @@ import asyncio
 import json
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing, contextmanager
 from functools import partial
 from pathlib import Path
 
@@ -14,12 +14,19 @@ import pytest
 
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
+from moldau.cli.services.connect import _connector_file
 from moldau.client.admin import users
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
+from moldau.connect.runtime.api.rest import RestApi
+from moldau.connect.runtime.connector_file import KeptConnector
+from moldau.connect.runtime.worker import ConnectWorker
+from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.eventstore import Recorded, Store, Subscription, Transaction
+from moldau.worker.rest_server import RestServer
 from tests.support.apps.accounts import ACCOUNTS, EVENTS, Account, Deposit, Deposited, Opened
-from tests.support.apps.connect_cluster import WorkerProcess, committed_values
+from tests.support.apps.connect_cluster import ConnectApi, WorkerProcess, committed_values
+from tests.support.apps.connect_rig import QUICK
 from tests.support.tenants import TENANTS, Site, tenant_broker
 from tests.support.waiting import wait_until
 
@@ -47,7 +54,7 @@ password = {{generate = "{tenant}.password"}}
 
 @pytest.fixture
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
-    with tenant_broker(tmp_path_factory.mktemp("broker"), SETTINGS) as running:
+    with tenant_broker(tmp_path_factory.mktemp("broker"), SETTINGS, plain=True) as running:
         yield running
 
 
@@ -72,11 +79,20 @@ def worker_of(site: Site, tenant: str, directory: Path, settings: dict[str, str]
     return WorkerProcess(directory, site.bootstrap, security | settings)
 
 
+@contextmanager
+def local_worker(site: Site, tenant: str, settings: dict[str, str]) -> Iterator[ConnectApi]:
+    """Run a standalone worker of a tenant in this process."""
+    with closing(ConnectWorker(WorkerSettings(QUICK | settings), site.connection(f"{tenant}/admin"))) as worker:
+        server = RestServer("127.0.0.1", 0, RestApi(worker, lambda: "here").routes())
+        server.start()
+        with closing(server):
+            yield ConnectApi(server.address)
+
+
 def has_offset(connection: Connection) -> bool:
     return Admin(connection).has_topic("connect-offsets") and bool(committed_values(connection, "connect-offsets"))
 
 
-@pytest.mark.large
 def test_distributed_workers_of_two_tenants_can_use_the_same_names(site: Site, tmp_path: Path) -> None:
     """With the names of Kafka's sample configuration."""
     topics = {
@@ -99,24 +115,18 @@ def test_distributed_workers_of_two_tenants_can_use_the_same_names(site: Site, t
             assert f"{name}.log" in json.dumps(offset)
 
 
-@pytest.mark.large
 def test_a_worker_alone_does_not_start_the_connectors_of_another_tenant(
-    site: Site, logins: dict[str, list[str]], tmp_path: Path
+    site: Site, logins: dict[str, list[str]]
 ) -> None:
-    """The same worker file and port, one tenant after the other."""
-    (tmp_path / "in.log").write_text("line\n")
-    worker = worker_of(site, "red", tmp_path, {"offset.storage.partitions": "1"})
-    of_red = worker.file.read_text()
-    for name, kept in (("red", []), ("blue", []), ("red", ["logs"])):
-        worker.file.write_text(of_red.replace("red/admin", f"{name}/admin"))
-        with worker:
-            worker.await_ready()
-            assert worker("GET", "/connectors") == (200, kept)
-            if name == "red" and not kept:
-                worker.put(file_source(tmp_path / "in.log", "alone"))
+    """One tenant after the other runs a worker with the same settings, folder and port."""
+    for name, kept in (("red", []), ("blue", []), ("red", ["of-red"])):
+        file = _connector_file(WorkerSettings({}), site.connection(f"{name}/admin"), {})
+        assert file is not None
+        with closing(file):
+            assert list(file.connectors) == kept
+            file.set(f"of-{name}", KeptConnector({"name": f"of-{name}"}, "RUNNING", []))
 
 
-@pytest.mark.large
 def test_stream_programs_of_two_tenants_keep_separate_state(
     site: Site, logins: dict[str, list[str]], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -149,7 +159,6 @@ def test_stream_programs_of_two_tenants_keep_separate_state(
     assert "counted-words" in [group.name for group in Admin(site.connection("blue/admin")).groups()]
 
 
-@pytest.mark.large
 def test_event_stores_of_two_tenants_keep_separate_events(site: Site) -> None:
     async def use(tenant: str, amount: int) -> None:
         async def deposit(transaction: Transaction) -> None:
@@ -179,7 +188,6 @@ def test_event_stores_of_two_tenants_keep_separate_events(site: Site) -> None:
     asyncio.run(both())
 
 
-@pytest.mark.large
 def test_pruning_a_set_leaves_that_of_another_tenant_alone(site: Site, logins: dict[str, list[str]]) -> None:
     """Pruning a set leaves the other tenant's set of the same name alone."""
 

@@ -39,7 +39,7 @@ def add_dead_letter_topic(red):
 @pytest.mark.slow
 def test_the_documented_rights_of_nodes_suffice_for_share_state_and_dead_letters(tmp_path):
     with (
-        tenant_cluster(tmp_path, SETTINGS | OPEN_AT_FIRST, ["red"]) as site,
+        tenant_cluster(tmp_path, SETTINGS | OPEN_AT_FIRST, ["red"], threads=True) as site,
         closing(Party(site, "", ROOT, "ivory", 0)) as root,
         closing(Party(site, "red", "red/admin", "scarlet", 0)) as red,
     ):

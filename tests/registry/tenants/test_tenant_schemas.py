@@ -26,6 +26,7 @@ from moldau.client.admin.acls import create_acls
 from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.tenant_deletion import delete_tenant
 from moldau.client.config import Connection
+from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.errors import Unreachable
 from moldau.console.forms import produce_form
 from moldau.console.site import ConsoleOptions
@@ -52,10 +53,12 @@ from moldau.worker.shutdown import ShutdownFlag
 from tests.console.test_app import log_in
 from tests.registry.rest.test_auth import basic
 from tests.support.apps.connect_cluster import committed_values
+from tests.support.brokers.threaded_broker import SMALL_INTERNAL_TOPICS
 from tests.support.console.asgi_client import Web
 from tests.support.tenants import PASSWORD, Site, tenant_broker
 from tests.support.waiting import wait_until
-from tests.tenants.test_layers import worker_of
+from tests.support.wire.simple_requests import new_topic
+from tests.tenants.test_layers import local_worker
 
 pytestmark = pytest.mark.slow
 
@@ -83,15 +86,15 @@ class Served(NamedTuple):
         return self.client(f"{name}/admin")
 
     def topic(self, tenant: str, name: str) -> None:
-        Admin(self.site.connection(f"{tenant}/admin")).create_replicated_topic(name, 1, -1, {})
+        with self.site.wire(f"{tenant}/admin") as wire:
+            new_topic(wire, 1, name)
 
 
 @pytest.fixture
 def served(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Served]:
     """For each test: the subjects and ids outside tenants would otherwise depend on the tests before it."""
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
-    small = {"offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1"}
-    with tenant_broker(tmp_path / "data", {**small, "group.initial.rebalance.delay.ms": "0"}) as site:
+    with tenant_broker(tmp_path / "data", SMALL_INTERNAL_TOPICS, plain=True) as site:
         settings = RegistrySettings(port=0, tenant_limits=TenantSchemaLimits(BYTES_MAX, 3))
         with closing(RegistryServer(site.root, settings)) as registry:
             registry.start()
@@ -338,7 +341,6 @@ def test_a_schema_that_was_cached_before_a_share_is_used_only_for_its_topic(serv
     assert read_payment(cache, "red-pay") == OF_RED
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("subject", ["pay-value", "pay-Pay", "Pay", "red-pay-value"])
 def test_a_share_stops_neither_reading_nor_writing_own_topics(served: Served, subject: str) -> None:
     import_payment(served.client("red/admin"), "pay-value", OF_RED)
@@ -422,7 +424,6 @@ def colliding_payments(served: Served) -> Connection:
     return served.site.connection("blue/admin")
 
 
-@pytest.mark.large
 def test_a_stream_program_reads_and_joins_each_topic_with_its_owners_schema(served: Served) -> None:
     blue = colliding_payments(served)
     app = App("payments")
@@ -437,7 +438,6 @@ def test_a_stream_program_reads_and_joins_each_topic_with_its_owners_schema(serv
     assert results == {"theirs": OF_RED, "ours": OF_BLUE, "joined": {"customer": 999, "cents": 999}}
 
 
-@pytest.mark.large
 def test_a_sink_reads_each_topic_with_its_owners_schema(served: Served, tmp_path: Path) -> None:
     colliding_payments(served)
     dead_letter(served, "red-pay")
@@ -445,23 +445,21 @@ def test_a_sink_reads_each_topic_with_its_owners_schema(served: Served, tmp_path
     sink = {"name": "out", "connector.class": "FileStreamSink", "topics": "pay,red-pay,dlq", "file": str(out)}
     sink |= {"value.converter": "AvroConverter", "value.converter.schema.registry.url": served.url}
     sink["value.converter.basic.auth.credentials.source"] = "SASL_INHERIT"
-    with worker_of(served.site, "blue", tmp_path, {"key.converter": "StringConverter"}) as worker:
-        worker.await_ready()
+    with local_worker(served.site, "blue", {"key.converter": "StringConverter"}) as worker:
         assert worker.put(sink) == 201
         wait_until(lambda: out.exists() and out.read_text().count("\n") == 3, "all are written")
     assert sorted(re.findall(r"cents=(\d+)", out.read_text())) == ["7", "999", "999"]
 
 
-@pytest.mark.large
-def test_readers_say_that_a_share_has_ended_and_a_sink_resumes_with_it(served: Served, tmp_path: Path) -> None:
+def test_readers_say_that_a_share_has_ended_and_a_sink_resumes_with_it(
+    served: Served, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     colliding_payments(served)
     out = tmp_path / "out"
     sink = {"name": "out", "connector.class": "FileStreamSink", "topics": "red-pay", "file": str(out)}
     sink |= {"value.converter": "StringConverter", "errors.tolerance": "all"}
     produce_form.send(served.site.connection("red/admin"), "pay", None, b"first", [])
-    settings = {"key.converter": "StringConverter", "offset.flush.interval.ms": "100"}
-    with worker_of(served.site, "blue", tmp_path, settings) as worker:
-        worker.await_ready()
+    with local_worker(served.site, "blue", {"key.converter": "StringConverter"}) as worker:
         assert worker.put(sink) == 201
         wait_until(
             lambda: '"kafka_offset": 2' in json.dumps(worker("GET", "/connectors/out/offsets")), "it has committed"
@@ -469,7 +467,7 @@ def test_readers_say_that_a_share_has_ended_and_a_sink_resumes_with_it(served: S
         tenants.unshare_topic(served.site.root, "red", "pay", "blue")
         with pytest.raises(MissingSourceTopic, match="to share it again"):
             copying_worker(served, "red-pay", ShutdownFlag(), once=True).run()
-        wait_until(lambda: "red-pay was deleted or is no longer shared" in worker.log.read_text(), "it warns")
+        wait_until(lambda: "red-pay was deleted or is no longer shared" in caplog.text, "it warns")
         produce_form.send(served.site.connection("red/admin"), "pay", None, b"later", [])
         tenants.share_topic(served.site.root, "red", "pay", "blue", "red-pay")
         wait_until(lambda: b"later" in out.read_bytes(), "it resumes")
@@ -512,7 +510,6 @@ def test_a_repaired_dead_letter_is_read_with_the_schema_of_its_new_topic(served:
     assert "is ambiguous" in decoded(served, "blue/admin", "repaired", "red-pay")
 
 
-@pytest.mark.large
 def test_the_origin_of_a_shared_dead_letter_is_a_name_in_its_owners_tenant(served: Served) -> None:
     colliding_payments(served)
     import_payment(served.tenant("green"), "red-pay-value", {"own": 0, "other": 0})
@@ -539,7 +536,6 @@ def test_a_stream_program_stops_at_a_dead_letter_with_another_tenants_schema(ser
         copying_worker(served, "dlq", ShutdownFlag(), once=True).run()
 
 
-@pytest.mark.large
 def test_a_stream_program_reads_the_dead_letters_of_its_own_topics(served: Served) -> None:
     blue = colliding_payments(served)
     dead_letter(served, "pay")
@@ -547,7 +543,6 @@ def test_a_stream_program_reads_the_dead_letters_of_its_own_topics(served: Serve
     assert list(map(json.loads, committed_values(blue, "out"))) == [OF_BLUE]
 
 
-@pytest.mark.large
 def test_a_stream_program_reads_a_dead_letter_with_an_id_that_only_its_origin_has(served: Served) -> None:
     import_payment(served.client("red/admin"), "pay-value", OF_RED)
     share_payments(served)
@@ -575,7 +570,6 @@ def move_share_to_green(served: Served) -> None:
     tenants.share_topic(served.site.root, "green", "pay", "blue", "red-pay")
 
 
-@pytest.mark.large
 def test_a_stream_program_follows_a_moved_share_with_the_new_owners_schema(
     served: Served, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -618,7 +612,6 @@ def test_consume_reads_a_moved_share_from_its_start(
     assert records == [(0, OF_RED), (0, OF_BLUE), (1, OF_BLUE)]
 
 
-@pytest.mark.large
 def test_the_console_reads_a_moved_share_with_the_new_owners_schema(served: Served) -> None:
     blue = colliding_payments(served)
 
@@ -655,8 +648,10 @@ def first_record(connection: Connection, topic: str) -> Any:
 
 def decoded_copy(served: Served, user: str = "blue/admin", topic: str = "dlq") -> Any:
     """The value of the topic's first record, or why there is none."""
-    copy = first_record(served.site.connection(user), topic)
-    result = SchemaDecoder(served.client(user)).decode(copy.value(), copy.headers(), topic=topic)
+    with BulkReader(served.site.connection(user)) as reader:
+        reader.seek({(topic, 0): 0})
+        copy = wait_until(lambda: [record for part in reader.read(1.0) for record in part.records()])[0]
+    result = SchemaDecoder(served.client(user)).decode(copy.value, list(copy.headers), topic=topic)
     assert result is not None
     return result.problem or result.value
 
@@ -677,8 +672,7 @@ def copy_by_sink(served: Served, folder: Path) -> None:
     """The default dead letters, without Kafka Connect's headers."""
     sink = {"name": "out", "connector.class": "FileStreamSink", "topics": "red-pay", "file": str(folder / "out")}
     sink |= {"value.converter": "JsonConverter", "errors.tolerance": "all", "errors.deadletterqueue.topic.name": "dlq"}
-    with worker_of(served.site, "blue", folder, {"key.converter": "StringConverter"}) as worker:
-        worker.await_ready()
+    with local_worker(served.site, "blue", {"key.converter": "StringConverter"}) as worker:
         assert worker.put(sink) == 201
         first_record(served.site.connection("blue/admin"), "dlq")
 
@@ -699,7 +693,6 @@ def copy_by_produce(served: Served, _: Path) -> None:
     copy_by_commands(served.site.connection("blue/admin"), "red-pay", "dlq")
 
 
-@pytest.mark.large
 @pytest.mark.parametrize(
     "copy", [copy_by_console, copy_by_sink, copy_by_stream_program, copy_by_raw_stream, copy_by_produce]
 )
@@ -712,6 +705,13 @@ def test_a_byte_copy_keeps_its_owners_schema_when_the_shares_name_is_reused(
     assert decoded_copy(served) == OF_RED
     move_share_to_green(served)
     assert "is not shared with your tenant" in decoded_copy(served)
+
+
+def test_a_copy_follows_its_origin_to_a_new_share_until_that_topic_is_deleted(served: Served) -> None:
+    colliding_payments(served)
+    served.topic("blue", "dlq")
+    copy_by_produce(served, Path())
+    move_share_to_green(served)
     assert decoded_copy(served, "root", "blue.dlq") == OF_RED
     tenants.share_topic(served.site.root, "red", "pay", "blue", "renamed")
     assert decoded_copy(served) == OF_RED
@@ -731,15 +731,6 @@ def test_a_copy_is_not_read_with_the_readers_schema_when_its_owners_schemas_are_
     assert served.client("blue/admin").schema(1, topic=f"dlq,pay@{own.id}").id == 1
 
 
-@pytest.mark.large
-def test_a_copy_of_a_copy_keeps_its_owners_schema(served: Served) -> None:
-    blue = colliding_payments(served)
-    for source, target in (("red-pay", "dlq"), ("dlq", "second")):
-        served.topic("blue", target)
-        copy_by_commands(blue, source, target)
-    assert decoded_copy(served, topic="second") == OF_RED
-
-
 def test_only_imported_ids_of_other_tenants_topics_are_marked(served: Served) -> None:
     blue, root = OriginMarker(colliding_payments(served)), OriginMarker(served.site.root)
     assert blue.added_headers("red-pay", PAYMENT, None, [])
@@ -748,7 +739,6 @@ def test_only_imported_ids_of_other_tenants_topics_are_marked(served: Served) ->
     assert not blue.added_headers("red-pay", b"key", b"\0\1\0\0\0 has a unique id", [])
 
 
-@pytest.mark.large
 def test_a_mark_holds_only_for_the_bytes_that_were_copied(served: Served) -> None:
     headers = OriginMarker(colliding_payments(served)).added_headers("red-pay", PAYMENT, PAYMENT, came_from("red-pay"))
     served.topic("blue", "dlq")
@@ -759,8 +749,7 @@ def test_a_mark_holds_only_for_the_bytes_that_were_copied(served: Served) -> Non
     assert (key.value, value.value) == (OF_RED, {"customer": 1, "cents": 2})
 
 
-@pytest.mark.large
-def test_a_copy_keeps_its_owners_schema_in_a_topic_that_has_another_with_its_id(served: Served) -> None:
+def test_a_copy_of_a_copy_keeps_its_owners_schema_in_a_topic_that_has_another_with_its_id(served: Served) -> None:
     blue = colliding_payments(served)
     import_payment(served.client("blue/admin"), "replayed-value", OF_BLUE)
     for source, target in (("red-pay", "dlq"), ("dlq", "replayed")):
@@ -769,7 +758,6 @@ def test_a_copy_keeps_its_owners_schema_in_a_topic_that_has_another_with_its_id(
     assert decoded_copy(served, topic="replayed") == OF_RED
 
 
-@pytest.mark.large
 def test_a_copy_that_was_serialized_to_the_same_bytes_is_read_with_its_new_schema(served: Served) -> None:
     blue = colliding_payments(served)
     served.topic("blue", "dlq")
@@ -791,7 +779,6 @@ def test_a_key_that_a_stream_passes_on_keeps_its_owners_schema(served: Served) -
     assert key.value == OF_RED
 
 
-@pytest.mark.large
 def test_a_key_that_a_json_stream_passes_on_keeps_its_owners_schema(served: Served) -> None:
     for name, fields in (("red", OF_RED), ("blue", OF_BLUE)):
         import_payment(served.client(f"{name}/admin"), "pay-key", fields)
@@ -806,7 +793,6 @@ def test_a_key_that_a_json_stream_passes_on_keeps_its_owners_schema(served: Serv
     assert key.value == OF_RED
 
 
-@pytest.mark.large
 def test_a_reader_warns_of_records_that_may_be_unmarked_copies(
     served: Served, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -829,8 +815,7 @@ def read_by_sink(served: Served, folder: Path) -> None:
     sink = {"name": "out", "connector.class": "FileStreamSink", "topics": "copy", "file": str(out)}
     sink |= {"value.converter": "AvroConverter", "value.converter.schema.registry.url": served.url}
     sink["value.converter.basic.auth.credentials.source"] = "SASL_INHERIT"
-    with worker_of(served.site, "blue", folder, {"key.converter": "StringConverter"}) as worker:
-        worker.await_ready()
+    with local_worker(served.site, "blue", {"key.converter": "StringConverter"}) as worker:
         assert worker.put(sink) == 201
         wait_until(lambda: out.exists() and out.read_text(), "it is written")
 
@@ -842,7 +827,6 @@ def unmarked_copy(served: Served) -> Connection:
     return blue
 
 
-@pytest.mark.large
 def test_every_reader_logs_that_a_record_may_be_an_unmarked_copy(
     served: Served, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -854,10 +838,9 @@ def test_every_reader_logs_that_a_record_may_be_an_unmarked_copy(
     copying_worker(served, "copy", ShutdownFlag(), once=True).run()
     assert caplog.text.count(warning) == 3
     read_by_sink(served, tmp_path)
-    assert warning in next(tmp_path.glob("worker-*.log")).read_text()
+    assert caplog.text.count(warning) == 4
 
 
-@pytest.mark.large
 def test_the_console_shows_that_a_record_may_be_an_unmarked_copy(served: Served) -> None:
     with Web({"here": unmarked_copy(served)}, ConsoleOptions(registry=served.url)) as web:
         log_in(web, "blue/admin", PASSWORD)
