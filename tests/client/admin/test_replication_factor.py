@@ -11,16 +11,13 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.eventstore import Store
 from tests.support.apps.accounts import EVENTS
-from tests.support.brokers.cluster import Cluster as Nodes
+from tests.support.brokers.threaded_broker import ThreadedCluster
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.large
-@pytest.mark.parametrize(
-    ("brokers", "default", "expected"), [(2, 1, 2), (3, 1, 3), pytest.param(4, 4, 4, marks=pytest.mark.large)]
-)
+@pytest.mark.parametrize(("brokers", "default", "expected"), [(2, 1, 2), (3, 1, 3), (4, 4, 4)])
 def test_our_topics_get_a_replication_factor_that_fits_the_cluster(
     tmp_path: Path, brokers: int, default: int, expected: int
 ) -> None:
@@ -28,7 +25,7 @@ def test_our_topics_get_a_replication_factor_that_fits_the_cluster(
         async with Store("events", EVENTS, bootstrap_servers=bootstrap):
             pass
 
-    with Nodes(tmp_path, {"default.replication.factor": str(default)}, nodes=brokers) as nodes:
+    with ThreadedCluster(tmp_path, {"default.replication.factor": str(default)}, nodes=brokers) as nodes:
         cluster = Admin(Connection.build(nodes.bootstrap, ""))
         wait_until(lambda: len(cluster.description().brokers) == brokers, "all brokers are known")
         cluster.create_replicated_topic("offsets", 1, -1, {})

@@ -89,7 +89,7 @@ def test_another_error_is_not_taken_for_missing_offsets(shared_connection, monke
         Admin(shared_connection).committed("fetching")
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_a_response_after_the_timeout_does_not_crash_the_process(tmp_path):
     command = [sys.executable, "-c", STALLED_BROKER, str(tmp_path)]
     done = subprocess.run(command, cwd=Path(__file__).parents[3], capture_output=True, text=True, check=False)

@@ -10,6 +10,7 @@ import pytest
 
 from moldau.client.config import Connection
 from moldau.client.errors import NotListening, ResponseTimeout, Unreachable
+from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataResponse
 from tests.support.brokers.in_process import InProcessBroker
@@ -55,14 +56,23 @@ def test_every_server_has_its_share_of_the_time(monkeypatch: pytest.MonkeyPatch)
     assert waits == [2.0] * 4
 
 
-def test_a_silent_server_is_skipped(connection: Connection) -> None:
+def test_a_silent_server_is_skipped(connection: Connection, monkeypatch: pytest.MonkeyPatch) -> None:
+    probe, shares_s = BrokerConnection.probe, []
+
+    def impatient_probe(link: BrokerConnection, timeout_s: float) -> None:
+        """Shorten only the wait for the silent server, so that a busy machine cannot make the broker seem silent."""
+        shares_s.append(timeout_s)
+        probe(link, 0.01 if link._socket.getpeername() == silent.getsockname() else timeout_s)
+
+    monkeypatch.setattr(BrokerConnection, "probe", impatient_probe)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         here = f"127.0.0.1:{silent.getsockname()[1]}"
         working = connection.bootstrap.rpartition(",")[2]
-        with BrokerPool(Connection.build(f"{here},{working}", "", timeout_s=2.0)) as brokers:
+        with BrokerPool(Connection.build(f"{here},{working}", "", timeout_s=180)) as brokers:
             assert brokers.nodes()
+        assert shares_s == [90, 90]
         with (
-            BrokerPool(Connection.build(f"{here},{here}", "", timeout_s=0.2)) as brokers,
+            BrokerPool(Connection.build(f"{here},{here}", "", timeout_s=180)) as brokers,
             pytest.raises(ResponseTimeout),
         ):
             brokers.nodes()

@@ -10,6 +10,7 @@ import pytest
 from moldau.client.pipeline.model import RecordPosition
 from moldau.client.pipeline.parts import PartAddress, PartPoller, PartStatus
 from moldau.client.pipeline.reports import ProgramReport
+from tests.client.pipeline.local_program import running_here
 from tests.support.apps.shop_processes import ShopProcess
 from tests.support.security.limited_user import team_in
 from tests.support.waiting import wait_until
@@ -34,7 +35,7 @@ def test_a_program_s_status_follows_the_acls(tmp_path: Path) -> None:
             return report.errors[0].message
 
         team.allow("describe on group strict", "describe on topic numbers")
-        with strict.running(SHOP_IS_FIXED="1"):
+        with running_here(strict, SHOP_IS_FIXED="1"):
             wait_until(lambda: bool(message(team.admin.settings)), "the dropped record")
             assert "JSON is malformed" in message(team.admin.settings)
             assert "needs READ on its topic" in message(team.bob.settings)

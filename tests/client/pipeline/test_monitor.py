@@ -21,6 +21,7 @@ from moldau.connect.runtime.worker import ConnectWorker
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.eventstore import Store
 from moldau.worker.rest_server import RestServer
+from tests.client.pipeline.local_program import run_here, running_here
 from tests.support.apps.accounts import EVENTS, Deposited
 from tests.support.apps.connect_rig import QUICK, ConnectRig
 from tests.support.apps.shop_processes import BROKER, ShopProcess, fill_shop, produce
@@ -170,7 +171,10 @@ def test_a_sink_with_its_own_offsets_has_no_lag_after_a_lost_commit(
 def test_a_program_is_one_node_with_and_without_its_url(connection: Connection, tmp_path: Path) -> None:
     fill_shop(connection)
     sales = ShopProcess("sales", tmp_path, connection.bootstrap)
-    with sales.running(), closing(PipelineMonitor(connection, programs={"job": sales.url}, timeout_s=30)) as monitor:
+    with (
+        running_here(sales),
+        closing(PipelineMonitor(connection, programs={"job": sales.url}, timeout_s=30)) as monitor,
+    ):
         node = node_when(monitor, NodeKind.PROGRAM, "job", lambda node: node.lag == 0 and node.error_count == 3)
         graph = monitor.sample()
         with closing(PipelineMonitor(connection, timeout_s=30)) as without_url:
@@ -194,13 +198,13 @@ def test_the_record_that_stops_a_program_is_reported_until_it_is_passed(connecti
     make_topic(connection.bootstrap, "numbers", 1)
     produce(connection, "numbers", ["1", "two", "3"])
     strict = ShopProcess("strict", tmp_path, connection.bootstrap)
-    with strict.running() as process:
-        assert process.wait(100) == 1
+    with running_here(strict) as exit_status:
+        assert exit_status.result(100) == 1
     monitor = PipelineMonitor(connection, programs={"strict": strict.url}, status_dir=strict.status_dir, timeout_s=30)
     with closing(monitor):
         node = node_when(monitor, NodeKind.PROGRAM, "strict", lambda _: True)
         assert (node.state, node.errors[0].record) == (NodeState.FAILED, RecordPosition("numbers", 0, 1))
-        with strict.running(SHOP_IS_FIXED="1"):
+        with running_here(strict, SHOP_IS_FIXED="1"):
             # One report can have the counters from before a commit and the state from after it.
             node = node_when(monitor, NodeKind.PROGRAM, "strict", lambda node: node.records == 3)
     assert node.state is not NodeState.FAILED
@@ -219,8 +223,7 @@ def test_the_event_that_stops_a_projection_is_reported_until_it_is_passed(
 
     record = asyncio.run(append())
     deposits = ShopProcess("deposits", tmp_path, connection.bootstrap)
-    with deposits.running() as process:
-        assert process.wait(100) == 1
+    assert run_here(deposits) == 1
     views = {"deposits": deposits.url}
     with closing(PipelineMonitor(connection, None, {}, views, status_dir=deposits.status_dir, timeout_s=30)) as monitor:
         node = node_when(monitor, NodeKind.PROJECTION, "deposits", lambda _: True)
