@@ -16,6 +16,7 @@ from moldau.core.log.partition_log import PartitionLog
 ATTRIBUTES = "|".join((*LogReader.__slots__, *PartitionLog.__slots__))
 # `producers.clear` is a method of the state's owner, not of a container.
 LOG_STATE = re.compile(rf"([\w.]*[._])?log\.({ATTRIBUTES})\b(?!(?<=producers)\.clear)")
+MENTION = re.compile(rf"log\.({ATTRIBUTES})\b")
 MUTATORS = {"append", "clear", "pop", "update"}
 
 
@@ -28,9 +29,10 @@ def foreign_writes(source: str) -> Iterator[str]:
                 yield text
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_no_module_writes_to_the_attributes_of_a_log() -> None:
     assert len(list(foreign_writes("log.offline = True; log.writes.size += 1; self._log.unsynced.clear()"))) == 3
     sources = {path: path.read_text() for path in Path(moldau.core.__file__).parent.rglob("*.py")}
-    writes = [(name, text) for name, source in sources.items() if "log." in source for text in foreign_writes(source)]
+    suspects = {path: source for path, source in sources.items() if MENTION.search(source)}
+    writes = [(path, text) for path, source in suspects.items() for text in foreign_writes(source)]
     assert writes == []

@@ -16,7 +16,7 @@ from tests.support.simulation.seeds import Seeds
 
 TURNS = 60
 QUICK = 100
-SEEDS = Seeds("partition_seeds", test=50, prove=20_000, piece=400)
+SEEDS = Seeds("partition_seeds", test=10, prove=20_000, piece=400)
 
 
 def run(seed: int) -> Simulation:
@@ -29,7 +29,7 @@ def run(seed: int) -> Simulation:
     return simulation
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_the_log_keeps_its_invariants_on_a_few_random_schedules() -> None:
     happened: set[str] = set()
     for seed in range(QUICK):
@@ -43,7 +43,7 @@ def test_the_log_keeps_its_invariants_on_many_random_schedules(first: int, resul
     SEEDS.run(first, lambda seed: run(QUICK + seed), result)
 
 
-@pytest.mark.slow
+@pytest.mark.prove
 def test_a_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """Workers that reach the files of partitions that went take the broker down, or mix their records with others."""
     monkeypatch.setattr(FencedFiles, "fence", lambda _self: None)

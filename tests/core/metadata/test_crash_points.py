@@ -76,7 +76,7 @@ STOPS: dict[str, Callable[[MemoryFiles], None]] = {
 }
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize("how", STOPS)
 def test_metadata_recovers_from_a_crash_at_every_point(how: str) -> None:
     whole = Life()

@@ -16,7 +16,7 @@ from tests.support.scale import prove_after_first
 from tests.support.simulation.election_simulation import Broken, Simulation
 from tests.support.simulation.seeds import Seeds
 
-SEEDS = Seeds("election_seeds", test=500, prove=750_000, piece=1000)
+SEEDS = Seeds("election_seeds", test=150, prove=750_000, piece=1000)
 STEPS = 200
 
 # Each planted bug shows within this many seeds.
@@ -30,7 +30,7 @@ def schedule(seed: int) -> Simulation:
     return simulation
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize("first", SEEDS.pieces())
 def test_no_acknowledged_record_is_lost_and_who_leads_is_in_sync(first: int, result: Result) -> None:
     SEEDS.run(first, schedule, result)

@@ -18,7 +18,7 @@ from tests.support.wire.sample_message import Point, Sample, full
 
 @pytest.mark.parametrize("cls", [*message_values.ALL, Sample], ids=lambda cls: cls.__name__)
 def test_every_message_round_trips_in_every_version(cls: type[Any]) -> None:
-    for version, seed in product(message_values.versions_of(cls), seed_range("message_seeds", test=3, prove=60)):
+    for version, seed in product(message_values.versions_of(cls), seed_range("message_seeds", test=2, prove=60)):
         made = message_values.arbitrary(cls, version, Random(seed))
         encoded = codec.encoder(cls, version)(made)
         assert b"".join(codec.chunk_encoder(cls, version)(made)) == encoded

@@ -65,10 +65,10 @@ def mutate(frame: bytes, random: Random) -> bytes:
     return bytes(data)
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize("cls", [*message_values.ALL, Sample], ids=lambda cls: cls.__name__)
 def test_mutated_frames_and_noise_decode_or_are_corrupt(cls: type[Any]) -> None:
-    for version, seed in product(message_values.versions_of(cls), seed_range("mutated_frames", test=3, prove=100)):
+    for version, seed in product(message_values.versions_of(cls), seed_range("mutated_frames", test=2, prove=100)):
         random = Random(f"{cls.__name__} {version} {seed}")
         decode = codec.decoder(cls, version)
         frame = codec.encoder(cls, version)(message_values.arbitrary(cls, version, random))

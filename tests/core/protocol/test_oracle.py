@@ -57,7 +57,6 @@ class KioValues(message_values.Values):
         return super().number(field)
 
 
-@pytest.mark.large
 @pytest.mark.parametrize(("cls", "load"), SIDES)
 def test_kio_reads_and_writes_the_same_bytes(cls: type[Any], load: Any) -> None:
     for version in message_values.versions_of(cls):

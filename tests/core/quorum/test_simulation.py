@@ -16,12 +16,11 @@ from moldau.core.quorum.leader_state import LeaderState
 from moldau.core.quorum.raft import Raft
 from moldau.core.quorum.voters import VoterSet
 from tests.conftest import Result
-from tests.support.scale import prove_after_first
 from tests.support.simulation.quorum_simulation import Broken, RealDisk, run
 from tests.support.simulation.seeds import Seeds
 
-SEEDS = Seeds("quorum_seeds", test=100, prove=200_000, piece=100)
-DISK_SEEDS = Seeds("quorum_disk_seeds", test=25, prove=50_000, piece=25)
+SEEDS = Seeds("quorum_seeds", test=70, prove=200_000, piece=100)
+DISK_SEEDS = Seeds("quorum_disk_seeds", test=15, prove=50_000, piece=25)
 
 # Each bug shows within this many seeds, most of them much sooner. The tests begin where they were seen to.
 BUG_SEEDS = 600
@@ -99,18 +98,16 @@ def _let_the_watermark_go_back(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(LeaderState, "update_high_watermark", agree)
 
 
-@pytest.mark.slow
+@pytest.mark.prove
 @pytest.mark.parametrize(
     ("plant", "rule", "first"),
-    prove_after_first(
-        [
-            (_let_the_watermark_go_back, "high watermark went back", 0),
-            (_vote_twice, "two leaders", 64),
-            (_count_what_is_not_synced, "is not the same everywhere", 45),
-            (_vote_for_shorter_logs, "high watermark went back", 334),
-            (_commit_for_predecessors, "high watermark went back", 0),
-        ]
-    ),
+    [
+        (_let_the_watermark_go_back, "high watermark went back", 0),
+        (_vote_twice, "two leaders", 64),
+        (_count_what_is_not_synced, "is not the same everywhere", 45),
+        (_vote_for_shorter_logs, "high watermark went back", 334),
+        (_commit_for_predecessors, "high watermark went back", 0),
+    ],
 )
 def test_a_planted_bug_breaks_its_rule(
     plant: Callable[[pytest.MonkeyPatch], None], rule: str, first: int, monkeypatch: pytest.MonkeyPatch

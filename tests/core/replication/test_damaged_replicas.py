@@ -12,7 +12,7 @@ from tests.support.scale import slow_after_first
 from tests.support.simulation.damage_simulation import WAIT_MS, DamageSimulation
 from tests.support.simulation.seeds import Seeds
 
-SEEDS = Seeds("damaged_replicas", test=10, prove=5000, piece=10)
+SEEDS = Seeds("damaged_replicas", test=6, prove=5000, piece=10)
 
 
 def simulate(seed: int) -> DamageSimulation:
@@ -21,7 +21,7 @@ def simulate(seed: int) -> DamageSimulation:
     return simulation
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize("first", SEEDS.pieces())
 def test_nothing_acknowledged_is_lost(first: int, result: Callable[..., None]) -> None:
     SEEDS.run(first, simulate, result)

@@ -14,6 +14,7 @@ import pytest
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.peer_contact import LONG_AGO_MS
 from moldau.core.metadata.image.metadata_image import PartitionImage
+from moldau.core.metadata.topics.topic_creation import NewTopic
 from moldau.core.protocol.messages.fetch import (
     FetchPartition,
     FetchRequest,
@@ -24,11 +25,12 @@ from moldau.core.protocol.messages.fetch import (
 )
 from moldau.core.replication.fetch_sessions import FetchSession, FetchSessionCache
 from moldau.core.replication.isr.isr_state import IsrState
-from moldau.core.replication.leader_lease import LeaderLease, lease_duration_ms
+from moldau.core.replication.leader_lease import DURATION_MIN_MS, LeaderLease, lease_duration_ms
 from moldau.eventstore import SyncStore
 from tests.support.apps.accounts import EVENTS, Opened
 from tests.support.brokers.cluster import Cluster
 from tests.support.brokers.process import BrokerProcess
+from tests.support.virtual_cluster.cluster_simulation import Machine, World
 from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 
@@ -120,16 +122,13 @@ def query_error(node: BrokerProcess) -> int:
     return response.responses[0].partitions[0].error_code
 
 
-def create_stream(cluster: Cluster, replicas: int) -> None:
-    with SyncStore("accounts", EVENTS, bootstrap_servers=cluster.bootstrap, replication_factor=replicas) as store:
-        store.append("a", [Opened("Ann")])
-    cluster.wait_in_sync("accounts", replicas=replicas)
-
-
-@pytest.mark.large
+@pytest.mark.slow
+@pytest.mark.usefixtures("forked_brokers")
 def test_a_frozen_leader_that_wakes_up_alone_answers_no_query(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
-        create_stream(cluster, 3)
+        with SyncStore("accounts", EVENTS, bootstrap_servers=cluster.bootstrap, partitions=1) as store:
+            store.append("a", [Opened("Ann")])
+        cluster.wait_in_sync("accounts", replicas=3)
         leader = cluster.leader("accounts")
         wait_until(lambda: not query_error(leader), "a lease")
         os.kill(leader.pid, signal.SIGSTOP)
@@ -143,15 +142,29 @@ def test_a_frozen_leader_that_wakes_up_alone_answers_no_query(tmp_path: Path) ->
         leader.kill()
 
 
-@pytest.mark.large
-def test_an_idle_leader_answers_without_a_controller_while_its_follower_fetches(tmp_path: Path) -> None:
-    with Cluster(tmp_path, nodes=4) as cluster:
-        create_stream(cluster, 2)
-        leader, replicas = cluster.leader("accounts"), cluster.partition("accounts").replica_nodes
-        for id in cluster.nodes.keys() - replicas:
-            cluster.nodes[id].kill()
-        time.sleep(2 * LEASE_MS / 1000)
-        wait_until(lambda: not query_error(leader), "a lease")
-        for node in {cluster.nodes[id] for id in replicas} - {leader}:
-            node.kill()
-        wait_until(lambda: query_error(leader) == ErrorCode.NOT_LEADER_OR_FOLLOWER, "the end of the lease")
+def test_an_idle_leader_answers_without_a_controller_while_its_follower_fetches() -> None:
+    world = World(2)
+    world.network.losses = world.network.doubles = 0.0
+    world.network.calm = True
+    world.machines[4] = Machine(world, 4)  # the two replicas are then no majority
+    for machine in world.machines.values():
+        machine.start()
+    world.run(4000)
+    controller = world.controller()
+    controller.create_topics([NewTopic("accounts", 1, 2)])
+    world.run(1000)
+    leader_id, follower_id = controller.image.topics_by_name["accounts"].partitions[0].replicas
+    leader = world.machines[leader_id].broker
+
+    def answers() -> bool:
+        partition, now_ms = leader.replicas.get("accounts", 0), leader.env.clock.monotonic_ms()
+        return leader.replicas.lease.covers(partition, leader.handling.services.fetch_sessions, now_ms)
+
+    for id in world.machines.keys() - {leader_id, follower_id}:
+        world.machines[id].stop(power=False)
+    world.run(3 * DURATION_MIN_MS)
+    assert answers()
+    world.machines[follower_id].stop(power=False)
+    world.run(2 * DURATION_MIN_MS)
+    assert not answers()
+    world.close()

@@ -18,7 +18,7 @@ from moldau.core.replication.config import RACK_AWARE
 from moldau.core.replication.fetcher.follower import Follower
 from moldau.core.replication.isr.isr_state import IsrChange, IsrState, IsrTimeouts
 from moldau.core.replication.partition import Partition
-from tests.support.scale import amount, prove_after_first, seed_range, slow_after_first
+from tests.support.scale import amount, seed_range, slow_after_first
 from tests.support.simulation.replica_simulation import Simulation
 
 STEPS = 1200
@@ -36,7 +36,7 @@ def simulate_all(seeds: Iterable[int]) -> int:
     return sum(len(simulate(seed).acknowledged) for seed in seeds)
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize("first", slow_after_first(range(0, amount("replica_seeds", test=20, prove=2000), 10)))
 def test_nothing_acknowledged_is_lost(first: int) -> None:
     assert simulate_all(range(first, first + 10)) > 50
@@ -130,7 +130,7 @@ class Racks(Simulation):
         assert all(held.get(base) == batch for base, batch in self.content.items()), "what was read is gone"
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_consumers_read_all_that_is_committed_and_nothing_else_in_their_rack() -> None:
     follower_reads = 0
     for seed in seed_range("rack_seeds", test=6, prove=300):
@@ -179,7 +179,7 @@ def lose_leaders(seed: int) -> None:
     simulation.check()
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_records_are_on_the_disks_of_all_replicas_in_sync(monkeypatch: pytest.MonkeyPatch) -> None:
     for seed in seed_range("lost_leader_seeds", test=20, prove=1000):
         lose_leaders(seed)
@@ -191,17 +191,15 @@ def test_records_are_on_the_disks_of_all_replicas_in_sync(monkeypatch: pytest.Mo
         deque(map(lose_leaders, range(40)))
 
 
-@pytest.mark.slow
+@pytest.mark.prove
 @pytest.mark.parametrize(
     ("where", "name", "bug", "found"),
-    prove_after_first(
-        [
-            (IsrState, "committed", commit_alone, LOSS),
-            (IsrState, "_propose", remove_at_once, LOSS),
-            (Follower, "ask", ask_without_epoch, f"the replicas|{LOSS}"),
-            (Partition, "_advance", move_back, "the high watermark moved back"),
-        ]
-    ),
+    [
+        (IsrState, "committed", commit_alone, LOSS),
+        (IsrState, "_propose", remove_at_once, LOSS),
+        (Follower, "ask", ask_without_epoch, f"the replicas|{LOSS}"),
+        (Partition, "_advance", move_back, "the high watermark moved back"),
+    ],
 )
 def test_planted_bugs_are_found(
     where: type[Any], name: str, bug: Callable[..., Any], found: str, monkeypatch: pytest.MonkeyPatch

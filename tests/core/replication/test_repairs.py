@@ -214,7 +214,7 @@ def test_every_replica_keeps_tombstones_while_one_is_out_of_sync(cluster: Cluste
     cluster.until(lambda: not any(cluster.log(id).replica.under_replicated for id in (1, 2, 3)))
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize("loss", ["directory", "segment", "bytes", "nothing"])
 def test_a_leader_that_lost_its_tail_in_a_crash_hands_over(cluster: Cluster, loss: str) -> None:
     id = cluster.state.leader

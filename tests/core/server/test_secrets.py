@@ -36,6 +36,7 @@ from moldau.core.server.config.sasl_config import is_secret, listener_options
 from moldau.security.sasl.scram import ScramMechanism, salted_password
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import clean_environment
+from tests.support.cli.in_process import run_with_files
 from tests.support.security.certificates import Site
 from tests.support.security.sasl_logins import by_bearer, by_password, by_scram, new_token
 from tests.support.security.token_issuer import claims, token
@@ -136,7 +137,9 @@ def test_no_secret_leaves_the_process(tmp_path: Path) -> None:
     kept = [path for name in ("data", "audit") for path in (tmp_path / name).rglob("*") if path.is_file()]
     assert {path.parent.name for path in kept} >= {"audit", "__cluster_metadata-0"}
     said |= {str(path): path.read_bytes().decode("latin-1") for path in kept}
-    said["config show"] = run("config", "show", str(file), "--all", "--output", "json")
+    code, out, err = run_with_files(["config", "show", str(file), "--all", "--output", "json"], clean_environment())
+    assert code == 0, err
+    said["config show"] = out.decode() + err
     file.write_text(file.read_text() + f"{LISTENER}.plain.sasl.jaas.config={PLAIN} user_alice={MARK}\n")
     said["a start that fails"] = run("serve", "-c", str(file))
     assert "closed by ;" in said["a start that fails"]

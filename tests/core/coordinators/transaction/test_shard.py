@@ -330,12 +330,11 @@ def test_markers_of_an_earlier_end_do_not_complete_the_next() -> None:
     assert rig.known().state is TransactionState.PREPARE_COMMIT
 
 
-@pytest.mark.large
 def test_partitions_have_a_limit() -> None:
     rig = Rig()
     me = rig.init()
     assert rig.add(me) is ErrorCode.NONE
-    many = frozenset(("a-topic-with-a-long-name" * 8, index) for index in range(300_000))
+    many = frozenset((f"{index:0240}", 0) for index in range(4500))  # a record of 1.1 MB
     assert rig.add(me, many) is ErrorCode.UNKNOWN_SERVER_ERROR
     assert rig.known().partitions == P0
     assert rig.end(me) == me

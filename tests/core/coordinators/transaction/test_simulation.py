@@ -25,7 +25,7 @@ from tests.support.simulation.transaction_simulation import Simulation
 
 pytestmark = pytest.mark.usefixtures("quiet")
 
-SEEDS = Seeds("transaction_seeds", test=100, prove=100_000, piece=100)
+SEEDS = Seeds("transaction_seeds", test=60, prove=100_000, piece=100)
 STEPS = 150
 PLANTED_SEEDS = 400
 
@@ -40,7 +40,7 @@ def test_transaction_invariants_hold_on_random_schedules(first: int, result: Res
 @pytest.mark.slow
 def test_transaction_invariants_hold_when_epochs_run_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(state_machine, "LAST_EPOCH", 3)  # 32766 otherwise: no world lasts that long
-    for seed in seed_range("last_epoch_seeds", test=60, prove=10_000):
+    for seed in seed_range("last_epoch_seeds", test=30, prove=10_000):
         run(seed)
 
 

@@ -13,8 +13,8 @@ import pytest
 
 from moldau.core.log.file_names import CLEANED_SUFFIX, SWAP_SUFFIX
 from moldau.core.protocol.batch import Record
+from tests.support.faults.crash_points import points_to_try
 from tests.support.log.compactor import Compactor
-from tests.support.scale import slow_after_first
 
 CHANGES = (
     *("open_write", "writev", "pwrite", "truncate", "sync_data", "sync_directory", "sync_filesystem"),
@@ -86,11 +86,12 @@ def kill(made: Compactor) -> None:
     made.restart_cleaner()
 
 
-@pytest.mark.large
-@pytest.mark.parametrize(
-    "stop", slow_after_first([lose_power(None), lose_power(1), kill]), ids=["power", "torn", "kill"]
-)
-def test_compaction_recovers_from_a_crash_at_every_point(stop: Callable[[Compactor], None]) -> None:
+STOPS = {"power": lose_power(None), "torn": lose_power(1), "kill": kill}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("how", STOPS)
+def test_compaction_recovers_from_a_crash_at_every_point(how: str) -> None:
     made, before = filled()
     fuse = Fuse(made, None)
     compact(made)
@@ -98,7 +99,7 @@ def test_compaction_recovers_from_a_crash_at_every_point(stop: Callable[[Compact
     final = [record.offset for record in made.records()]
     assert points > 40
     assert len(made.log().segments) <= 4, "segments were joined"
-    for at in range(points):
+    for at in points_to_try(points, how):
         made, _ = filled()
         upto = made.log().segments[-1].base_offset
         Fuse(made, at)
@@ -106,7 +107,7 @@ def test_compaction_recovers_from_a_crash_at_every_point(stop: Callable[[Compact
             compact(made)
         except Stop:
             made.rig.files.heal()
-            stop(made)
+            STOPS[how](made)
         log = made.log()
         check(made.records(), before, log.end_offset, upto)
         assert log.start_offset == 0

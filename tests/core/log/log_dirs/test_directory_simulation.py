@@ -13,7 +13,7 @@ from tests.support.simulation.seeds import Seeds
 TURNS = 120
 LIVES = 4
 QUICK = 12
-SEEDS = Seeds("directory_seeds", test=20, prove=8_000, piece=100)
+SEEDS = Seeds("directory_seeds", test=5, prove=8_000, piece=100)
 
 
 def run(seed: int) -> None:

@@ -386,7 +386,7 @@ STOPS: dict[str, Callable[[TwoDirectories], None]] = {
 }
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize(("how", "durability"), [*((how, SYNCED) for how in STOPS), ("kill", PAGE_CACHE)])
 def test_a_move_recovers_from_a_crash_at_every_point(how: str, durability: str) -> None:
     whole = Life(durability)

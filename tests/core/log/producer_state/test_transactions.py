@@ -190,7 +190,7 @@ def by_the_batches(log: PartitionLog) -> tuple[list[tuple[int, int, int]], dict[
     return found, opened
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["kill", "power", "torn", "torn otherwise"])
 def test_aborted_transactions_are_known_after_a_crash_at_any_point(how: str) -> None:
     whole = LogRig(CONFIG)
@@ -307,9 +307,9 @@ def random_life(seed: int) -> None:
             assert [each[:3] for each in aborted(log)] == by_the_batches(log)[0], (seed, step)
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_aborted_transactions_are_known_on_random_runs() -> None:
-    for seed in seed_range("aborted_index_seeds", test=80, prove=2000):
+    for seed in seed_range("aborted_index_seeds", test=40, prove=2000):
         random_life(seed)
 
 

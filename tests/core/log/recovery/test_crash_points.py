@@ -20,6 +20,7 @@ from moldau.core.protocol.batch import HEADER, HEADER_SIZE, checksum
 from tests.support.faults.crash_points import CrashTrigger, Stop, points_to_try
 from tests.support.log.log_batches import TIMESTAMP, Sender, make_batch
 from tests.support.log.log_rig import LogRig
+from tests.support.scale import amount
 
 PRODUCER = 7
 
@@ -167,7 +168,7 @@ def test_the_log_recovers_from_a_crash_at_every_point(how: str) -> None:
 def test_the_log_recovers_from_a_second_crash_during_recovery() -> None:
     """A start writes too: it may be stopped at any of its own points, and the next one finds the same."""
     points = count_points()
-    for at in range(3, points, 7):
+    for at in range(3, points, amount("second_crash_stride", test=14, prove=1)):
         life = Life(LogRig(CONFIG))
         CrashTrigger(life.rig.files, at)
         try:

@@ -14,9 +14,9 @@ from moldau.core.offline.backup.restore import restore_folder
 from moldau.core.offline.backup.staging_area import StagingArea
 from moldau.core.offline.backup.targets import FolderTarget
 from moldau.core.protocol.messages.find_coordinator import FindCoordinatorRequest
-from tests.support.brokers.cluster import Cluster
 from tests.support.brokers.control_socket import controlled
 from tests.support.brokers.ports import free_port
+from tests.support.brokers.threaded_broker import ThreadedCluster
 from tests.support.coordinators.share_queue import SETTINGS, Queue, share_broker
 from tests.support.deploy.metrics_scrape import ask
 from tests.support.waiting import wait_until
@@ -84,7 +84,7 @@ def join(cluster, stack):
     return member
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_the_state_in_a_later_backup_is_not_ahead_of_the_topics_of_another_node(tmp_path, capsys):
     def reject_one(offset):
         assert produce(member.wire, member.topic, batches.build([b"job"])).error_code == 0
@@ -102,7 +102,7 @@ def test_the_state_in_a_later_backup_is_not_ahead_of_the_topics_of_another_node(
         reject_one(2)
         return 60
 
-    cluster, metrics_port = Cluster(tmp_path, SETTINGS, nodes=2), free_port()
+    cluster, metrics_port = ThreadedCluster(tmp_path, SETTINGS, nodes=2), free_port()
     cluster.nodes[1].configs["moldau.metrics.listener"] = f"127.0.0.1:{metrics_port}"
     with cluster, ExitStack() as stack:
         make_topic(cluster.bootstrap, SHARE_STATE, replicas=[[1]])

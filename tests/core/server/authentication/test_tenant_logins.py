@@ -209,9 +209,9 @@ def test_a_user_who_deletes_itself_gets_the_response(site: Site) -> None:
     assert "alone/admin" not in [each.name for each in users.users(site.root)]
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_group_acls_and_suspension_apply_on_every_broker(tmp_path: Path) -> None:
-    with tenant_cluster(tmp_path, OAUTH, ["red"]) as site, ExitStack() as stack:
+    with tenant_cluster(tmp_path, OAUTH, ["red"], threads=True) as site, ExitStack() as stack:
         rules = "allow Group:red/devs create on topic prefixed red.\ndeny Group:red/guests all on topic prefixed red."
         create_acls(site.root, acl_text.parse(rules))
         site.add_user("fred")

@@ -56,7 +56,7 @@ def test_a_transaction_needs_access_to_each_topic_and_group(me: Wire, stranger: 
     assert theirs.end().error_code == 0
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_many_denied_names_are_answered_in_linear_time(stranger: Wire) -> None:
     """Each is looked at once: comparing each with each would take minutes."""
     names = [f"of-somebody-else-{number}" for number in range(60_000)]

@@ -23,7 +23,7 @@ from tests.support.virtual_cluster.clients import Broken
 
 pytestmark = pytest.mark.slow
 
-SEEDS = Seeds("balancer_seeds", test=4, prove=5_000, piece=25)
+SEEDS = Seeds("balancer_seeds", test=3, prove=5_000, piece=25)
 BUG_SEEDS = 60  # each bug shows within this many
 EVENTS = {
     *("grown", "shrunk", "filled", "killed", "split", "maintained", "reassigned", "controller lost during moves"),

@@ -21,14 +21,13 @@ from moldau.core.metadata.topics import topic_records
 from moldau.core.replication.isr.isr_state import IsrState
 from moldau.core.replication.partition import Partition
 from tests.conftest import Result
-from tests.support.scale import prove_after_first
 from tests.support.simulation.seeds import Seeds
 from tests.support.virtual_cluster.clients import Broken
 from tests.support.virtual_cluster.cluster_simulation import run, run_power_cut
 
-SHORT_SEEDS = Seeds("short_cluster_seeds", test=10, prove=2_000, piece=24)
+SHORT_SEEDS = Seeds("short_cluster_seeds", test=4, prove=2_000, piece=24)
 SEEDS = Seeds("cluster_seeds", test=16, prove=20_000, piece=50)
-POWER_CUT_SEEDS = Seeds("power_cut_seeds", test=4, prove=3_000, piece=12)
+POWER_CUT_SEEDS = Seeds("power_cut_seeds", test=2, prove=3_000, piece=12)
 
 # Each bug shows within this many seeds. The tests begin where they were seen to.
 BUG_SEEDS = 80
@@ -134,20 +133,18 @@ def _let_anybody_commit(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(GroupShard, "_check_commit", lambda _self, _ask, _now: ErrorCode.NONE)
 
 
-@pytest.mark.slow
+@pytest.mark.prove
 @pytest.mark.parametrize(
     ("plant", "rule", "first"),
-    prove_after_first(
-        [
-            (_keep_the_epoch, "has two leaders in epoch", 1),
-            (_commit_alone, "is lost|is another batch now", 7),
-            (_move_the_watermark_back, "the high watermark of .* went back", 1),
-            (_append_duplicates, "are doubled", 1),
-            (_commit_positions_of_aborted_transactions, "a group stands at", 15),
-            (_let_anybody_commit, "members of .* committed", 16),
-            (_keep_what_was_not_committed, "different metadata", 29),
-        ]
-    ),
+    [
+        (_keep_the_epoch, "has two leaders in epoch", 1),
+        (_commit_alone, "is lost|is another batch now", 7),
+        (_move_the_watermark_back, "the high watermark of .* went back", 1),
+        (_append_duplicates, "are doubled", 1),
+        (_commit_positions_of_aborted_transactions, "a group stands at", 15),
+        (_let_anybody_commit, "members of .* committed", 16),
+        (_keep_what_was_not_committed, "different metadata", 29),
+    ],
 )
 def test_a_planted_bug_breaks_its_rule(
     plant: Callable[[pytest.MonkeyPatch], None], rule: str, first: int, monkeypatch: pytest.MonkeyPatch

@@ -15,13 +15,14 @@ from moldau.core.metadata.topics.topic_creation import NewTopic
 from moldau.core.server.config.node_config import parse_node_config
 from moldau.core.server.node.log_directories import create_formatter, open_directories
 from tests.support.faults.memory_files import MemoryFiles
-from tests.support.scale import only_in_prove, slow_after_first
+from tests.support.scale import prove_after_first
 from tests.support.virtual_cluster.cluster_simulation import World
 
 
-@pytest.mark.large
-@pytest.mark.parametrize("lost", [None, 1, *only_in_prove(2, 3)])
-@pytest.mark.parametrize("minimum", slow_after_first([1, 2]))
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("minimum", "lost"), [(1, 1), *prove_after_first([(2, None), (1, None), (2, 1), (1, 2), (2, 2), (1, 3), (2, 3)])]
+)
 def test_after_a_power_cut_preferred_replicas_soon_lead_again(minimum: int, lost: int | None) -> None:
     world = World(2)
     world.network.losses = world.network.doubles = 0.0

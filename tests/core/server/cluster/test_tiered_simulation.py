@@ -21,7 +21,7 @@ from tests.support.virtual_cluster.clients import Broken
 from tests.support.virtual_cluster.object_store import FAULTS, MemoryStore, VirtualJobs
 from tests.support.virtual_cluster.tiered_simulation import run
 
-SEEDS = Seeds("tiered_seeds", test=5, prove=5_000, piece=25)
+SEEDS = Seeds("tiered_seeds", test=4, prove=5_000, piece=25)
 BUG_SEEDS = 60  # each bug shows within this many
 EVENTS = {
     *("crash", "crashed at a step", "crash_all", "power cut in page-cache mode", "stop_cleanly", "freeze", "isolate"),
@@ -30,7 +30,7 @@ EVENTS = {
     *("UploadSegment", "DownloadChunk", "LoadProducers", "DeleteTopic"),
 }
 # `make prove` crashes at every step, and `make test` at every so many-th.
-STRIDE = amount("tiered_crash_stride", test=13, prove=1)
+STRIDE = amount("tiered_crash_stride", test=17, prove=1)
 
 
 @pytest.fixture(autouse=True)

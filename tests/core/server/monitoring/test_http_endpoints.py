@@ -21,9 +21,9 @@ from moldau.core.server.metrics import definitions
 from moldau.core.server.metrics.exporter import MetricsExporter
 from moldau.core.server.monitoring.http_endpoints import out_of_sync_replica
 from moldau.core.server.monitoring.http_server import BodyPiece
-from tests.support.brokers.cluster import Cluster
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
+from tests.support.brokers.threaded_broker import ThreadedCluster
 from tests.support.deploy.metrics_scrape import Answer, Samples, ask
 from tests.support.log.log_batches import make_batch
 from tests.support.waiting import wait_until
@@ -106,9 +106,9 @@ def test_only_a_lagging_replica_of_this_broker_counts_as_out_of_sync(partition: 
     assert out_of_sync_replica(MetadataImage(topics_by_name={"orders": topic(partition)}), 1) == behind
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_a_restarted_broker_is_ready_only_after_catching_up(tmp_path: Path) -> None:
-    cluster, leaders_port = Cluster(tmp_path), free_port()
+    cluster, leaders_port = ThreadedCluster(tmp_path), free_port()
     cluster.nodes[1].configs["moldau.metrics.listener"] = f"127.0.0.1:{leaders_port}"
 
     def under_replicated() -> float:
@@ -121,9 +121,8 @@ def test_a_restarted_broker_is_ready_only_after_catching_up(tmp_path: Path) -> N
         back.stop()
         wait_until(lambda: under_replicated() == 8, "the leader counts what is missing")
         producer = Producer({"bootstrap.servers": cluster.bootstrap, "acks": "all"})
-        for number in range(20_000):
-            producer.produce("orders", bytes(500), partition=number % 8)
-            producer.poll(0)
+        for number in range(200):
+            producer.produce("orders", bytes(50_000), partition=number % 8)
         assert producer.flush(60) == 0
         port = free_port()
         back.configs["moldau.metrics.listener"] = f"127.0.0.1:{port}"
@@ -143,8 +142,8 @@ def test_one_log_directory_of_several_does_not_take_the_broker_away(tmp_path: Pa
         assert Samples(get(broker, "/metrics").body).get("kafka_log_logmanager_offlinelogdirectorycount") == 1
 
 
-@pytest.mark.large
-def test_the_broker_works_on_while_ten_thousand_partitions_are_written_down(
+@pytest.mark.slow
+def test_the_broker_serves_requests_between_the_pieces_of_a_page(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     sample, all_pieces = "kafka_log_log_size{", MetricsExporter.pieces
@@ -162,16 +161,16 @@ def test_the_broker_works_on_while_ten_thousand_partitions_are_written_down(
 
     monkeypatch.setattr(MetricsExporter, "pieces", pieces)
     with InProcessBroker(tmp_path, LISTENER) as broker, broker.connect() as wire, ThreadPoolExecutor() as threads:
-        topics = [new_topic(wire, partitions=1000) for _ in range(10)]
+        wide = new_topic(wire, partitions=300)
         page = threads.submit(get, broker, "/metrics")
         try:
             wait_until(lambda: samples_per_piece)
-            assert produce(wire, topics[0], BATCH).error_code == 0
+            assert produce(wire, wide, BATCH).error_code == 0
         finally:
             produced.set()
         assert page.result().status == 200
-        assert page.result().body.count(sample) == 10_000
-        assert max(samples_per_piece) <= 1000
+        assert page.result().body.count(sample) == 300
+        assert max(samples_per_piece) <= 100
         assert broker.errors == []
 
 

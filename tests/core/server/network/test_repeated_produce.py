@@ -23,6 +23,7 @@ from moldau.security.acl import AclOperation, AclResourceType
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.session_server import SessionServer, answers, api_versions, server_on
 from tests.support.deploy.metrics_scrape import samples
+from tests.support.scale import seed_range
 from tests.support.security.authorized_broker import SETTINGS, STRANGER, TOPIC_DENIED, allow
 from tests.support.tenants import tenant_broker
 from tests.support.wire import batches
@@ -114,8 +115,8 @@ def responses_and_logs(directory: Path, seed: int) -> list[bytes]:
     return results
 
 
-@pytest.mark.large
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seed_range("repeated_produce_seeds", test=2, prove=100))
 def test_responses_and_logs_equal_those_of_the_general_path(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, taken: list[bool], seed: int
 ) -> None:

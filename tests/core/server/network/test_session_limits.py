@@ -29,6 +29,12 @@ SMALL = struct.pack(">hhih", 18, 0, 0, -1)  # ApiVersions v0, correlation id 0
 # -- slow readers
 
 
+@pytest.fixture(scope="module")
+def wide(shared_server: SessionServer) -> Topic:
+    with shared_server.broker.connect() as wire:
+        return new_topic(wire, 2000)
+
+
 def ask_without_reading(server: SessionServer, wire: Wire, wide: Topic) -> int:
     """Ask for large answers until the broker stops reading; how many were asked for."""
     asked = MetadataRequest([MetadataRequestTopic(name=wide.name)])
@@ -40,10 +46,10 @@ def ask_without_reading(server: SessionServer, wire: Wire, wide: Topic) -> int:
     raise AssertionError("it never paused")
 
 
-@pytest.mark.large
-def test_a_client_that_reads_no_responses_is_paused(server: SessionServer) -> None:
+@pytest.mark.slow
+def test_a_client_that_reads_no_responses_is_paused(server: SessionServer, wide: Topic) -> None:
     wire, other = server.connect(), server.connect()
-    count = ask_without_reading(server, wire, new_topic(other, 2000))
+    count = ask_without_reading(server, wire, wide)
     session = server.session_of(wire)
     assert session.has_unsent_responses
     assert session.held_bytes > 0
@@ -54,12 +60,12 @@ def test_a_client_that_reads_no_responses_is_paused(server: SessionServer) -> No
 
 
 @pytest.mark.slow
-def test_a_client_that_resets_with_unread_responses_is_removed(server: SessionServer) -> None:
-    wire, other = server.connect(), server.connect()
-    ask_without_reading(server, wire, new_topic(other, 2000))
+def test_a_client_that_resets_with_unread_responses_is_removed(server: SessionServer, wide: Topic) -> None:
+    wire = server.connect()
+    ask_without_reading(server, wire, wide)
     wire.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
     wire.close()
-    server.until(lambda: server.connections.count == 1)
+    server.until(lambda: server.connections.count == 0)
 
 
 @pytest.mark.slow
@@ -181,9 +187,9 @@ def test_a_silent_connection_stays_where_the_operator_wants_it_so(tmp_path: Path
 
 
 @pytest.mark.slow
-def test_reading_responses_counts_as_activity(server: SessionServer) -> None:
-    wire, other = server.connect(), server.connect()
-    ask_without_reading(server, wire, new_topic(other, 2000))
+def test_reading_responses_counts_as_activity(server: SessionServer, wide: Topic) -> None:
+    wire = server.connect()
+    ask_without_reading(server, wire, wide)
     session = server.session_of(wire)
     server.tick(0)  # what was taken by now is noted
 

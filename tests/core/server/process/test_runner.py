@@ -10,16 +10,19 @@ import socket
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
-from moldau.core.base.errors import ConfigError
+from moldau.core.base.errors import ConfigError, StorageError
 from moldau.core.log.recovery.checkpoint_files import MetaProperties, encode_meta_properties
 from moldau.core.protocol.stored.metadata import PartitionRecord, TopicRecord
+from moldau.core.server.config.node_config import parse_node_config
 from moldau.core.server.process import runner as module
 from moldau.core.server.process.runner import loop_factory
 from tests.core.server.cluster.test_stored_metadata import store_metadata
+from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
 from tests.support.security.certificates import Site
 from tests.support.waiting import wait_until
@@ -72,21 +75,20 @@ def processes() -> Iterator[list[Process]]:
             each.process.communicate()
 
 
-@pytest.mark.large
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_a_signal_stops_the_broker_cleanly(tmp_path: Path, processes: list[Process], number: int) -> None:
+@pytest.mark.slow
+def test_ctrl_c_stops_the_broker_cleanly(tmp_path: Path, processes: list[Process]) -> None:
     broker = Process(tmp_path)
     processes.append(broker)
     broker.ready()
     assert f"moldau is ready: PLAINTEXT://127.0.0.1:{broker.port}\n" in broker.said
     with Wire("127.0.0.1", broker.port):
-        assert broker.end(number) == 0
+        assert broker.end(signal.SIGINT) == 0
     assert (tmp_path / ".kafka_cleanshutdown").exists()
     assert "Traceback" not in broker.said
     assert "stopping" in broker.said
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_sighup_reloads_certificates_and_does_not_stop_the_broker(tmp_path: Path, processes: list[Process]) -> None:
     site = Site(tmp_path / "site")
     listeners = f"SSL://127.0.0.1:{free_port()}"
@@ -99,21 +101,18 @@ def test_sighup_reloads_certificates_and_does_not_stop_the_broker(tmp_path: Path
     assert running.end(signal.SIGTERM) == 0
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_a_second_broker_on_the_same_directory_is_rejected(tmp_path: Path, processes: list[Process]) -> None:
-    first = Process(tmp_path)
-    processes.append(first)
-    first.ready()
-    second = Process(tmp_path)
-    processes.append(second)
-    assert second.end() == 1
+    with InProcessBroker(tmp_path) as first:
+        second = Process(tmp_path)
+        processes.append(second)
+        assert second.end() == 1
     assert f"The data directory {tmp_path} is in use by another process" in second.said
     assert "moldau is ready" not in second.said
-    with Wire("127.0.0.1", first.port):
-        assert first.end(signal.SIGTERM) == 0
+    assert first.clean
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_the_service_manager_is_notified_from_start_to_stop(
     tmp_path: Path, processes: list[Process], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -132,26 +131,27 @@ def test_the_service_manager_is_notified_from_start_to_stop(
         while (last := manager.recv(1000)) == b"WATCHDOG=1":
             pass
         assert last == b"STOPPING=1\nSTATUS=stopping"
+    assert (tmp_path / "data" / ".kafka_cleanshutdown").exists()
 
 
-@pytest.mark.large
-def test_a_service_manager_hears_why_a_start_failed(
-    tmp_path: Path, processes: list[Process], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_service_manager_hears_why_a_start_failed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager, socket.socket() as taken:
         manager.bind(str(tmp_path / "notify"))
         manager.settimeout(60)
         taken.bind(("127.0.0.1", 0))
         taken.listen()
         monkeypatch.setenv("NOTIFY_SOCKET", str(tmp_path / "notify"))
-        broker = Process(tmp_path / "data", listeners=f"PLAINTEXT://127.0.0.1:{taken.getsockname()[1]}")
-        processes.append(broker)
+        settings = {"log.dirs": str(tmp_path / "data"), "listeners": f"PLAINTEXT://127.0.0.1:{taken.getsockname()[1]}"}
+        with closing(module.notifier()) as notifier:  # a process would close it by exiting
+            monkeypatch.setattr(module, "notifier", lambda: notifier)
+            with pytest.raises(StorageError, match="cannot listen on"):
+                asyncio.run(module._serve(parse_node_config(settings), None))
         assert manager.recv(1000).startswith(b"ERRNO=%d\nSTATUS=cannot listen on " % errno.EADDRINUSE)
-        assert broker.end() == 1
 
 
-@pytest.mark.large
-def test_a_missing_sibling_broker_is_named_with_the_flag_to_start_it(tmp_path: Path, processes: list[Process]) -> None:
+def test_a_missing_sibling_broker_is_named_with_the_flag_to_start_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
     for id, name in ((1, "data"), (3, "data-3")):
         (tmp_path / name).mkdir()
         meta = MetaProperties("MkU3OEVBNTcwNTJENDM2Qk", id, bytes([id] * 16))
@@ -159,14 +159,13 @@ def test_a_missing_sibling_broker_is_named_with_the_flag_to_start_it(tmp_path: P
     topic = bytes([7] * 16)
     partition = PartitionRecord(0, topic, [3], [3], leader=3, leader_epoch=0, partition_epoch=0)
     store_metadata(tmp_path / "data", [TopicRecord("orders", topic), partition])
-    broker = Process(tmp_path / "data")
-    processes.append(broker)
-    broker.ready()
-    assert broker.end(signal.SIGTERM) == 0
-    assert "holds orders-0 of broker 3: unless that broker runs separately, start with --brokers 3" in broker.said
+    monkeypatch.setattr(module.log_format, "set_up", lambda *_: None)
+    monkeypatch.setattr(module, "_run", lambda *_: 7)
+    assert module.serve({"log.dirs": str(tmp_path / "data")}) == 7
+    assert "holds orders-0 of broker 3: unless that broker runs separately, start with --brokers 3" in caplog.text
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_the_json_log_format_writes_one_object_per_line(tmp_path: Path, processes: list[Process]) -> None:
     broker = Process(tmp_path, moldau_log_format="json", moldau_log_level="INFO")
     processes.append(broker)

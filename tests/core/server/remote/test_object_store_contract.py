@@ -111,9 +111,12 @@ def test_a_deletion_spares_names_that_begin_alike(open_store):
     assert neighbour.get("p/1/0.log") is not None
 
 
-@pytest.mark.large
-def test_listing_and_deletion_continue_after_the_first_page(store, unlists_folders):
-    names = [f"{number:04d}" for number in range(MORE_THAN_A_PAGE)]
+def test_listing_and_deletion_continue_after_the_first_page(store, unlists_folders, request, monkeypatch):
+    count = MORE_THAN_A_PAGE
+    if request.node.callspec.params["open_store"] in ("folder", "fake-s3"):  # only a real server has pages of its own
+        monkeypatch.setattr("moldau.core.server.remote.s3_store.DELETE_KEYS_MAX", 10)
+        count = 23
+    names = [f"{number:04d}" for number in range(count)]
     with ThreadPoolExecutor(WRITERS) as pool:
         list(pool.map(lambda name: store.put(f"t/p/{name}/0.log", b"x"), names))
     assert sorted(store.folders("t/p")) == names

@@ -119,6 +119,8 @@ def test_a_404_for_if_match_is_a_conflict(server, store):
     ("reply", "message"),
     [
         (error(403, "AccessDenied"), "AccessDenied.*s3:ListBucket"),  # also for a missing key, without that permission
+        (error(403, "SignatureDoesNotMatch"), "check the credentials"),
+        (error(403, "InvalidAccessKeyId"), "check the credentials"),
         (error(403, "RequestTimeTooSkewed"), "clock"),
         (error(403, "InvalidObjectState"), "lifecycle rules"),
         (error(404, "NoSuchBucket"), "create the bucket"),

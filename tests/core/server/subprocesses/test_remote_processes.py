@@ -72,7 +72,6 @@ def test_a_job_is_sent_only_when_it_has_a_thread(rig):
     assert rig.failures(futures) == [None] * 10
 
 
-@pytest.mark.large
 def test_large_jobs_wait_for_room_in_the_pipe(rig):
     pid = rig.suspended_child(commit(0))
     futures = [rig.submit(commit(partition, 2_000_000)) for partition in range(1, 6)]

@@ -342,7 +342,6 @@ def test_only_nodes_get_the_usage_report(new_team: NewTeam, site: Site) -> None:
         )
 
 
-@pytest.mark.large
 def test_closed_connections_leave_nothing_to_the_garbage_collector(new_team: NewTeam) -> None:
     def sessions() -> int:
         return sum(type(each) is SaslSession for each in gc.get_objects())

@@ -185,9 +185,9 @@ def test_acls_are_the_tenants_own(ask: Admins) -> None:
     check_acls(ask.site)
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_acl_filters_are_confined_when_they_are_forwarded(tmp_path: Path) -> None:
-    with tenant_cluster(tmp_path) as site:
+    with tenant_cluster(tmp_path, threads=True) as site:
         for listener in site.listeners:
             site.bootstrap = listener.bootstrap
             check_acls(site)

@@ -13,22 +13,17 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.core.base.errors import ConfigError, KafkaError
 from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
-from tests.support.brokers.cluster import CLUSTER_ID, Cluster
+from tests.support.brokers.cluster import CLUSTER_ID
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
+from tests.support.brokers.threaded_broker import ThreadedCluster
 from tests.support.tenants import tenant_broker
 from tests.support.waiting import wait_until
 
 AUTHORIZER = "authorizer.class.name"
 SECURED = {AUTHORIZER: STANDARD_AUTHORIZER, "super.users": "User:ANONYMOUS"}
 NO_AUTHORIZER = "the cluster has tenants (red), but this node has no authorizer"
-
-
-def assert_exits(node: MoldauBroker) -> None:
-    node.launch()
-    wait_until(lambda: not node.running, "the node exits")
-    assert NO_AUTHORIZER in node.log_tail()
 
 
 def test_a_single_node_does_not_restart_without_its_authorizer(tmp_path: Path) -> None:
@@ -41,9 +36,9 @@ def test_a_single_node_does_not_restart_without_its_authorizer(tmp_path: Path) -
         assert tenants.tenant_names(site.root) == ["blue", "red"]
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_a_voter_without_an_authorizer_blocks_the_first_tenant_and_cannot_return_later(tmp_path: Path) -> None:
-    cluster = Cluster(tmp_path, SECURED)
+    cluster = ThreadedCluster(tmp_path, SECURED)
     third = cluster.nodes[3]
     del third.configs[AUTHORIZER]
     with cluster:
@@ -58,7 +53,11 @@ def test_a_voter_without_an_authorizer_blocks_the_first_tenant_and_cannot_return
 
         third.stop()
         del third.configs[AUTHORIZER]
-        assert_exits(third)
+        process = MoldauBroker(third.directory, third.configs, port=third.port)
+        process.more_listeners = third.more_listeners
+        process.launch()
+        wait_until(lambda: not process.running, "the node exits")
+        assert NO_AUTHORIZER in process.log_tail()
 
 
 def _created(root: Connection) -> bool:
@@ -69,7 +68,7 @@ def _created(root: Connection) -> bool:
     return True
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize("role", ["broker", "controller"])
 def test_a_new_node_without_an_authorizer_exits(tmp_path: Path, role: str) -> None:
     controller = f"127.0.0.1:{free_port()}"

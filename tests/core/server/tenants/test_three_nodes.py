@@ -24,9 +24,9 @@ def topics(wire: Wire) -> list[str]:
     return [topic.name for topic in wire.call(MetadataRequest(None), MetadataResponse, 12).topics]
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_every_broker_maps_forwarded_and_replicated_requests(tmp_path: Path) -> None:
-    with tenant_cluster(tmp_path) as site:
+    with tenant_cluster(tmp_path, threads=True) as site:
         with site.wire("red/admin") as red:
             (created,) = red.call(ORDERS, CreateTopicsResponse, 7).topics
             assert (created.name, created.error_code) == ("orders", 0)

@@ -79,8 +79,8 @@ def test_a_chain_of_overlapping_subscriptions_is_balanced_over_several_rounds() 
     check(subscribers, topics, assign(subscribers, topics))
 
 
-@pytest.mark.large
-@settings(max_examples=examples(150))
+@pytest.mark.slow
+@settings(max_examples=examples(60))
 @given(alike, alike, counts)
 def test_equal_subscriptions_move_as_few_partitions_as_possible(
     before: dict[str, frozenset[bytes]], after: dict[str, frozenset[bytes]], topics: dict[bytes, int]
