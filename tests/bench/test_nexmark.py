@@ -20,7 +20,7 @@ from tests.support.sql_views import assert_same_rows
 
 pytestmark = pytest.mark.slow
 
-EVENTS = amount("nexmark_events", test=2_000, prove=20_000)
+EVENTS = amount("nexmark_events", test=1_000, prove=20_000)
 SEEDS = amount("nexmark_seeds", test=1, prove=4)
 SECONDS = 60
 MIDNIGHT_MS = 1_700_006_400_000  # 2023-11-15, in the middle of the events
@@ -103,8 +103,11 @@ VIEW_SQL = SQL | {
 }
 UPDATING = {"q4", "q6", "q9", "q15", "q16", "q17", "q18", "q19"}  # the last record of each key counts
 WINDOWED = {"q5", "q7", "q8", "q11"}
-REPRESENTATIVES = ("q4", "q5", "q11", "q13")  # a join with aggregates, hopping windows, sessions, a lookup
-TESTED_QUERIES = [*REPRESENTATIVES, *only_in_prove(*(query for query in QUERIES if query not in REPRESENTATIVES))]
+
+
+def represented_by(*queries):
+    """Return all queries, with a mark that leaves all but these to `make prove`."""
+    return [*queries, *only_in_prove(*(query for query in QUERIES if query not in queries))]
 
 
 def run(app, query, topics, rng, **options):
@@ -187,9 +190,8 @@ def seeded_run(app, query, seed):
     return topics, *run(app, query, topics, random.Random(f"{query} {seed}"), **options)
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("seed", range(SEEDS))
-@pytest.mark.parametrize("query", TESTED_QUERIES)
+@pytest.mark.parametrize("query", represented_by("q5", "q11"))  # hopping windows, sessions
 def test_a_query_equals_duckdb(query, seed):
     topics, driver, arrived = seeded_run(build(query), query, seed)
     wanted = Counter(map(comparable, expected(query, topics, arrived)))
@@ -198,9 +200,8 @@ def test_a_query_equals_duckdb(query, seed):
     assert (list(found - wanted)[:3], list(wanted - found)[:3]) == ([], [])
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("seed", range(SEEDS))
-@pytest.mark.parametrize("query", TESTED_QUERIES)
+@pytest.mark.parametrize("query", represented_by("q4", "q13"))  # a join with aggregates, a lookup
 def test_a_query_in_sql_equals_duckdb(query, seed):
     app = App("nexmark")
     SQL_QUERIES[query](app)

@@ -32,7 +32,7 @@ class SampleRows:
         count, shuffle = 2 + max(len(values) for _, values in columns.values()), random.Random(seed).sample
         texts = [shuffle(([*map(str, values), None] * count)[:count], count) for _, values in columns.values()]
         selected = ", ".join(f"unnest(?)::{kind} AS {name}" for name, (kind, _) in columns.items())
-        self.database.execute(f"CREATE TABLE samples AS SELECT {selected}", texts)
+        self.database.execute(f"CREATE TEMP TABLE samples AS SELECT {selected}", texts)
         self.types = dict(zip(columns, self.database.table("samples").types, strict=True))
         self.schema = {name: field_type(kind) for name, kind in self.types.items()}
         self.frame = pl.DataFrame({name: self.expected(name) for name in columns})

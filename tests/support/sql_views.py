@@ -6,6 +6,7 @@ import random
 from collections import Counter
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
+from functools import cache
 
 import duckdb
 
@@ -74,8 +75,8 @@ def current_rows(records):
     return [each.decode() for each in rows.values() if each is not None]
 
 
-# Commits take most of the time. With 25 of 60 events, one comes before the restart and one after it.
-COMMIT_EVERY = 9 if proving() else 25
+# Commits take most of the time. With 30 of 60 events, one comes before the restart and one after it.
+COMMIT_EVERY = 9 if proving() else 30
 
 
 def view_rows(app, events, *, partitions=2, commit_every=COMMIT_EVERY, edited=None):
@@ -100,16 +101,10 @@ def view_rows(app, events, *, partitions=2, commit_every=COMMIT_EVERY, edited=No
     return current_rows(records) if updates else [record.value.decode() for record in records]
 
 
-def database(events, setup=""):
-    """DuckDB with the final rows. `tumbled('bids', size)` and `hopped('bids', slide, size)` add window bounds."""
+@cache
+def _reference():
     db = duckdb.connect(config={"threads": 1})
-    db.execute("SET TimeZone = 'UTC'")
-    for name, columns in COLUMNS.items():
-        db.execute(f"CREATE TABLE {name} ({columns.replace(' PRIMARY KEY', '')})")
-        own = [(key, row) for table, key, row, _ in events if table == name]
-        rows = filter(None, dict(own).values()) if name in KEYS else [row for _, row in own]
-        typed(db, db.table(name), map(json.dumps, rows)).insert_into(name)
-    db.execute("""
+    return db.execute("""
         CREATE MACRO hopped(name, slide, size) AS TABLE
             SELECT t.*, to_timestamp(s) AS window_start, to_timestamp(s + epoch(size)) AS window_end
             FROM query_table(name) t, range(20) r(i),
@@ -117,8 +112,23 @@ def database(events, setup=""):
             WHERE s + epoch(size) > epoch(placed);
         CREATE MACRO tumbled(name, size) AS TABLE FROM hopped(name, size, size);
     """)
+
+
+def reference_connection():
+    """Return a new connection to a database that all tests share. Create only temporary tables in it."""
+    return _reference().cursor().execute("SET TimeZone = 'UTC'")
+
+
+def database(events, setup=""):
+    """DuckDB with the final rows. `tumbled('bids', size)` and `hopped('bids', slide, size)` add window bounds."""
+    db = reference_connection()
+    for name, columns in COLUMNS.items():
+        db.execute(f"CREATE TEMP TABLE {name} ({columns.replace(' PRIMARY KEY', '')})")
+        own = [(key, row) for table, key, row, _ in events if table == name]
+        rows = filter(None, dict(own).values()) if name in KEYS else [row for _, row in own]
+        typed(db, db.table(name), map(json.dumps, rows)).insert_into(name)
     if setup:
-        db.execute(setup.replace("MATERIALIZED ", ""))
+        db.execute(setup.replace("MATERIALIZED ", "").replace("CREATE VIEW", "CREATE TEMP VIEW"))
     return db
 
 
@@ -144,7 +154,7 @@ def _comparable(value):
 
 def assert_same_rows(db, query, texts):
     """Return the number of rows."""
-    db.execute(f"CREATE OR REPLACE TABLE expected AS {query}")
+    db.execute(f"CREATE OR REPLACE TEMP TABLE expected AS {query}")
     answer = db.table("expected")
     expected, found = counted(answer), counted(typed(db, answer, texts))
     missing, surplus = list((expected - found).elements()), list((found - expected).elements())

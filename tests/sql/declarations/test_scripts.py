@@ -3,14 +3,13 @@
 import json
 import warnings
 
-import duckdb
 import pytest
 from confluent_kafka import Producer
 
 from moldau.client.config import Connection
 from moldau.sql import Database, Limits, QueryError
 from tests.streams.brokers import small_broker
-from tests.support.sql_views import TABLES, assert_same_rows, changes, view_app, view_rows
+from tests.support.sql_views import TABLES, assert_same_rows, changes, reference_connection, view_app, view_rows
 from tests.support.wire.topic_admin import make_topics
 
 pytestmark = pytest.mark.slow
@@ -93,7 +92,7 @@ def doubled(number: int) -> int:
 def test_a_view_has_the_rows_of_its_continuous_query(database, query):
     with warnings.catch_warnings(action="ignore"):
         app = view_app(query)
-    with database.query(f"CREATE MATERIALIZED VIEW v AS {query}; FROM v") as result, duckdb.connect() as engine:
+    with database.query(f"CREATE MATERIALIZED VIEW v AS {query}; FROM v") as result, reference_connection() as engine:
         engine.register("stored_rows", result.to_arrow())
         continuous = view_rows(app, EVENTS, partitions=1, commit_every=len(EVENTS))
         assert assert_same_rows(engine, "FROM stored_rows", continuous) > 3

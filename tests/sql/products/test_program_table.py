@@ -75,7 +75,6 @@ def database(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Database]:
             yield database
 
 
-@pytest.mark.large
 @pytest.mark.parametrize(
     "table", ["latest", "per-size", "pairs", "fixed", "sessions", "last", "by_town", "by_both", "keyless", "windowed"]
 )

@@ -60,7 +60,6 @@ def test_late_fields_and_wider_types_give_what_duckdb_reads_from_a_file(topics, 
     assert ("empty", "BIGINT") in [row[:2] for row in database.query(f"DESCRIBE {topic}").rows()]
 
 
-@pytest.mark.large
 @pytest.mark.parametrize(
     ("usual", "late", "expected"),
     [
@@ -116,7 +115,6 @@ def test_values_that_are_no_objects_are_one_column(topics, database) -> None:
     assert database.query(f"SELECT count(*) FROM {topics.new()}").rows() == [(0,)]
 
 
-@pytest.mark.large
 @pytest.mark.parametrize(
     ("usual", "late", "condition", "count", "warning"),
     [
@@ -262,7 +260,6 @@ def test_the_warning_about_quoted_integers_follows_aliases(query: str, warns: bo
     assert bool(list(FieldUsage(query).type_warnings("took", INTEGER_TEXT))) == warns
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("numbers", [("0.10", "0.20"), ("1234567890123456789.01", "-0.01"), ("0.000000010",)])
 def test_decimals_keep_their_digits(topics, database, numbers) -> None:
     topic = topics.new(Sent(f'{{"d":{number},"o":{{"l":[{number},null]}}}}'.encode(), number) for number in numbers)

@@ -118,7 +118,6 @@ def test_masks_apply_before_any_table_sees_a_record(topics, database) -> None:
             assert "secret" not in repr(rows)
 
 
-@pytest.mark.large
 def test_a_quick_start_imports_pandas_only_when_it_is_needed(topics) -> None:
     program = f"""
 import sys

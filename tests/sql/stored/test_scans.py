@@ -31,7 +31,6 @@ def condition(random: Random, depth: int = 2) -> str:
     return f"{column} {random.choice([*tests, f'IN ({first}, {second})', f'BETWEEN {first} AND {second}'])}"
 
 
-@pytest.mark.large
 def test_conditions_lose_no_record_whose_timestamp_is_out_of_order(topics, database) -> None:
     random = Random(1)
     topic = topics.new([Sent({"n": n}, None, n % 3, random.randint(1, 100)) for n in range(100)], 3)

@@ -166,7 +166,6 @@ def test_well_known_messages_and_map_keys_have_their_sql_types(topics, registry,
     assert "a is truncated" in result.warnings[0]
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("kind", ["AVRO", "PROTOBUF"])
 @pytest.mark.parametrize("rule", ["a", "c"])
 def test_a_masked_field_is_hidden_under_all_its_names(topics, registry, database, kind: str, rule: str) -> None:

@@ -45,7 +45,6 @@ def open_transaction(topics: Topics, *names: str) -> Producer:
     return producer
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("table", ["{}", "records('{}')", "topic(?)", "declared", "viewed"])
 def test_a_topic_that_is_opened_later_does_not_end_later(topics, monkeypatch, table: str) -> None:
     first, second = topics.new([{"n": 1}]), topics.new([{"n": 1}])
@@ -118,7 +117,6 @@ def test_a_tail_trusts_only_transactions_that_write_again(log: str, outcome) -> 
     assert (tail.end, tail.skipped, state) == outcome
 
 
-@pytest.mark.large
 def test_an_offline_partition_fails_only_the_scans_that_need_it(tmp_path) -> None:
     with ThreadedCluster(tmp_path) as cluster:
         topic = Topics(cluster.bootstrap).new([Sent({"n": n}, partition=n) for n in range(3)], 3)

@@ -28,7 +28,6 @@ CALLS = {
 }
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("source", SOURCES)
 @pytest.mark.parametrize("calls", CALLS)
 def test_functions_equal_duckdb(calls, source):
@@ -36,7 +35,6 @@ def test_functions_equal_duckdb(calls, source):
     assert check_query(f"SELECT g, {columns} FROM ({SOURCES[source]}) GROUP BY g", partitions=1)
 
 
-@pytest.mark.large
 @pytest.mark.parametrize(
     "query",
     [
@@ -74,7 +72,6 @@ def test_an_unsupported_function_is_rejected_at_its_place():
         view_app("SELECT\n  approx_top_k(item, 3) AS top FROM bids")
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("total", ["sum({})", "sum(DISTINCT {})", "sum({}) OVER ()"])
 def test_a_sum_beyond_64_bits_fails_with_advice_that_works(total):
     def result(value):
@@ -90,6 +87,5 @@ def test_a_sum_beyond_64_bits_fails_with_advice_that_works(total):
 
 def test_a_correlated_aggregate_without_rows_has_its_empty_value():
     assert check_query(
-        "SELECT (SELECT regr_count(price, seq) + entropy(price) FROM bids WHERE item = id AND price > 99) n FROM items",
-        commit_every=30,
+        "SELECT (SELECT regr_count(price, seq) + entropy(price) FROM bids WHERE item = id AND price > 99) n FROM items"
     )

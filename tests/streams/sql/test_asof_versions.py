@@ -100,6 +100,7 @@ def test_a_join_that_is_added_later_sees_earlier_versions():
     assert (billed(driver)[-1], driver.dropped) == (11, {})
 
 
+@pytest.mark.usefixtures("own_databases")
 @pytest.mark.parametrize(("bound", "expected"), [("window_start", [2, 3]), ("window_end", [6, 3])])
 def test_the_windows_of_a_python_stream_are_priced_at_a_bound(bound, expected):
     class Order(msgspec.Struct):

@@ -56,21 +56,19 @@ SETS = [
 ]
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("query", NAMES + SUBQUERIES + SETS)
 def test_a_view_equals_duckdb(query):
-    assert check_query(query, commit_every=20)
+    assert check_query(query, partitions=1 if query in NAMES else 2)
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("kind", ["VIEW", "MATERIALIZED VIEW"])
 def test_a_view_reads_another_one(kind):
     setup = f"CREATE {kind} counts(n) AS SELECT count(*) FROM bids GROUP BY item"
-    assert check_query("SELECT a.n FROM counts a JOIN counts b USING (n)", setup=setup, commit_every=20)
+    assert check_query("SELECT a.n FROM counts a JOIN counts b USING (n)", setup=setup)
 
 
 @pytest.mark.parametrize(("function", "partition"), [("max", "item"), ("min", "price % 2")])
 def test_a_comparison_with_the_extreme_stores_only_the_winners(function, partition):
     query = f"SELECT seq, {function}(price) OVER (PARTITION BY {partition}) AS best FROM bids QUALIFY price = best"
     assert "up to rank 1" in view_app(query).plan().describe()
-    assert check_query(query, commit_every=20)
+    assert check_query(query)

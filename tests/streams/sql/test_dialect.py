@@ -2,23 +2,24 @@
 
 from itertools import product
 
-import duckdb
 import pytest
 from sqlglot import exp
 
 from moldau.streams import App, SqlError, TestDriver
 from moldau.streams.sql.syntax.dialect import needs_parentheses, parse, sql_of
 from moldau.streams.sql.syntax.misreadings import check_columns_kept
+from tests.support.sql_views import reference_connection
 
 INFIX = "OR, AND, =, <>, <, IS DISTINCT FROM, LIKE, BETWEEN x AND, +, -, *, /, //, %, **, &, |, <<, ||, ->, ->>"
 SUFFIXES = [f"{each} y" for each in INFIX.split(", ")] + ["IS NULL", "IS NOT NULL", "IN (y)", "AT TIME ZONE y", "::INT"]
 
 
-def duckdb_tree(db, text):
-    try:
-        return db.execute("SELECT json_deserialize_sql(json_serialize_sql(?))", [f"SELECT {text} AS v"]).fetchone()
-    except duckdb.Error:
-        return None
+def duckdb_trees(texts):
+    """Return each expression as DuckDB writes it after parsing, with all parentheses, or None if it is invalid."""
+    query = """SELECT CASE WHEN tree ->> 'error' = 'false' THEN json_deserialize_sql(tree) END
+        FROM (SELECT json_serialize_sql('SELECT ' || text || ' AS v') AS tree FROM unnest(?) t(text))"""
+    with reference_connection() as db:
+        return [tree for (tree,) in db.execute(query, [texts]).fetchall()]
 
 
 def sqlglot_tree(text):
@@ -28,25 +29,26 @@ def sqlglot_tree(text):
     return tree.this
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_each_pair_of_operators_has_the_precedence_of_duckdb():
     pairs = [*product((f"a {each}" for each in SUFFIXES), SUFFIXES), *product(["- a", "NOT a", "~ a"], SUFFIXES)]
     wrong, compared = [], 0
-    with duckdb.connect(config={"threads": 1}) as db:
-        for first, second in pairs:
-            plain, grouped = f"{first} {second}", f"({first}) {second}"
-            if (theirs := duckdb_tree(db, plain)) is None:
-                continue
-            try:
-                ours = sqlglot_tree(plain)
-            except SqlError:
-                continue
-            is_number_as_time = second.startswith("AT") and first in ("~ a", "a ** y")  # a type error either way
-            if is_number_as_time or any(map(needs_parentheses, ours.walk())):
-                continue
-            compared += 1
-            if (ours == sqlglot_tree(grouped)) != (theirs == duckdb_tree(db, grouped)):
-                wrong.append(plain)
+    plain_trees = duckdb_trees([f"{first} {second}" for first, second in pairs])
+    grouped_trees = duckdb_trees([f"({first}) {second}" for first, second in pairs])
+    for (first, second), theirs, their_grouped in zip(pairs, plain_trees, grouped_trees, strict=True):
+        plain, grouped = f"{first} {second}", f"({first}) {second}"
+        if theirs is None:
+            continue
+        try:
+            ours = sqlglot_tree(plain)
+        except SqlError:
+            continue
+        is_number_as_time = second.startswith("AT") and first in ("~ a", "a ** y")  # a type error either way
+        if is_number_as_time or any(map(needs_parentheses, ours.walk())):
+            continue
+        compared += 1
+        if (ours == sqlglot_tree(grouped)) != (theirs == their_grouped):
+            wrong.append(plain)
     assert not wrong, " ; ".join(wrong)
     assert compared > len(pairs) * 0.8
 
@@ -64,7 +66,7 @@ def test_a_name_that_is_also_a_type_can_be_indexed(value, index):
 
 
 def test_a_tree_that_has_lost_a_column_is_rejected():
-    with duckdb.connect() as db, pytest.raises(SqlError, match="with price cannot"):
+    with reference_connection() as db, pytest.raises(SqlError, match="with price cannot"):
         check_columns_kept("SELECT price, list(price)[1] FROM t", parse("SELECT price, [1] FROM t"), db)
 
 

@@ -35,7 +35,6 @@ def totals(driver):
     return [json.loads(row)["total"] for row in current_rows(driver.read("totals"))]
 
 
-@pytest.mark.large
 @pytest.mark.parametrize(
     ("old", "new", "total"), [("> 0", "> 5", 220), ("* 2", "* 3", 333), ("sum", "max", 200), ("BIGINT", "INT", 222)]
 )
@@ -53,7 +52,6 @@ def test_the_same_query_keeps_its_state():
     assert totals(driver) == [222]
 
 
-@pytest.mark.large
 @pytest.mark.parametrize(
     "script", [SCRIPT, SCRIPT.replace("sum", "").replace("GROUP BY item", "")], ids=["sum", "rows"]
 )
@@ -109,7 +107,6 @@ def test_offsets_that_a_release_without_sql_has_committed_need_a_rebuild(caplog,
     assert totals(driver) == [222]
 
 
-@pytest.mark.large
 @pytest.mark.parametrize(
     "query", ["SELECT low.n AS a, high.n AS b FROM {} JOIN {} USING (item)", "FROM {} UNION ALL FROM {}"]
 )
@@ -123,7 +120,6 @@ def test_state_cannot_be_kept_when_inputs_may_have_changed_places(query):
         driver.restart(app_of(script.format("high", "low")), keep_state=True)
 
 
-@pytest.mark.large
 @pytest.mark.parametrize(
     "columns",
     [
@@ -163,7 +159,7 @@ def test_a_query_without_a_name_cannot_keep_the_state_of_another():
         driver.restart(program(5), keep_state=True)
 
 
-@pytest.mark.large
+@pytest.mark.usefixtures("own_databases")
 @pytest.mark.parametrize("edited", [int | None, float])
 def test_another_parameter_type_of_a_function_needs_a_rebuild(edited):
     def program(annotation):
@@ -181,7 +177,6 @@ def test_another_parameter_type_of_a_function_needs_a_rebuild(edited):
         driver.restart(program(edited))
 
 
-@pytest.mark.large
 @pytest.mark.filterwarnings("ignore:.*grows without bound")
 @pytest.mark.parametrize(
     "query",
@@ -223,7 +218,6 @@ def test_state_cannot_be_kept_after_a_column_has_changed_its_type(query, kind, a
     assert sorted(json.loads(row)["n"] for row in current_rows(driver.read("v"))) == answers
 
 
-@pytest.mark.large
 @pytest.mark.filterwarnings("ignore:.*grows without bound")
 @pytest.mark.parametrize(("old", "new"), [("n INT", "n INT, m INT"), ("n INT, m INT", "n INT"), ("n INT", "m INT")])
 @pytest.mark.parametrize(
@@ -245,7 +239,6 @@ def test_state_cannot_be_kept_after_its_rows_have_gained_or_lost_a_column(old, n
     assert len(list(current_rows(driver.read("v")))) == rows
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("corrected", [", note TEXT", ""])
 @pytest.mark.parametrize("errors", ["skip", "stop"])
 def test_a_rebuild_includes_the_records_that_were_skipped_for_an_unused_column(corrected, errors, caplog):

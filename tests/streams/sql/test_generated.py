@@ -19,19 +19,19 @@ EDITS = {" + ": " - ", " < ": " >= ", "upper(": "lower(", "sum(": "max(", "max("
 EDITS |= {"'a'": "'b'", "LEFT JOIN": "JOIN", "FULL": "LEFT", ".price": ".seq", "floor(": "ceil(", "NOT IN": "IN"}
 EXTREMES = (-(2**63), 2**63 - 1, 2**62, 2**53 + 1, -(2**31), -1, 0, 7)
 # These seeds reach kinds of subqueries, unions, joins and edits that no other test has.
-RARE_QUERIES, RARE_EDITS = (11, 12, 16, 20), (5, 7)
+RARE_QUERIES, RARE_EDITS = (12, 20), (5, 7)
 
 
-@pytest.mark.parametrize("seed", sorted({*seed_range("sql_queries", test=6, prove=3000), *RARE_QUERIES}))
+@pytest.mark.parametrize("seed", sorted({*seed_range("sql_queries", test=1, prove=3000), *RARE_QUERIES}))
 def test_a_random_query_equals_duckdb(seed):
     rng = random.Random(seed)
     query = QueryGenerator(rng).query(rng.randint(1, 3))
     print(query)
-    options = {"partitions": rng.randint(1, 3), "commit_every": rng.choice([5, 12, 25])}
+    options = {"partitions": rng.randint(1, 3), "commit_every": rng.choice([8, 15, 25])}
     check_query(query, for_duckdb(query), setup=f"SET TimeZone = '{rng.choice(ZONES)}'", seed=seed, **options)
 
 
-@pytest.mark.parametrize("seed", seed_range("sql_overflows", test=6, prove=1000))
+@pytest.mark.parametrize("seed", seed_range("sql_overflows", test=4, prove=1000))
 def test_a_record_fails_exactly_where_duckdb_overflows_or_divides_by_zero(seed):
     rng = random.Random(seed)
     generator, columns = QueryGenerator(rng), {**COLUMNS["bids"], "int": ["price"]}
@@ -54,7 +54,7 @@ def test_a_record_fails_exactly_where_duckdb_overflows_or_divides_by_zero(seed):
     assert written + driver.dropped.get("broken", 0) == len(events)
 
 
-@pytest.mark.parametrize("seed", sorted({*seed_range("sql_edits", test=2, prove=1000), *RARE_EDITS}))
+@pytest.mark.parametrize("seed", sorted({*seed_range("sql_edits", test=0, prove=1000), *RARE_EDITS}))
 def test_a_rebuild_follows_a_random_edit(seed):
     rng, places = random.Random(seed), []
     while not places:

@@ -25,21 +25,12 @@ QUERIES = [
     PAIRS.format("ASOF LEFT", "b.item = a.item AND b.seq < a.seq AND b.price > 0 AND a.amount > 0"),
     "SELECT seq FROM bids b SEMI JOIN asks a USING (item)",
     "SELECT seq FROM bids b ASOF ANTI JOIN asks a USING (item, placed)",
+    "FROM bids RIGHT JOIN items ON item = id AND fee <= cost",
 ]
-MORE_QUERIES = [
+CONDITIONS = [
     PAIRS.format("LEFT", "b.item IS NOT DISTINCT FROM a.item AND b.price > 0"),
     f"SELECT item, window_start, b.n, a.n AS m {WINDOWS.format('LEFT')}",
-    *(
-        query
-        for kind in ("", "LEFT", "RIGHT", "FULL", "SEMI", "ANTI")
-        for query in (
-            f"SELECT b.* FROM bids b {kind} JOIN asks a ON {NEAR} AND b.price > a.amount",
-            f"FROM bids {kind} JOIN items ON item = id AND fee <= cost",
-            f"FROM items {kind} JOIN sellers ON stock = rating OR seller = name",
-            f"FROM sellers {kind} JOIN items ON seller = name",
-            f"SELECT item, b.n {WINDOWS.format(kind)}",
-        )
-    ),
+    "FROM items ANTI JOIN sellers ON stock = rating OR seller = name",
     PAIRS.format("", "-b.rate = a.amount"),
     PAIRS.format("", "b.rate / 0 = a.amount / 0"),
     PAIRS.format("", "b.price::TEXT = a.amount"),
@@ -68,6 +59,17 @@ MORE_QUERIES = [
         ]
     ),
 ]
+EVERY_KIND = [
+    query
+    for kind in ("", "LEFT", "RIGHT", "FULL", "SEMI", "ANTI")
+    for query in (
+        f"SELECT b.* FROM bids b {kind} JOIN asks a ON {NEAR} AND b.price > a.amount",
+        f"FROM bids {kind} JOIN items ON item = id AND fee <= cost",
+        f"FROM items {kind} JOIN sellers ON stock = rating OR seller = name",
+        f"FROM sellers {kind} JOIN items ON seller = name",
+        f"SELECT item, b.n {WINDOWS.format(kind)}",
+    )
+]
 
 
 def check(query, **options):
@@ -79,9 +81,15 @@ def test_a_join_equals_duckdb(query):
     assert check(query)
 
 
+@pytest.mark.parametrize("query", CONDITIONS)
+def test_a_join_condition_equals_duckdb(query):
+    # Equal keys of different types could go to different partitions.
+    assert check(query, partitions=2 if "a.amount" in query else 1)
+
+
 @pytest.mark.prove
 @pytest.mark.parametrize("seed", [2, 3])
-@pytest.mark.parametrize("query", QUERIES + MORE_QUERIES)
+@pytest.mark.parametrize("query", QUERIES + CONDITIONS + EVERY_KIND)
 def test_every_kind_of_join_equals_duckdb(query, seed):
     check(query, seed=seed)
 
@@ -90,7 +98,6 @@ def joins_of(app):
     return [text for step in app.plan().steps if "join v-join:" in (text := str(step.what))]
 
 
-@pytest.mark.large
 @pytest.mark.parametrize(
     ("condition", "zone", "bound"),
     [

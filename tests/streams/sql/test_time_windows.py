@@ -32,11 +32,10 @@ def checked_app(query, seed=1):
     query, expected = (re.sub(r"\b(\d+)s\b", r"INTERVAL '\1 seconds'", text) for text in (query, expected))
     app, events = view_app(query), list(changes(seed, 60))
     with database(events) as db:
-        assert assert_same_rows(db, expected, view_rows(app, events, commit_every=20))
+        assert assert_same_rows(db, expected, view_rows(app, events))
     return app
 
 
-@pytest.mark.large
 @pytest.mark.parametrize(
     "query",
     [
@@ -72,8 +71,7 @@ def test_bounds_are_ordinary_columns_elsewhere(query):
     checked_app(query)
 
 
-@pytest.mark.large
-@pytest.mark.parametrize("commit_every", [3, 40])
+@pytest.mark.parametrize("commit_every", [7, 40])
 def test_sessions_are_exact_in_microseconds(commit_every):
     rng, events = random.Random(1), []
     for number in range(80):

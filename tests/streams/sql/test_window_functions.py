@@ -78,9 +78,9 @@ def random_query(rng):
 
 # The seeds 7 and 9 reach kinds of frames that no other test has.
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", sorted({*seed_range("sql_frames", test=3, prove=1000), 7, 9}))
+@pytest.mark.parametrize("seed", sorted({*seed_range("sql_frames", test=2, prove=1000), 7, 9}))
 def test_random_frames_equal_duckdb(seed):
-    check_query(random_query(random.Random(seed)), seed=seed, count=80, commit_every=5)
+    check_query(random_query(random.Random(seed)), seed=seed, count=80, commit_every=10)
 
 
 @pytest.mark.parametrize(

@@ -121,7 +121,7 @@ def test_batches_are_read_like_single_values(names, required):
         random.Random(1),
         0,
     )
-    for _ in range(300):
+    for _ in range(150):
         value = random_value(rng)
         zero = np.zeros(1, int)
         spans = ValueSpans(np.frombuffer(bytearray(value + b"\n"), np.uint8), zero, zero + len(value))

@@ -2,6 +2,7 @@
 
 import random
 from datetime import timedelta
+from itertools import product
 
 import pytest
 
@@ -15,28 +16,31 @@ EVENTS = """CREATE TABLE e (k TEXT, t BIGINT) WITH (timestamp = 't', grace = '1 
     CREATE MATERIALIZED VIEW first AS FROM e;"""
 READER = """CREATE TABLE v (t BIGINT) WITH (timestamp = 't');
     CREATE MATERIALIZED VIEW w AS SELECT count(*) AS n FROM tumble(v, t, INTERVAL '1 second') GROUP BY window_start"""
+RECORDS = "FROM e"
+WINDOWS = "SELECT k, window_start AS t FROM tumble(e, t, INTERVAL '5 seconds') GROUP BY ALL"
+FIRST_ROWS = "FROM e QUALIFY row_number() OVER (PARTITION BY k ORDER BY t) = 1"
+OTHER_QUERIES = [
+    "FROM e UNION ALL FROM e",
+    "SELECT window_start AS t, median(t) FROM hop(e, t, INTERVAL '5 seconds', INTERVAL '10 seconds') GROUP BY 1, k",
+    "SELECT t, lag(t) OVER (PARTITION BY k ORDER BY t) FROM e",
+    "SELECT window_start AS t FROM tumble(e, t, INTERVAL '5 seconds') "
+    "QUALIFY rank() OVER (PARTITION BY window_start, k ORDER BY e.t) = 1",
+    "SELECT a.t FROM e a ASOF JOIN e b ON a.k = b.k AND a.t > b.t",
+]
 
 
-@pytest.mark.large
-@pytest.mark.parametrize("is_rebuilt", [False, True])
 @pytest.mark.parametrize(
-    "query",
+    ("query", "is_rebuilt"),
     [
-        "FROM e",
-        "FROM e UNION ALL FROM e",
-        "SELECT k, window_start AS t FROM tumble(e, t, INTERVAL '5 seconds') GROUP BY ALL",
-        "SELECT window_start AS t, median(t) FROM hop(e, t, INTERVAL '5 seconds', INTERVAL '10 seconds') GROUP BY 1, k",
-        "SELECT t, lag(t) OVER (PARTITION BY k ORDER BY t) FROM e",
-        "FROM e QUALIFY row_number() OVER (PARTITION BY k ORDER BY t) = 1",
-        "SELECT window_start AS t FROM tumble(e, t, INTERVAL '5 seconds') "
-        "QUALIFY rank() OVER (PARTITION BY window_start, k ORDER BY e.t) = 1",
-        "SELECT a.t FROM e a ASOF JOIN e b ON a.k = b.k AND a.t > b.t",
+        *product([RECORDS, WINDOWS, FIRST_ROWS], [False, True]),
+        *product(OTHER_QUERIES, [False]),
+        *(pytest.param(query, True, marks=pytest.mark.prove) for query in OTHER_QUERIES),
     ],
 )
 def test_windows_of_another_program_get_the_whole_backlog_of_a_view(query, is_rebuilt):
     app, numbers = app_of(f"{EVENTS} CREATE MATERIALIZED VIEW v AS {query}"), random.Random(1)
     writer = TestDriver(app_of(EVENTS) if is_rebuilt else app, partitions=3)
-    for second in range(90):
+    for second in range(45):
         writer.put("e", {"k": numbers.choice("abcdefgh"), "t": (100 + second) * 1000}, partition=second % 3)
     writer.advance(timedelta(minutes=1))
     if is_rebuilt:

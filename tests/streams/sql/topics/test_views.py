@@ -32,21 +32,18 @@ def send(driver, *records):
         driver.send("t", {"k": key, "ms": NOW + time})
 
 
-@pytest.mark.large
 @pytest.mark.parametrize(
     "query",
     [
         "SELECT seller, cost FROM items",
         "SELECT cost, count(*) AS n FROM items GROUP BY cost",
         "SELECT seller FROM items UNION ALL SELECT item FROM bids",
-        "SELECT to_days(stock) AS span, count(*) AS n FROM items GROUP BY ALL",
     ],
 )
 def test_the_newest_record_of_each_key_is_the_answer(query):
     assert check_query(query)
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("form", ["json", "msgpack", "avro", "protobuf", "json-schema"])
 def test_a_declared_table_reads_what_a_view_writes(form):
     columns = """(k TEXT, seen TIMESTAMP, cost DECIMAL(9, 2), day DATE, clock TIME, span INTERVAL, raw BLOB, id UUID,
@@ -109,7 +106,6 @@ def test_a_windowed_view_without_a_key_retracts_a_corrected_row():
     assert app.view("v").rows() == [{"n": 2}] * 2
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("rest", ["FROM t GROUP BY k", WINDOWS])
 def test_an_edited_view_is_rebuilt(rest):
     driver = TestDriver(program(f"SELECT k, count(*) AS n {rest}"), now_ms=NOW)

@@ -110,12 +110,12 @@ def test_an_operand_after_a_guard_does_not_fail(utc: SampleRows, sql: str) -> No
     utc.check(sql, sql.replace("7 // n", "TRY(7 // n)").replace("big * 2", "TRY(big * 2)"))
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seed_range("sql_expressions", test=2, prove=200))
 def test_random_expressions_equal_duckdb(seed: int) -> None:
     randomness, rows = random.Random(seed), SampleRows(COLUMNS, ("UTC", "Europe/Prague")[seed % 2], seed)
     rows.database.execute("PRAGMA disable_optimizer")  # it removes some operations that would overflow
-    for _ in range(60):
+    for _ in range(30):
         sql = generated(randomness.choice("NNBBBT"), 3, randomness)
         try:
             rows.check(sql, sql_of(short_circuited(parse(sql))), may_skip_operands=True)

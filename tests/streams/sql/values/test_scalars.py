@@ -19,6 +19,8 @@ from moldau.streams.sql.values.scalars import Scalars
 from moldau.streams.testing import TestDriver
 from tests.support.sql_scalars import SampleRows
 
+pytestmark = pytest.mark.usefixtures("own_databases")
+
 TABLE = "CREATE TABLE t (n BIGINT, word TEXT) WITH (dead_letters = 'failed');"
 
 
