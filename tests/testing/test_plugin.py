@@ -1,4 +1,4 @@
-"""The plugin as its users have it: runs of pytest with real clients, in processes of their own."""
+"""The plugin as its users have it: runs of pytest with real clients, in this process where that is enough."""
 
 from __future__ import annotations
 
@@ -7,6 +7,8 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 
+import aiokafka  # noqa: F401
+import confluent_kafka.admin  # noqa: F401
 import pytest
 
 from moldau.core.server.dispatch import api_registry
@@ -33,13 +35,12 @@ def run(tmp_path: Path) -> Run:
         ini: str = "",
         conftest: str = "",
         later: str = "",
-        other_plugins: tuple[str, ...] = ("asyncio",),
     ) -> dict[str, int]:
         (tmp_path / "test_it.py").write_text(text)
         (tmp_path / "conftest.py").write_text(conftest)
         (tmp_path / "later.py").write_text(later)
         (tmp_path / "pytest.ini").write_text(f"[pytest]\nfilterwarnings = error\n{ini}")
-        off = [part for name in ("randomly", "cacheprovider", *other_plugins) for part in ("-p", f"no:{name}")]
+        off = [part for name in ("randomly", "cacheprovider", "asyncio") for part in ("-p", f"no:{name}")]
         command = [sys.executable, "-m", "pytest", *off, "-q", *arguments]
         done = subprocess.run(
             command, cwd=tmp_path, env=clean_environment(), capture_output=True, text=True, timeout=PATIENCE_S
@@ -124,9 +125,10 @@ def test_a_member_that_time_overtakes(moldau_topic, moldau_producer, moldau_cons
 """
 
 
-@pytest.mark.large
-def test_the_fixtures_work_with_confluent_kafka(run: Run) -> None:
-    assert run(CONFLUENT) == {"passed": 8}
+@pytest.mark.slow
+def test_the_fixtures_work_with_confluent_kafka(pytester: pytest.Pytester) -> None:
+    pytester.makepyfile(CONFLUENT)
+    pytester.runpytest_inprocess("-p", "no:asyncio", "-p", "no:randomly").assert_outcomes(passed=8)
 
 
 PYTHON_CLIENTS = """
@@ -159,12 +161,18 @@ ASYNCIO = """
 import asyncio
 import pytest
 
-async def test_clients_are_stopped_on_the_loop_of_the_test(moldau_topic, moldau_producer, moldau_consumer):
+clients = []
+
+async def test_clients_run_on_the_loop_of_the_test(moldau_topic, moldau_producer, moldau_consumer):
     producer = await moldau_producer.aiokafka()
     await producer.send_and_wait(moldau_topic, b"one")
     consumer = await moldau_consumer.aiokafka(moldau_topic)
     async with asyncio.timeout(20):
         assert (await consumer.getone()).value == b"one"
+    clients.extend([producer, consumer])
+
+def test_they_were_stopped_with_their_test():
+    assert [client._closed for client in clients] == [True, True]
 
 async def test_a_blocking_client_and_the_loop_of_the_test(moldau_topic, moldau_producer):
     producer = moldau_producer()
@@ -179,10 +187,11 @@ def test_the_fixtures_work_with_the_pure_python_clients(run: Run) -> None:
     assert run(PYTHON_CLIENTS, ini=ini) == {"passed": 2}
 
 
-@pytest.mark.large
-def test_the_fixtures_work_under_pytest_asyncio(run: Run) -> None:
-    ini = "asyncio_mode = auto\nasyncio_default_fixture_loop_scope = function\n"
-    assert run(ASYNCIO, ini=ini, other_plugins=()) == {"passed": 2}
+@pytest.mark.slow
+def test_the_fixtures_work_under_pytest_asyncio(pytester: pytest.Pytester) -> None:
+    pytester.makeini("[pytest]\nasyncio_mode = auto\nasyncio_default_fixture_loop_scope = function\n")
+    pytester.makepyfile(ASYNCIO)
+    pytester.runpytest_inprocess("-p", "no:randomly").assert_outcomes(passed=3)
 
 
 WORKERS = """
@@ -198,15 +207,12 @@ def test_it(moldau_broker, moldau_topic, moldau_producer, worker_id, n):
 """
 
 
-@pytest.mark.large
+@pytest.mark.prove
 def test_under_pytest_xdist_each_worker_has_its_own(run: Run, tmp_path: Path) -> None:
     assert run(WORKERS, "-n", "2", "--dist", "each") == {"passed": 8}
     seen = [path.name.split("-")[1:] for path in tmp_path.glob("seen-*")]
     assert len(seen) == 2
     assert len({port for _, port in seen}) == 2
-
-
-# -- the same in this process, where that is enough
 
 
 SETTINGS = """
@@ -253,30 +259,25 @@ def test_an_invalid_marker_or_ini_option_is_reported(pytester: pytest.Pytester) 
     ini.stdout.fnmatch_lines("*expected KEY=VALUE, not 'nonsense'*")
 
 
-@pytest.mark.large
-def test_the_broker_is_imported_without_rewriting_and_tests_with_it(run: Run) -> None:
-    text = (
-        "import gc\n"
-        "from importlib.machinery import SourceFileLoader\n"
-        "def test_it(moldau_broker):\n"
-        "    import moldau.core.server.broker as ours\n"
-        "    assert type(ours.__spec__.loader) is SourceFileLoader\n"
-        "    import later\n"
-        "    assert type(later.__spec__.loader) is not SourceFileLoader\n"
-        "    assert gc.isenabled()\n"
-    )
-    assert run(text, conftest="import pytest\npytest.register_assert_rewrite('later')\n", later="x = 1\n") == {
-        "passed": 1
-    }
+IMPORTS = """
+import gc, sys
+from importlib.machinery import SourceFileLoader
+
+def test_without_a_fixture():
+    ours = {name for name in sys.modules if name.split(".")[0] == "moldau"}
+    assert ours == {"moldau", "moldau.testing", "moldau.testing.plugin"}
+    assert not {"confluent_kafka", "aiokafka", "kafka", "uvloop"} & set(sys.modules)
+
+def test_with_a_broker(moldau_broker):
+    import moldau.core.server.broker as ours
+    assert type(ours.__spec__.loader) is SourceFileLoader
+    import later
+    assert type(later.__spec__.loader) is not SourceFileLoader
+    assert gc.isenabled()
+"""
 
 
-@pytest.mark.large
-def test_a_run_without_a_fixture_imports_nothing(run: Run) -> None:
-    text = (
-        "import sys\n"
-        "def test_it():\n"
-        "    ours = {name for name in sys.modules if name.split('.')[0] == 'moldau'}\n"
-        "    assert ours == {'moldau', 'moldau.testing', 'moldau.testing.plugin'}\n"
-        "    assert not {'confluent_kafka', 'aiokafka', 'kafka', 'uvloop'} & set(sys.modules)\n"
-    )
-    assert run(text) == {"passed": 1}
+@pytest.mark.slow
+def test_the_broker_is_imported_only_for_a_fixture_and_without_rewriting(run: Run) -> None:
+    conftest = "import pytest\npytest.register_assert_rewrite('later')\n"
+    assert run(IMPORTS, conftest=conftest, later="x = 1\n") == {"passed": 2}

@@ -41,6 +41,12 @@ def test_an_ephemeral_broker_leaves_no_files_or_threads(
     assert not threads.alive()
 
 
+def test_two_brokers_have_their_own_ports_and_topics(broker: ThreadedBroker, topic: str) -> None:
+    with ThreadedBroker() as other:
+        assert other.port != broker.port
+        assert other.create_topic(topic, 1) == topic
+
+
 def test_a_failed_start_gives_its_reason_and_can_be_repeated(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match=r"unknown setting no\.such"):
         ThreadedBroker(config={"no.such": 1}).start()
