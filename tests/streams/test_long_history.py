@@ -22,7 +22,6 @@ class Event(msgspec.Struct):
     at: int
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("size_s", slow_after_first([2, 10]))
 @pytest.mark.parametrize("closed_by", ["data", "idleness"])
 def test_windows_close_a_few_at_a_time(monkeypatch: pytest.MonkeyPatch, size_s: int, closed_by: str) -> None:

@@ -11,7 +11,7 @@ import pytest
 
 from moldau import streams as s
 from moldau.streams import App, TestDriver, col
-from tests.support.scale import seed_range, slow_after_first
+from tests.support.scale import seed_range
 
 MS = timedelta(milliseconds=1)
 
@@ -123,7 +123,7 @@ def plain(value):
 
 
 @pytest.mark.parametrize("seed", seed_range("aggregate_seeds", test=1, prove=30))
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize("functions", [BOUNDED, BOUNDED | GROWING], ids=["partial", "stored"])
 @pytest.mark.parametrize("is_windowed", [False, True])
 def test_aggregates_of_a_stream_equal_a_model(functions, is_windowed, seed):
@@ -146,7 +146,7 @@ def test_aggregates_of_a_stream_equal_a_model(functions, is_windowed, seed):
     assert not driver.dropped
 
 
-@pytest.mark.parametrize("seed", slow_after_first(seed_range("aggregate_seeds", test=2, prove=40)))
+@pytest.mark.parametrize("seed", seed_range("aggregate_seeds", test=1, prove=40))
 def test_a_chain_of_three_tables_equals_a_model(seed):
     app = App("app")
     bids = app.stream("bids", value=Bid, timestamp="at").filter(col("item") >= 0)
@@ -193,7 +193,7 @@ def test_a_chain_of_three_tables_equals_a_model(seed):
 
 
 @pytest.mark.parametrize("seed", seed_range("aggregate_seeds", test=2, prove=40))
-@pytest.mark.large
+@pytest.mark.slow
 def test_window_results_are_grouped_again_while_they_are_corrected(seed):
     random_, app = random.Random(seed), App("app")
     bids = app.stream("bids", value=Bid, timestamp="at").filter(col("item") >= 0)

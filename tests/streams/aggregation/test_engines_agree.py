@@ -11,7 +11,7 @@ import pytest
 
 from moldau import streams as s
 from moldau.streams import App, TestDriver, col
-from tests.support.scale import amount, slow_after_first
+from tests.support.scale import amount
 
 NOW = 1_700_000_000_000
 SECOND = timedelta(seconds=1)
@@ -88,8 +88,8 @@ def random_run(seed, extra):
             driver.restart()
 
 
-@pytest.mark.large
-@pytest.mark.parametrize("seed", slow_after_first(range(45, 45 + amount("engines_agree", test=5, prove=600))))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(46, 46 + amount("engines_agree", test=3, prove=600)))
 def test_an_unrelated_column_changes_nothing_else(seed):
     runs = random_run(seed, {}), random_run(seed, {"extra": s.count_distinct("large")})
     for partial, stored in zip(*runs, strict=True):

@@ -13,7 +13,7 @@ class Point(msgspec.Struct):
     x: float
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize("extra", [{}, {"extra": count_distinct("name")}], ids=["partial", "stored"])
 @pytest.mark.parametrize(
     ("kind", "texts", "key"),

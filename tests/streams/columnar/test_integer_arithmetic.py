@@ -27,7 +27,7 @@ def expression(rng, depth):
     return rng.choice(OPERATIONS)(*(expression(rng, rng.randrange(depth)) for _ in range(2)))
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_numpy_gives_the_result_of_polars_or_none():
     rng, schema, compared = random.Random(1), value_type(Pair).schema, 0
     for _ in range(1000):

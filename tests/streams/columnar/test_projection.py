@@ -104,7 +104,7 @@ def changed(line: bytes, place: int, octet: int) -> bytes:
     return line[:place] + bytes([octet]) + line[place + 1 :]
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @settings(max_examples=amount("projections", test=100, prove=10_000))
 @given(st.lists(LINES | st.builds(changed, LINES, st.integers(0, 200), st.integers(0, 255)), min_size=1, max_size=3))
 @example([GOOD, GOOD.replace(b"1,", b"01,")])

@@ -52,8 +52,7 @@ class Cluster:
 
 
 @pytest.fixture
-def cluster(tmp_path, monkeypatch):
-    monkeypatch.setattr("moldau.streams.runtime.session.ONCE_IDLE_S", 0.2)  # each run ends with this wait
+def cluster(tmp_path):
     with small_broker(tmp_path / "broker") as broker:
         connection = Connection.build(f"127.0.0.1:{broker.port}", "")
         make_topic(connection.bootstrap, "in", 2)
@@ -63,7 +62,6 @@ def cluster(tmp_path, monkeypatch):
         yield found
 
 
-@pytest.mark.large
 def test_a_stored_table_replaces_the_history_of_its_topic(cluster) -> None:
     cluster.run(large(0))
     before = cluster.output("cents")
@@ -73,7 +71,6 @@ def test_a_stored_table_replaces_the_history_of_its_topic(cluster) -> None:
     assert cluster.output("cents") == [*before, ("y", None), ("x", 200), ("x", 1200)]
 
 
-@pytest.mark.large
 def test_without_the_history_nothing_changes(cluster) -> None:
     cluster.run(totals())
     cluster.expire_input()
@@ -94,7 +91,6 @@ def test_state_without_a_manifest_gets_one_unless_it_rejects_the_program(cluster
         cluster.run(totals(cents=sum("cents")))
 
 
-@pytest.mark.large
 def test_no_version_starts_after_an_interrupted_rebuild_until_one_finishes(cluster, monkeypatch) -> None:
     def crash(storage, *_) -> None:
         storage._send().commit()
@@ -168,7 +164,6 @@ def test_a_recreated_input_or_lost_offsets_stop_the_program(cluster, caplog) -> 
     assert cluster.output("cents")[-1] == ("w", 1000)
 
 
-@pytest.mark.large
 def test_after_a_recreated_input_only_commands_that_work_are_advised(cluster) -> None:
     cluster.run(totals())
     cluster.admin.delete_topic("in")
@@ -179,7 +174,6 @@ def test_after_a_recreated_input_only_commands_that_work_are_advised(cluster) ->
         assert "streams run" not in str(stop.value)
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("partitions", [1, 2])
 def test_a_view_keeps_the_partitions_of_its_input_if_it_has_as_many(cluster, partitions) -> None:
     producer, app = cluster.connection.producer({}), App("test")
@@ -193,7 +187,6 @@ def test_a_view_keeps_the_partitions_of_its_input_if_it_has_as_many(cluster, par
         assert sorted(partition for partition, _ in reader.whole_topic("v", 60)) == [0, partitions - 1]
 
 
-@pytest.mark.large
 def test_rebuilding_all_repairs_state_that_was_kept_by_mistake(cluster) -> None:
     cluster.run(large(0))
     cluster.run(large(100), OnEdit.KEEP_STATE)
@@ -201,7 +194,6 @@ def test_rebuilding_all_repairs_state_that_was_kept_by_mistake(cluster) -> None:
     assert cluster.output("cents")[-2:] == [("y", None), ("x", 200)]
 
 
-@pytest.mark.large
 def test_a_rebuild_fills_a_recreated_output(cluster) -> None:
     cluster.run(large(100))
     cluster.admin.delete_topic("out")
@@ -210,7 +202,6 @@ def test_a_rebuild_fills_a_recreated_output(cluster) -> None:
     assert cluster.output("cents") == [("x", 200), ("z", 300)]
 
 
-@pytest.mark.large
 def test_a_step_that_moves_across_a_lookup_applies_once_to_records_on_their_way(cluster) -> None:
     def doubled(*, before: bool) -> App:
         app = App("test")
@@ -225,7 +216,6 @@ def test_a_step_that_moves_across_a_lookup_applies_once_to_records_on_their_way(
     assert sorted(cluster.output("n")) == [("a", 20), ("b", 400), ("c", 40), ("d", 600)]
 
 
-@pytest.mark.large
 def test_a_created_output_is_filled_when_it_is_new_or_was_deleted(cluster, caplog) -> None:
     def program(least: int | None) -> App:
         app = App("test")

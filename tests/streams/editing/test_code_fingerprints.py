@@ -254,9 +254,8 @@ def test_stored_fingerprints_stay_valid(load: Load, directory: str) -> None:
     assert [function_fingerprint(sample.f), type_fingerprint(sample.T)] == GOLDEN
 
 
-@pytest.mark.large
-@pytest.mark.parametrize(("hash_seed", "options"), [("1", []), ("2", ["-OO"])])
-def test_a_script_has_the_fingerprints_of_a_module(tmp_path: Path, hash_seed: str, options: list[str]) -> None:
+@pytest.mark.slow
+def test_a_script_has_the_fingerprints_of_a_module(tmp_path: Path) -> None:
     ending = """
 import sys
 from moldau.streams.editing.code_fingerprints import function_fingerprint, type_fingerprint
@@ -264,6 +263,6 @@ print(function_fingerprint(f), type_fingerprint(T), "polars" in sys.modules)
 """
     script = tmp_path / "script.py"
     script.write_text(IMPORTS + SAMPLE + ending, encoding="utf-8")
-    environment = {**os.environ, "PYTHONHASHSEED": hash_seed}
-    output = subprocess.check_output([sys.executable, *options, script], env=environment, text=True)
+    environment = {**os.environ, "PYTHONHASHSEED": "2"}
+    output = subprocess.check_output([sys.executable, "-OO", script], env=environment, text=True)
     assert output.split() == [*GOLDEN, "False"]

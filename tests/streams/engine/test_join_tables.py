@@ -57,7 +57,7 @@ def as_of(versions, at):
     return next((versions[time] for time in sorted(versions) if versions[time] is not None), None)
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seed_range("join_seeds", test=6, prove=300))
 def test_a_table_join_equals_a_lookup_in_all_row_versions(seed):
     random_, kind, is_field = random.Random(seed), ["copied", "in place", "global"][seed % 3], seed % 2

@@ -62,7 +62,7 @@ def ages(driver, topic):
     return {key: record.json()["age"] for key, record in latest.items() if record.value}
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize("table", TABLES)
 def test_rows_are_retracted_by_their_own_metadata(table):
     app = App("test")
@@ -75,7 +75,7 @@ def test_rows_are_retracted_by_their_own_metadata(table):
     assert [ages(driver, team) for team in "abc"] == [{"2": 1}, {"1": 2}, {}]
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize(("table", "step"), [("topic", "group"), ("captured", "filter"), ("stored", "map_record")])
 def test_a_lookup_sees_the_metadata(table, step):
     app = App("test")

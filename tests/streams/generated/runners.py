@@ -1,11 +1,8 @@
-"""Runs a generated program in `TestDriver`, or with the command line against a broker."""
+"""Runs a generated program in `TestDriver`, or with a worker against a broker."""
 
 from __future__ import annotations
 
 import json
-import os
-import subprocess
-import sys
 import tempfile
 from collections import Counter
 from contextlib import suppress
@@ -16,8 +13,13 @@ from typing import Any, NamedTuple, Protocol
 
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
+from moldau.client.config import Connection
 from moldau.streams import App, TestDriver
+from moldau.streams.editing.editor import OnEdit
 from moldau.streams.errors import StateMismatch
+from moldau.streams.runtime.edits.edit_guard import EditPolicy
+from moldau.streams.runtime.worker import StreamWorker
+from moldau.worker.shutdown import ShutdownFlag
 from tests.streams.generated.operators import CAPTURED_TOPIC, STREAM_TOPICS, TABLE_TOPICS
 from tests.streams.generated.programs import Program
 from tests.streams.generated.scenarios import END_MS, START_MS, Event, Record, Scenario
@@ -86,7 +88,7 @@ class DriverRunner:
     def __init__(self, scenario: Scenario, directory: Path) -> None:
         self._directory, self._partitions, self._program = directory, scenario.partitions, scenario.program
         self._driver = _LaggingDriver(
-            self._load(scenario.program),
+            _load(scenario.program, directory),
             partitions=scenario.partitions,
             now_ms=START_MS + END_MS,
             strict_clock=True,
@@ -113,7 +115,7 @@ class DriverRunner:
                 self._driver.advance(timedelta(minutes=1))
 
     def rebuild(self, program: Program) -> None:
-        app = self._load(program)
+        app = _load(program, self._directory)
         # Only an edit on a stream may apply from now on. Any other must stop the program, or need no rebuild.
         has_streams = "app.stream" in self._program.text + program.text
         if has_streams or not self._starts(app):
@@ -137,16 +139,6 @@ class DriverRunner:
             return False
         return True
 
-    def _load(self, program: Program) -> App:
-        path = _write(program, self._directory)  # fingerprints read the source
-        names: dict[str, Any] = {"__name__": path.stem, "__file__": str(path)}
-        try:
-            exec(compile(program.text, path, "exec", dont_inherit=True), names)
-            names["app"].plan()
-        except ValueError as error:
-            raise Stopped(error) from error
-        return names["app"]
-
 
 class BrokerRunner:
     """Input topics have different numbers of partitions, up to that of the scenario."""
@@ -168,11 +160,11 @@ class BrokerRunner:
 
     def apply(self, event: Event) -> None:
         assert event is Event.COMMIT
-        self._run()
+        self._run(OnEdit.STOP)
 
     def rebuild(self, program: Program) -> None:
         self._program = program
-        self._run("--rebuild")
+        self._run(OnEdit.REBUILD)
 
     def read(self, topic: str) -> list[Result]:
         settings = {
@@ -198,7 +190,7 @@ class BrokerRunner:
             consumer.close()
         return results
 
-    def _run(self, *options: str) -> None:
+    def _run(self, on_edit: OnEdit) -> None:
         producer = Producer({"bootstrap.servers": self._address, "enable.idempotence": True})
         for record in self._pending:
             partition = record.key % self._partitions[record.topic]
@@ -206,22 +198,24 @@ class BrokerRunner:
                 producer.produce(record.topic, value, key, partition, timestamp=START_MS + record.time)
         assert producer.flush(60) == 0
         self._pending.clear()
-        path = _write(self._program, self._directory)
-        command = [sys.executable, "-m", "moldau", "streams", "run", f"{path.stem}:app", "--once", *options]
-        command += ["-b", self._address, "--http", "", "-X", f"state.dir={self._directory / 'state'}"]
-        environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[3])}
-        run = subprocess.run(
-            command, cwd=path.parent, env=environment, capture_output=True, text=True, timeout=300, check=False
-        )
-        if run.returncode and "cannot rebuild" in run.stderr:
-            raise Stopped(run.stderr)
-        assert run.returncode == 0, run.stdout + run.stderr
+        connection = Connection.build(self._address, "", overrides={"state.dir": str(self._directory / "state")})
+        plan = _load(self._program, self._directory).plan()
+        try:
+            StreamWorker(plan, connection, ShutdownFlag(), once=True, edits=EditPolicy(on_edit)).run()
+        except StateMismatch as error:
+            raise Stopped(error) from error
 
 
-def _write(program: Program, directory: Path) -> Path:
+def _load(program: Program, directory: Path) -> App:
     path = Path(tempfile.mkdtemp(dir=directory), "program.py")
-    path.write_text(program.text)
-    return path
+    path.write_text(program.text)  # fingerprints read the source
+    names: dict[str, Any] = {"__name__": path.stem, "__file__": str(path)}
+    try:
+        exec(compile(program.text, path, "exec", dont_inherit=True), names)
+        names["app"].plan()
+    except ValueError as error:
+        raise Stopped(error) from error
+    return names["app"]
 
 
 def _encoded(record: Record) -> list[tuple[bytes, bytes | None]]:

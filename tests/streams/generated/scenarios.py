@@ -71,7 +71,7 @@ class Scenario:
 
 
 def random_scenario(seed: int, *, on_broker: bool = False) -> Scenario:
-    """On a broker each commit starts a process, so there are few, and the test does not control the clock."""
+    """On a broker each commit starts the program, so there are few, and the test does not control the clock."""
     random = Random(seed)
     programs = [random_program(random, may_idle=random.random() < 0.15 and not on_broker)]
     for number in range(1 if on_broker else random.choice([0, 1, 1, 2, 3])):

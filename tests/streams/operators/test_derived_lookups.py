@@ -121,7 +121,6 @@ def tables_at(versions, stream, time):
     return tables
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("seed", seed_range("derived_lookups", test=1, prove=12))
 @pytest.mark.parametrize("chain", slow_after_first(CHAINS))
 def test_a_lookup_equals_the_steps_on_the_rows_of_its_time(chain, seed, monkeypatch):

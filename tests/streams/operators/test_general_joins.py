@@ -91,7 +91,7 @@ def send_streams(driver: TestDriver, seed: object) -> list[list[Row]]:
     return list(streams.values())
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize("how", KINDS)
 def test_current_rows_follow_changes_on_both_sides(how: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stored_values, "BATCH_ROWS", 5)

@@ -33,7 +33,7 @@ async def unchanged(user: User) -> User:
     return user
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "rekey",
     [

@@ -35,7 +35,7 @@ def rows(driver):
     return sorted(tuple(row.values()) for row in last.values() if row)
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["table", "global_table"])
 @pytest.mark.parametrize("emit", ["close", "update"])
 @pytest.mark.parametrize("shelves", [("old", "new"), (None, "new"), ("old", None)])

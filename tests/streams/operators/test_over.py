@@ -13,6 +13,7 @@ import pytest
 from moldau import streams
 from moldau.streams import App, Frame, StateMismatch, TestDriver, ascending, col, descending, lag, rank, running
 from moldau.streams.operators.over import candidates
+from tests.support.scale import only_in_prove
 
 SECOND, MINUTE = timedelta(seconds=1), timedelta(minutes=1)
 BY_TIME = {"order_by": streams.record_timestamp()}
@@ -89,7 +90,7 @@ def test_the_state_of_a_stream_is_bounded(columns, options):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", [0, 1, 2, *only_in_prove(3, 4, 5)])
 def test_filtering_before_the_repartition_changes_no_result(seed, monkeypatch):
     def run(rows_min):
         monkeypatch.setattr(candidates, "ROWS_MIN", rows_min)
@@ -168,7 +169,7 @@ def test_rows_within_the_grace_period_wait_for_a_later_run(rebuild):
     assert results(driver) == [(1500, 3), (2000, 4)]
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "options",
     [BY_TIME | {"grace": 5 * SECOND}, {"order_by": "price"}, {"order_by": "price", "window": streams.tumbling(MINUTE)}],

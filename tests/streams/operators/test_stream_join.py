@@ -83,7 +83,6 @@ BOUNDS = [
 ]
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("seed", slow_after_first(seed_range("join_seeds", test=4, prove=400)))
 def test_a_stream_join_equals_a_nested_loop(seed, monkeypatch):
     random_, app = random.Random(seed), App("app")

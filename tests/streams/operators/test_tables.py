@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from moldau.streams import App, TestDriver, col, count, first, sum, tumbling
-from tests.support.scale import seed_range, slow_after_first
+from tests.support.scale import seed_range
 
 
 class User(msgspec.Struct):
@@ -74,7 +74,7 @@ def test_table_joins_match_a_model_on_random_updates(seed):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", slow_after_first(seed_range("table_seeds", test=2, prove=60)))
+@pytest.mark.parametrize("seed", seed_range("table_seeds", test=1, prove=60))
 def test_joins_by_foreign_key_are_grouped_and_joined_again(seed):
     app = App("app")
     users, cities = app.table("users", value=User), app.table("cities", value=City)

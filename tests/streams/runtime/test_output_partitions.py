@@ -23,7 +23,7 @@ def test_a_topic_that_grows_while_the_program_runs_is_reported_once(caplog: pyte
         assert caplog.text.count("out has gained partitions") == warnings
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_a_start_reports_only_the_table_whose_keys_have_moved(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     app = App("test")
     rows = app.table("in")

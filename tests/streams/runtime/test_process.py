@@ -21,27 +21,16 @@ from tests.support.wire.topic_admin import make_topic
 
 PROGRAM = """
 import logging, sys
-from moldau.streams import App, count
-
-logging.basicConfig(level=logging.INFO)
-app = App("words", bootstrap_servers=sys.argv[1])
-app.stream("lines", value=str).group_by("value").aggregate("counts", n=count())
-app.run(http="127.0.0.1:0")
-print("ended")
-"""
-
-
-WINDOWS = """
-import logging, sys
 from datetime import timedelta
 from moldau.streams import App, count, tumbling
 
 logging.basicConfig(level=logging.INFO)
-app = App("words", bootstrap_servers=sys.argv[1])
+app = App("words", bootstrap_servers=sys.argv[1], settings={"heartbeat.interval.ms": "200"})
 lines = app.stream("lines", value=str)
 lines.group_by("value").aggregate("counts", n=count())
 lines.group_by_key().window(tumbling(timedelta(hours=1)), keep=timedelta(days=1)).aggregate("hourly", n=count())
 app.run(http="127.0.0.1:0")
+print("ended")
 """
 HOUR_MS = 3_600_000
 
@@ -54,8 +43,8 @@ def ask(address: str, path: str) -> Any:
         return error.code
 
 
-@pytest.mark.large
-def test_any_process_answers_for_all(tmp_path: Path) -> None:
+@pytest.mark.slow
+def test_any_process_answers_for_all_and_ends_on_sigterm(tmp_path: Path) -> None:
     words = [f"w{number}" for number in range(20)]
     with ExitStack() as stack:
         broker = stack.enter_context(small_broker(tmp_path / "data"))
@@ -66,11 +55,11 @@ def test_any_process_answers_for_all(tmp_path: Path) -> None:
             for _ in range(number + 1):
                 producer.produce("lines", word, word, timestamp=HOUR_MS * 1000)
         assert producer.flush(30) == 0
-        addresses = []
-        for _ in range(2):
-            process = subprocess.Popen([sys.executable, "-c", WINDOWS, bootstrap], stderr=subprocess.PIPE, text=True)
-            stack.callback(process.communicate, timeout=60)
-            stack.callback(process.terminate)
+        command, addresses, pipe = [sys.executable, "-c", PROGRAM, bootstrap], [], subprocess.PIPE
+        processes = [stack.enter_context(subprocess.Popen(command, stdout=pipe, stderr=pipe, text=True)) for _ in "ab"]
+        for process in processes:
+            stack.callback(process.kill)
+        for process in processes:
             assert process.stderr is not None
             while not (found := re.search(r"answers queries at (http://\S+)", process.stderr.readline())):
                 assert process.poll() is None
@@ -89,35 +78,18 @@ def test_any_process_answers_for_all(tmp_path: Path) -> None:
             return [first["rows"], [row["key"] for row in hourly["rows"]], numbers]
 
         wait_until(
-            lambda: all(answers(address) == expected for address in addresses) and all(map(has_some, addresses)),
+            lambda: all(map(has_some, addresses)) and all(answers(address) == expected for address in addresses),
             state=lambda: [answers(address) for address in addresses],
             timeout_s=100,
         )
         assert [ask(address, "tables/counts/none") for address in addresses] == [404, 404]
+        assert ask(addresses[0], "")["app"] == "words"
+        for process in processes:
+            process.terminate()
+        assert [(each.communicate(timeout=60)[0], each.returncode) for each in processes] == [("ended\n", 0)] * 2
 
 
 def has_some(address: str) -> bool:
     """Whether a process has a part of the partitions, and not all."""
     share = ask(address, "shares/counts")
-    return 0 < len(share["partitions"]) < 4
-
-
-@pytest.mark.slow
-def test_a_program_serves_its_status_and_ends_on_sigterm(tmp_path: Path) -> None:
-    with small_broker(tmp_path / "data") as broker:
-        make_topic(f"127.0.0.1:{broker.port}", "lines", 1)
-        command = [sys.executable, "-c", PROGRAM, f"127.0.0.1:{broker.port}"]
-        process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
-        assert process.stderr is not None
-        found = None
-        while found is None:
-            line = process.stderr.readline()
-            assert line, "the program ended"
-            found = re.search(r"answers queries at (http://\S+)", line)
-        while "partitions of" not in process.stderr.readline():
-            pass
-        with urllib.request.urlopen(found.group(1), timeout=30) as answer:
-            assert json.load(answer)["app"] == "words"
-        process.terminate()
-        output, _ = process.communicate(timeout=60)
-        assert (process.returncode, output) == (0, "ended\n")
+    return isinstance(share, dict) and 0 < len(share["partitions"]) < 4

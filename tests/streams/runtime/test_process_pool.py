@@ -1,12 +1,14 @@
-"""`moldau streams run --processes`: one address, a restarted child, `--once`, a failure, and no orphans."""
+"""`moldau streams run --processes`: one address, a restarted child, a failure, and `--once`."""
 
 from __future__ import annotations
 
+import json
 import os
 import signal
 import subprocess
 import sys
 import urllib.error
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -14,14 +16,17 @@ from typing import Any
 import pytest
 from confluent_kafka import Producer
 
+from moldau.cli.main import run
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from tests.streams.brokers import small_broker
 from tests.streams.runtime.test_process import ask
-from tests.support import requirements
+from tests.support.apps.connect_cluster import committed_values
 from tests.support.brokers.ports import free_port
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
+
+pytestmark = pytest.mark.slow
 
 PROGRAM = """
 import os, sys
@@ -35,71 +40,81 @@ def checked(word: str) -> str:
 if "stream_child" in sys.argv[0]:
     with open("children", "a") as file:
         print(os.getpid(), file=file)
-app = App("words", settings={"state.dir": "state"})
-app.stream("lines", value=str).map(checked).group_by("value").aggregate("counts", n=count())
+app = App("words", settings={"state.dir": "state", "heartbeat.interval.ms": "200"})
+app.stream("lines", value=str).map(checked).group_by("value").aggregate("counts", n=count()).to("counts")
 """
+WORDS = [f"w{number}" for number in range(10)] * 4
 
 
-def is_alive(pid: int) -> bool:
-    listed = subprocess.run(
-        [requirements.need("ps"), "-o", "stat=", "-p", str(pid)], capture_output=True, text=True, check=False
-    )
-    return listed.stdout.strip()[:1] not in ("", "Z")
-
-
-@pytest.mark.large
-def test_two_processes_share_the_work_one_status_and_one_exit(tmp_path: Path) -> None:
-    (tmp_path / "words.py").write_text(PROGRAM)
+@pytest.fixture
+def address(tmp_path: Path) -> Iterator[str]:
+    (tmp_path / "pooled_words.py").write_text(PROGRAM)
     with small_broker(tmp_path / "broker") as broker:
-        address, http = f"127.0.0.1:{broker.port}", f"127.0.0.1:{free_port()}"
+        address = f"127.0.0.1:{broker.port}"
         make_topic(address, "lines", 4)
-        command = [sys.executable, "-m", "moldau", "streams", "run", "words:app", "-b", address, "--http", http]
-        command += ["--processes", "2"]
-        producer = Producer({"bootstrap.servers": address})
+        make_topic(address, "counts", 1)
+        produce(address, WORDS)
+        yield address
 
-        def produce(words: list[str]) -> None:
-            for number, word in enumerate(words):
-                producer.produce("lines", word, partition=number % 4)
-            assert producer.flush(30) == 0
 
-        def get(path: str) -> dict[str, Any]:
-            with suppress(urllib.error.URLError):
-                if isinstance(found := ask(f"http://{http}", path), dict):
-                    return found
-            return {}
+def produce(address: str, words: list[str]) -> None:
+    producer = Producer({"bootstrap.servers": address})
+    for number, word in enumerate(words):
+        producer.produce("lines", word, partition=number % 4)
+    assert producer.flush(30) == 0
 
-        def child() -> int:
-            return int((tmp_path / "children").read_text().split()[-1])
 
-        def is_shared() -> bool:
-            members = Admin(Connection.build(address, "")).group("words").members
-            return [len(each.assignment) for each in members] == [2, 2]
+def arguments(address: str, http: str) -> list[str]:
+    return ["streams", "run", "pooled_words:app", "-b", address, "--http", http, "--processes", "2"]
 
-        def counts() -> list[int]:
-            return [row["n"] for row in get("/tables/counts?start=w1&stop=w9").get("rows", ())]
 
-        words = [f"w{number}" for number in range(10)] * 4
-        produce(words)
-        assert subprocess.run([*command, "--once"], cwd=tmp_path, timeout=100, check=False).returncode == 0
-        assert not is_alive(child())
-        process = subprocess.Popen(command, cwd=tmp_path)
+def last_child(directory: Path) -> int:
+    return int((directory / "children").read_text().split()[-1])
+
+
+def test_two_processes_share_the_work_one_status_and_one_exit(address: str, tmp_path: Path) -> None:
+    http, admin = f"127.0.0.1:{free_port()}", Admin(Connection.build(address, ""))
+
+    def get(path: str) -> dict[str, Any]:
+        with suppress(urllib.error.URLError):
+            if isinstance(found := ask(f"http://{http}", path), dict):
+                return found
+        return {}
+
+    def is_shared() -> bool:
+        is_running = get("/status").get("state") == "running"
+        return is_running and [len(member.assignment) for member in admin.group("words").members] == [2, 2]
+
+    def counts() -> list[int]:
+        return [row["n"] for row in get("/tables/counts?start=w1&stop=w9").get("rows", ())]
+
+    command = [sys.executable, "-m", "moldau", *arguments(address, http)]
+    with subprocess.Popen(command, cwd=tmp_path, stderr=subprocess.PIPE, text=True) as process:
         try:
-            wait_until(lambda: get("/status").get("state") == "running" and is_shared() and counts() == [4] * 8)
-            produce(words)
-            wait_until(lambda: get("/status")["records_in"].get("lines") == 40 and counts() == [8] * 8)
+            wait_until(lambda: is_shared() and counts() == [4] * 8)
+            produce(address, WORDS)
+            wait_until(lambda: get("/status")["records_in"].get("lines") == 80 and counts() == [8] * 8)
             assert get("/status")["steps"][0]["watermark"] > 0
-            os.kill(killed := child(), signal.SIGKILL)
-            produce(words)
-            wait_until(lambda: child() != killed and counts() == [12] * 8)
-        finally:
-            process.kill()
-            process.wait()
-        wait_until(lambda: not is_alive(child()))
-        process = subprocess.Popen(command, cwd=tmp_path, stderr=subprocess.PIPE, text=True)
-        try:
-            wait_until(lambda: get("/status").get("state") == "running" and is_shared())
-            produce(["bad"] * 4)
+            os.kill(killed := last_child(tmp_path), signal.SIGKILL)
+            produce(address, WORDS)
+            wait_until(lambda: last_child(tmp_path) != killed and is_shared() and counts() == [12] * 8)
+            produce(address, ["bad"] * 4)
             assert "a bad word" in process.communicate(timeout=60)[1]
             assert process.returncode == 1
         finally:
             process.kill()
+
+
+def test_once_ends_all_processes_when_all_records_are_counted(
+    address: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    for tuning in ("keep_freed_memory", "reduce_gc_frequency"):  # they would outlast the test
+        monkeypatch.setattr(f"moldau.streams.runtime.process.{tuning}", lambda: None)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.syspath_prepend(tmp_path)
+    assert run([*arguments(address, ""), "--once"]) == 0
+    assert "records read 40 (lines: 40)" in capsys.readouterr().err
+    rows = [json.loads(value) for value in committed_values(Connection.build(address, ""), "counts")]
+    assert {row["value"] for row in rows if row["n"] == 4} == set(WORDS)
+    with pytest.raises(ProcessLookupError):
+        os.kill(last_child(tmp_path), 0)

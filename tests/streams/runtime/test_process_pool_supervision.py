@@ -2,16 +2,23 @@
 
 from __future__ import annotations
 
+import multiprocessing
+import os
 from contextlib import closing
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
+from moldau.client.config import Connection
+from moldau.client.pipeline.reports import ProgramReport
 from moldau.streams.errors import ProcessFailed
 from moldau.streams.runtime import process_pool
-from moldau.streams.runtime.process_pool import ProcessPool
+from moldau.streams.runtime.process_pool import ChildReport, ChildSpec, ParentLink, ProcessPool
+from moldau.worker.listener import ListenerSecurity
 from moldau.worker.shutdown import ShutdownFlag
+from tests.support.waiting import wait_until
 
 
 def run(script: str, done: Path | None = None) -> ProcessPool:
@@ -34,3 +41,16 @@ def test_a_child_that_fails_while_it_stops_fails_the_program(tmp_path: Path) -> 
     started = tmp_path / "started"
     with pytest.raises(ProcessFailed, match="exited with code 3"):
         run(f"trap 'exit 3' TERM; : > {started}; while :; do sleep 0.05; done", started).check()
+
+
+def test_a_child_stops_when_its_parent_is_gone(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("signal.alarm", alarm := Mock())
+    parent, child = multiprocessing.Pipe()
+    with parent, child:
+        parent.send(ChildSpec(Connection("", {}), "", ListenerSecurity(), False, {}))
+        link, stopping = ParentLink(os.dup(child.fileno())), ShutdownFlag()
+        link.start(lambda: ChildReport(ProgramReport("words")), stopping)
+        assert parent.recv().report.name == "words"
+        assert not stopping.is_requested
+    wait_until(lambda: alarm.called)  # it ends a child whose function hangs
+    assert stopping.is_requested

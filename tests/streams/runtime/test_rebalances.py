@@ -26,6 +26,7 @@ from moldau.worker.shutdown import ShutdownFlag
 from tests.streams.brokers import small_broker
 from tests.support.brokers.threaded_broker import SMALL_INTERNAL_TOPICS, ThreadedBroker
 from tests.support.peer import ApacheKafka
+from tests.support.scale import proving
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic, wait_until_served
 
@@ -81,7 +82,7 @@ def produce(address: str) -> None:
     assert producer.flush(30) == 0
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize("strategy", ["range", "cooperative-sticky"])
 def test_tasks_that_stay_continue_even_if_a_commit_meets_a_new_generation(
     strategy: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -117,7 +118,7 @@ def test_tasks_that_stay_continue_even_if_a_commit_meets_a_new_generation(
             assert all(first.tasks[place] is before[place] for place in kept)
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize("missed", ["its expiry", "a generation"])
 def test_a_member_that_missed_something_during_a_rebalance_keeps_no_task(
     missed: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -165,7 +166,7 @@ def test_a_commit_has_the_offsets_of_paused_partitions(tmp_path: Path, monkeypat
     assert sent[0] == {"words", "test-counts-repartition"}
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize("by_key", [False, True])
 def test_added_partitions_never_split_a_count(by_key: bool, tmp_path: Path) -> None:
     with small_broker(tmp_path) as broker:
@@ -188,7 +189,7 @@ def test_added_partitions_never_split_a_count(by_key: bool, tmp_path: Path) -> N
                 assert [row["n"] for row in program.app.view("counts").rows()] == [10] * 20
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(
     "kind",
@@ -216,7 +217,7 @@ def test_a_joining_process_takes_only_its_share_of_all_topics(
             producer.produce("lengths", str(number), f"w{number}")
         assert producer.flush(30) == 0
         programs: list[Running] = []
-        for size in (1, 2, 3):
+        for size in (1, 2, 3) if proving() else (1, 2):
             before = [each.tasks for each in programs]
             programs.append(stack.enter_context(running(connection, joins=True)))
             produce(broker.bootstrap)

@@ -55,7 +55,7 @@ def run(
         return found
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_rejected_writes_go_to_the_dead_letters(tmp_path: Path) -> None:
     app = App("test")
     app.stream("in", value=Row, timestamp="at", dead_letters="dead").map(lambda row: "x" * row.size, value=str).to(
@@ -68,7 +68,7 @@ def test_rejected_writes_go_to_the_dead_letters(tmp_path: Path) -> None:
     assert ["message.max.bytes" in str(letter.headers) for letter in found["dead"]] == [False, True]
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize("bad", [Row(50, size=2), Row(1 << 45)], ids=["by the client", "by the broker"])
 def test_the_records_around_a_rejected_one_in_a_bulk_write_are_written_once(tmp_path: Path, bad: Row) -> None:
     app = App("test")

@@ -99,7 +99,6 @@ def counting() -> App:
     return app
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("is_restarted", [False, True])
 def test_a_running_program_drops_state_that_includes_lost_records(node: Node, is_restarted: bool) -> None:
     with ExitStack() as program:
@@ -118,7 +117,6 @@ def test_a_running_program_drops_state_that_includes_lost_records(node: Node, is
         assert node.results() == [1]
 
 
-@pytest.mark.large
 def test_a_running_program_drops_lost_state_although_the_log_has_grown_again(node: Node) -> None:
     with node.running(counting()) as worker:
         node.back_up()
@@ -158,7 +156,6 @@ def titles() -> App:
     return app
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("new_keys", [[b"a"], [b"a", b"b"]], ids=["to its offset", "past its offset"])
 def test_a_global_table_drops_lost_rows_although_the_log_has_grown_again(node: Node, new_keys: list[bytes]) -> None:
     with node.running(titles()) as worker:
@@ -184,7 +181,6 @@ def test_a_restart_of_the_node_keeps_a_global_table(node: Node, monkeypatch: pyt
         assert worker.session is first_session
 
 
-@pytest.mark.large
 def test_a_global_table_drops_lost_rows(node: Node) -> None:
     node.back_up()
     produce_form.send(node.connection, "other", b"a", b'{"title": "lost"}', [])
@@ -212,7 +208,6 @@ def test_a_committed_offset_after_the_log_end_does_not_restart_the_program(node:
         assert worker.session is first_session
 
 
-@pytest.mark.large
 def test_a_snapshot_from_the_lost_part_of_a_changelog_is_not_used(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -104,7 +104,7 @@ def test_a_time_is_resolved_at_the_first_start_only(cluster: Cluster) -> None:
         assert stored_start_offsets(cluster.admin, "test") == {("in", 0): 1, ("older", 0): 2}
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_latest_skips_nothing_of_tables_restarts_and_new_partitions(cluster: Cluster) -> None:
     app = copying("in", "both")
     app.table("both").to("rows")

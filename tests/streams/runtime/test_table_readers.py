@@ -25,7 +25,7 @@ def program():
     return app
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_each_record_gets_the_row_that_was_written_just_before_it(tmp_path):
     with small_broker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"

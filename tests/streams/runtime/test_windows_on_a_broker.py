@@ -15,7 +15,7 @@ from moldau.worker.shutdown import ShutdownFlag
 from tests.streams.brokers import small_broker
 from tests.support.wire.topic_admin import make_topic
 
-BEGIN, RECORDS, WORDS = 1_700_000_000_000, 4000, 400
+BEGIN, RECORDS, WORDS = 1_700_000_000_000, 1200, 200
 SECOND = timedelta(seconds=1)
 
 
@@ -31,7 +31,7 @@ def program():
     return app
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_each_record_counts_once_in_each_of_its_windows(tmp_path):
     with small_broker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"

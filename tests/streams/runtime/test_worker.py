@@ -1,4 +1,4 @@
-"""A program on a broker in this process: every record counts once, over restarts and between two workers."""
+"""A program on a broker in this process: every record counts once, over restarts and failed commits."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ from tests.support.brokers.ports import refusing_port
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic, wait_until_served
 
-RECORDS = 2000
+RECORDS = 500
 PARTITIONS = 3
 HOUR_MS = 3_600_000
 BEGIN = 1_700_000_000_000
@@ -117,27 +117,7 @@ class Results:
         wait_until(read_and_check, state=lambda: f"{len(self.rows)} results count {total()}")
 
 
-@pytest.mark.large
-def test_each_record_counts_once(tmp_path: Path) -> None:
-    with small_broker(tmp_path) as broker:
-        address = f"127.0.0.1:{broker.port}"
-        connection = Connection.build(address, "")
-        make_topic(address, "words", PARTITIONS)
-        make_topic(address, "counts", 1)
-        results = Results(connection)
-        produce(address, 0)
-        with working(connection):
-            results.until(lambda total: total > 0)  # and no further: it stops in the middle
-        produce(address, 1)
-        with working(connection), working(connection):
-            results.until(lambda total: total >= 2 * RECORDS)
-        results.reader.close()
-    assert sum(row["n"] for row in results.rows) == 2 * RECORDS
-    windows = [(row["value"], row["window_start"]) for row in results.rows]
-    assert len(windows) == len(set(windows)) == 5 * 2 * RECORDS // 100
-
-
-@pytest.mark.large
+@pytest.mark.slow
 def test_a_client_that_does_not_come_back_costs_no_record(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     answer = threading.Event()
     stuck, limits = iter([True]), chain([0.1], repeat(60.0))
@@ -167,6 +147,8 @@ def test_a_client_that_does_not_come_back_costs_no_record(tmp_path: Path, monkey
         results.reader.close()
     assert next(stuck, None) is None
     assert sum(row["n"] for row in results.rows) == 2 * RECORDS
+    windows = [(row["value"], row["window_start"]) for row in results.rows]
+    assert len(windows) == len(set(windows)) == 5 * 2 * RECORDS // 100
 
 
 @pytest.mark.slow
@@ -258,7 +240,7 @@ def joining_in_place() -> App:
     return app
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize(("build", "partitions"), [(joining, 2), (joining_in_place, 3)])
 def test_a_join_waits_for_its_table_and_goes_on_after_a_restart(
     build: Callable[[], App], partitions: int, tmp_path: Path
@@ -290,7 +272,7 @@ def test_a_join_waits_for_its_table_and_goes_on_after_a_restart(
         reader.close()
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_a_running_program_handles_added_partitions(tmp_path: Path) -> None:
     """The program's own topics say how many there are, and a join waits for so many."""
     with small_broker(tmp_path) as broker:

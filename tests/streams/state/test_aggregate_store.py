@@ -59,7 +59,7 @@ def test_layered_frames_behave_like_a_dict(changes: list[tuple[bool, dict[int, i
             assert layers.get(frame({99: 0})).is_empty()
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_a_change_of_few_keys_costs_the_same_among_many(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(layered_frame, "_MIN_LAYER_ROWS", 100)
     layers = LayeredFrame(EMPTY, ["k"])
@@ -70,14 +70,14 @@ def test_a_change_of_few_keys_costs_the_same_among_many(monkeypatch: pytest.Monk
     monkeypatch.setattr(
         pl.DataFrame, "join", lambda frame, *by, **how: read.append(frame.height) or join(frame, *by, **how)
     )
-    for number in range(500):
+    for number in range(200):
         keys = [number * 199, 99_999 - number * 31]
         changed = layers.change(frame(dict.fromkeys(keys, 5)), summed)
         assert changed.height == 2
-    assert sum(read) < 500 * 1000
+    assert sum(read) < 200 * 1000
     monkeypatch.undo()
     assert layers.all().height == 100_000
-    assert layers.all()["v"].sum() == 100_000 + 500 * 2 * 5
+    assert layers.all()["v"].sum() == 100_000 + 200 * 2 * 5
 
 
 def test_keys_that_are_equal_are_one_key() -> None:

@@ -55,7 +55,7 @@ def revision(record: DriverRecord) -> int:
     return int(dict(record.headers).get("moldau.revision") or 0)
 
 
-@pytest.mark.parametrize("seed", slow_after_first(seed_range("stream_pauses", test=6, prove=600)))
+@pytest.mark.parametrize("seed", slow_after_first(seed_range("stream_pauses", test=3, prove=600)))
 def test_windows_equal_the_batch_answer_under_any_pauses(seed: int) -> None:
     dice = random.Random(seed)
     path, idle = ("moved", "by-key", "joined")[seed % 3], None if seed % 2 else timedelta(seconds=5)

@@ -22,7 +22,7 @@ def shops(app):
     return app.stream("sales", value=Sale).group_by("shop")
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seed_range("row_expiry", test=2, prove=100))
 def test_rows_expire_as_in_a_model_also_for_later_steps(seed, monkeypatch):
     is_prompt = seed % 4 < 2

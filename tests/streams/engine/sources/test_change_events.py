@@ -82,7 +82,7 @@ def test_an_unchanged_value_that_the_table_lacks_stops_the_program(harbour: Harb
         harbour.send(3, "u", 2, town="c", notes=UNCHANGED)
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize("is_ahead", [True, False])
 @pytest.mark.parametrize("is_marked", [True, False])
 def test_a_truncate_removes_earlier_rows_of_all_partitions(harbour: Harbour, is_ahead: bool, is_marked: bool) -> None:
@@ -311,7 +311,7 @@ def history(random: Random) -> tuple[list[tuple[Any, ...]], dict[int, str]]:
     return events, rows
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.prove) for seed in range(1, 15))])
 @pytest.mark.parametrize("use", ["output", "lookup", "global"])
 def test_the_order_among_partitions_does_not_change_the_rows(use: str, seed: int) -> None:

@@ -1,0 +1,19 @@
+"""Fixtures for all tests of stream programs."""
+
+import gc
+
+import pytest
+
+from moldau.streams.runtime import session
+
+
+@pytest.fixture(autouse=True)
+def _collect_earlier_clients() -> None:
+    """Free the producers of earlier tests' workers. In reference cycles, they would keep reconnecting for minutes."""
+    gc.collect(1)
+
+
+@pytest.fixture(autouse=True)
+def _end_once_sooner(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Shorten the idle time with which each run with `once` ends. The program polls its broker meanwhile."""
+    monkeypatch.setattr(session, "ONCE_IDLE_S", 0.2)
