@@ -115,7 +115,7 @@ CLIENTS: dict[str, Foreign] = {
 
 
 # Slow to build and rarely needed: only `make prove` and `make bench` build them. Their tests are marked `prove`.
-RARELY_NEEDED = {"rskafka", "kafka-connect", "schema-go", "schema-node"}
+RARELY_NEEDED = {"rskafka"}
 
 
 def home(client: Foreign) -> Path:

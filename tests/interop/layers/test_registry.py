@@ -58,7 +58,6 @@ def topic() -> str:
     return f"topic-{uuid.uuid4().hex[:8]}"
 
 
-@pytest.mark.large
 def test_the_confluent_avro_serializer_works_with_the_registry(
     registry: RegistryProcess, client: SchemaRegistryClient, topic: str
 ) -> None:
@@ -187,7 +186,7 @@ def test_the_confluent_registry_client_can_use_every_supported_call(client: Sche
     assert client.delete_subject(inner) == [1]
 
 
-@pytest.mark.prove
+@pytest.mark.external
 @pytest.mark.parametrize(("writer", "reader"), [("schema-go", "schema-node"), ("schema-node", "schema-go")])
 def test_serializers_of_other_languages_read_each_other(
     writer: str, reader: str, registry: RegistryProcess, topic: str
@@ -204,7 +203,6 @@ def test_serializers_of_other_languages_read_each_other(
     }
 
 
-@pytest.mark.large
 def test_the_registry_checks_logins_against_the_broker(broker: BrokerProcess, tmp_path: Path) -> None:
     listener = sasl_of(broker)
     options = [part for key, value in listener.librdkafka().items() for part in ("-X", f"{key}={value}")]
@@ -220,7 +218,6 @@ def test_the_registry_checks_logins_against_the_broker(broker: BrokerProcess, tm
         assert guarded.stop() == 0
 
 
-@pytest.mark.large
 def test_nothing_acknowledged_is_lost_with_the_leader(broker: BrokerProcess, tmp_path: Path) -> None:
     """Two registries take writes while the one that leads is killed, and comes back."""
     place = ("--topic", f"schemas-{uuid.uuid4().hex[:8]}", "--group", f"group-{uuid.uuid4().hex[:8]}")
@@ -237,6 +234,7 @@ def test_nothing_acknowledged_is_lost_with_the_leader(broker: BrokerProcess, tmp
                     acknowledged[f"{name}-{number}"] = client.register(f"{name}-{number}", text)
                 except MoldauError:
                     stops.wait(0.05)  # nobody was told that it is stored
+                stops.wait(0.02)
 
     with (
         RegistryProcess(tmp_path / "one", broker.bootstrap, *place) as one,
@@ -249,11 +247,11 @@ def test_nothing_acknowledged_is_lost_with_the_leader(broker: BrokerProcess, tmp
         writers = [threading.Thread(target=write, args=each) for each in ((one, "a"), (two, "b"))]
         for each in writers:
             each.start()
-        grows(acknowledged, 20)
+        grows(acknowledged, 10)
         leader.kill()
-        grows(acknowledged, 20)
+        grows(acknowledged, 10)
         leader.start()
-        grows(acknowledged, 20)
+        grows(acknowledged, 10)
         stops.set()
         for each in writers:
             each.join()

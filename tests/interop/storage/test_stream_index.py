@@ -46,7 +46,6 @@ def continue_streams(broker: BrokerProcess, topic: Topic, version: int) -> None:
         assert rejected.error_message == "MOLDAU_VERSION_CONFLICT expected=0 actual=1"
 
 
-@pytest.mark.large
 def test_the_index_follows_a_move_and_is_part_of_a_backup(tmp_path: Path) -> None:
     roots = [tmp_path / "data", tmp_path / "more"]
     with ThreadedBroker(tmp_path, {"log.dirs": ",".join(map(str, roots))}) as broker:
@@ -73,20 +72,17 @@ def test_the_index_follows_a_move_and_is_part_of_a_backup(tmp_path: Path) -> Non
     assert " 1002 records replayed" in restored.log_path.read_text()
 
 
-@pytest.mark.prove
 def test_an_earlier_release_takes_turns_on_a_directory(tmp_path: Path) -> None:
-    broker, earlier = MoldauBroker(tmp_path), source_of("e7dcdba1", tmp_path)
-    broker.source = earlier
-    with broker:
-        topic = filled(broker)
-    for version, source in enumerate([None, earlier, None], 2):
-        broker.source = source
+    earlier = MoldauBroker(tmp_path)
+    earlier.source, current = source_of("e7dcdba1", tmp_path), ThreadedBroker.like(earlier)
+    with earlier:
+        topic = filled(earlier)
+    for version, broker in enumerate([current, earlier, current], 2):
         with broker:
             continue_streams(broker, topic, version)
-            wait_until(lambda: bool(runs(broker.data_dir, topic)), "a run is written")
+            wait_until(lambda: bool(runs(earlier.data_dir, topic)), "a run is written")
 
 
-@pytest.mark.prove
 @pytest.mark.external
 def test_apache_kafka_takes_a_turn_on_a_directory(tmp_path: Path) -> None:
     requirements.need_peer()

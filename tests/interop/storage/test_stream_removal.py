@@ -21,8 +21,10 @@ from tests.support import requirements
 from tests.support.brokers.cluster import Cluster
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.process import BrokerProcess
+from tests.support.brokers.threaded_broker import ThreadedCluster
 from tests.support.log.versioned_batches import versioned_batch
 from tests.support.peer import ApacheKafka
+from tests.support.scale import only_in_prove
 from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 from tests.support.wire.simple_requests import Topic, produce
@@ -78,9 +80,11 @@ def consumed(broker: BrokerProcess) -> list[tuple[object, object]]:
         consumer.close()
 
 
-@pytest.mark.prove
-def test_every_replica_removes_deleted_events_and_remembers_trimmed_streams(tmp_path: Path) -> None:
-    with Cluster(tmp_path, SETTINGS) as cluster:
+@pytest.mark.parametrize("kind", [ThreadedCluster, *only_in_prove(Cluster)])  # only processes can be killed
+def test_every_replica_removes_deleted_events_and_remembers_trimmed_streams(
+    tmp_path: Path, kind: type[Cluster]
+) -> None:
+    with kind(tmp_path, SETTINGS) as cluster:
         create(cluster.nodes[1], replicas=3)
         leader = cluster.leader(TOPIC.name)
         late = next(node for node in cluster.nodes.values() if node is not leader)
