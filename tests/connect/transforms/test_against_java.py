@@ -24,6 +24,7 @@ from moldau.connect.transforms.registry import PREDICATES, TRANSFORMS, build_ste
 from moldau.connect.transforms.step import Step
 from tests.support import peer
 from tests.support.apps import debezium
+from tests.support.apps.debezium_recordings import record_if_asked, recorded
 from tests.support.apps.transform_cases import KAFKA, Case, debezium_case, kafka_case
 from tests.support.requirements import need_peer, unavailable
 
@@ -141,10 +142,10 @@ def difference(step: Step, given: dict[str, Any], java: Any) -> str | None:
     return None
 
 
-def compare(cases: list[Case], *more_jars: Path) -> None:
+def compare(cases: list[Case], results_in_java: list[Any]) -> None:
     differences: dict[str, list[str]] = {}
     transformed: Counter[str] = Counter()
-    for case, results in zip(cases, in_java(cases, *more_jars), strict=True):
+    for case, results in zip(cases, results_in_java, strict=True):
         found: list[str] = []
         try:
             step = step_of(case)
@@ -177,7 +178,8 @@ def test_transforms_and_predicates_equal_those_of_kafka_connect(seed: int, round
     random = Random(seed)
     names = [each.alias for each in (*TRANSFORMS, *PREDICATES) if each.name.startswith(KAFKA)]
     assert len(names) == 29
-    compare([kafka_case(random, name) for name in names for _ in range(rounds)])
+    cases = [kafka_case(random, name) for name in names for _ in range(rounds)]
+    compare(cases, in_java(cases))
 
 
 @pytest.mark.prove
@@ -188,4 +190,12 @@ def test_transforms_equal_those_of_debezium() -> None:
     random = Random(3)
     names = [each.name for each in TRANSFORMS if each.name.startswith("io.debezium.")]
     names.remove("io.debezium.transforms.UnwrapFromEnvelope")  # Debezium no longer has it
-    compare([debezium_case(random, name) for name in names for _ in range(150)], debezium.folder("postgres"))
+    cases = [debezium_case(random, name) for name in names for _ in range(150)]
+    results = in_java(cases, debezium.folder("postgres"))
+    record_if_asked("transforms", [cases[::6], results[::6]])
+    compare(cases, results)
+
+
+@pytest.mark.slow
+def test_transforms_equal_those_recorded_from_debezium() -> None:
+    compare(*recorded("transforms"))

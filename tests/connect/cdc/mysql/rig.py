@@ -13,8 +13,6 @@ from tests.support.apps.mariadb import MariaDB
 from tests.support.apps.mysql import MySQL
 from tests.support.waiting import wait_until
 
-PARTITION = {"server": "db"}
-
 
 def settings_for(server: MariaDB) -> dict[str, str]:
     return {
@@ -42,7 +40,7 @@ class Rig:
         self.source = (MySqlSource if isinstance(self.server, MySQL) else MariaDbSource)("test", self.settings)
         self.source.once = once
         try:
-            self.source.start(Positions([(PARTITION, self.position)]))
+            self.source.start(Positions([({"server": self.settings["topic.prefix"]}, self.position)]))
             yield self.source
         finally:
             self.source.stop()

@@ -1,24 +1,28 @@
-"""Our records beside those of a live Debezium, for the same rows and changes; and taking over its offset."""
+"""For the same changes, our records equal those of Debezium, live or recorded, and we continue from its offsets."""
 
 from __future__ import annotations
 
 import json
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
+from unittest.mock import ANY
 
 import pytest
 
 from tests.connect.cdc.mysql import every_type
 from tests.connect.cdc.mysql.rig import Rig, settings_for
+from tests.connect.converters.captured import converters, encoded
 from tests.support.apps.debezium import Debezium
+from tests.support.apps.debezium_recordings import assert_equal_records, record_if_asked, recorded, repeatable
 from tests.support.apps.mysql import MySQL
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
 
-pytestmark = [pytest.mark.prove, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.external, pytest.mark.timeout(900)]
 
 VARIANTS = {
     "default": {"provide.transaction.metadata": "true"},
@@ -30,6 +34,8 @@ VARIANTS = {
         "column.exclude.list": r".*\.c_time\d?",  # Kafka Connect's Time holds only times of day
     },
 }
+ITEMS = "CREATE TABLE items (id INT PRIMARY KEY)"
+REPLACES_NULLS = {"value.converter.replace.null.with.default": "true"}  # Kafka Connect's default
 CHANGES = [
     "UPDATE every_type SET c_int = 9 WHERE id = 11",
     "UPDATE every_type SET id = 20 WHERE id = 12",
@@ -72,22 +78,41 @@ def run_once(directory: Path, bootstrap: str, connectors: list[dict[str, Any]]) 
     assert done.returncode == 0, done.stdout + done.stderr
 
 
-def comparable(debezium: Debezium, prefix: str, topic: str, count: int) -> list[dict[str, Any]]:
-    """Each message by the paths of its fields, without the prefix and what depends on the time of reading."""
-    found = []
-    for message in debezium.read(f"{prefix}.{topic}", count):
-        texts = [(each or b"null").decode().replace(prefix, "PREFIX") for each in (message.key(), message.value())]
-        key, value = map(json.loads, texts)
-        headers = {name: each.replace(prefix.encode(), b"PREFIX") for name, each in message.headers() or ()}
-        headers.pop("__debezium.context.runId", None)
-        headers = {name: content for name, content in headers.items() if not name.startswith("moldau.")}  # additions
-        if value is not None:
-            payload, times = value["payload"], dict.fromkeys(("ts_ms", "ts_us", "ts_ns"))
-            payload |= times
-            if "source" in payload:
-                payload["source"] |= {"version": None, **(times if payload["op"] in "rt" else {})}
-        found.append(dict(_paths("", {"key": key, "value": value, "headers": headers})))
-    return found
+def fields(prefix: str, key: bytes | None, value: bytes | None, headers: Sequence[tuple[str, Any]]) -> dict[str, Any]:
+    """Return a record by the paths of its fields, without the prefix and what depends on the time of reading."""
+    record = {
+        side: json.loads((content or b"null").decode().replace(prefix, "PREFIX"))
+        for side, content in (("key", key), ("value", value))
+    }
+    record["headers"] = {
+        name: content.replace(prefix.encode(), b"PREFIX")
+        for name, content in headers
+        if name != "__debezium.context.runId" and not name.startswith("moldau.")  # ours are additions
+    }
+    if value is not None:
+        payload, times = record["value"]["payload"], dict.fromkeys(("ts_ms", "ts_us", "ts_ns"))
+        payload |= times
+        if "source" in payload:
+            payload["source"] |= {"version": None, **(times if payload["op"] in "rt" else {})}
+    return dict(_paths("", record))
+
+
+def read(debezium: Debezium, prefix: str, variant: str) -> dict[str, list[dict[str, Any]]]:
+    counts = {"shop.every_type": 15} | ({"transaction": 8} if variant == "default" else {})
+    return {
+        topic: [
+            fields(prefix, m.key(), m.value(), m.headers() or ()) for m in debezium.read(f"{prefix}.{topic}", count)
+        ]
+        for topic, count in counts.items()
+    }
+
+
+def columns_of(rig: Rig) -> Any:
+    return every_type.of_mysql(rig.server.version) if isinstance(rig.server, MySQL) else every_type.MARIADB
+
+
+def recording_of(rig: Rig, variant: str) -> str:
+    return f"mysql-{rig.server.version}-{variant}" if isinstance(rig.server, MySQL) else f"mariadb-{variant}"
 
 
 def _paths(path: str, value: Any) -> Iterator[tuple[str, Any]]:
@@ -102,9 +127,10 @@ def _paths(path: str, value: Any) -> Iterator[tuple[str, Any]]:
         yield path, value
 
 
+@pytest.mark.prove
 def test_the_records_are_debeziums(rig: Rig, debezium: Debezium, tmp_path: Path) -> None:
     kind = type(rig.server).__name__
-    columns = every_type.of_mysql(rig.server.version) if isinstance(rig.server, MySQL) else every_type.MARIADB
+    columns = columns_of(rig)
     rig.sql(every_type.create(columns), *every_type.inserts(columns, 1))
     ours = []
     for number, (variant, more) in enumerate(VARIANTS.items()):
@@ -117,25 +143,57 @@ def test_the_records_are_debeziums(rig: Rig, debezium: Debezium, tmp_path: Path)
         debezium.read(f"theirs{kind}{variant}.shop.every_type", 4)
     rig.sql(*every_type.inserts(columns, 11), *CHANGES)
     run_once(tmp_path, debezium.bootstrap, ours)
-    differences = {}
-    for variant, topic, count in [*((each, "shop.every_type", 15) for each in VARIANTS), ("default", "transaction", 8)]:
-        sides = [comparable(debezium, f"{side}{kind}{variant}", topic, count) for side in ("theirs", "moldau")]
-        for expected, found in zip(*sides, strict=True):
-            for path in expected.keys() | found.keys():
-                if (pair := (expected.get(path, "absent"), found.get(path, "absent")))[0] != pair[1]:
-                    differences[variant, path] = pair
+    theirs = {variant: read(debezium, f"theirs{kind}{variant}", variant) for variant in VARIANTS}
     for variant in VARIANTS:
         debezium.request("DELETE", f"/connectors/theirs{kind}{variant}")
-    assert not differences, "\n".join(f"{path}: {str(pair)[:300]}" for path, pair in sorted(differences.items()))
+    for variant in VARIANTS:
+        record_if_asked(recording_of(rig, variant), repeatable(theirs[variant]))
+        assert_equal_records(read(debezium, f"moldau{kind}{variant}", variant), theirs[variant])
 
 
-def test_it_takes_over_debeziums_offset(rig: Rig, debezium: Debezium) -> None:
+@pytest.mark.parametrize("variant", VARIANTS)
+def test_the_records_equal_those_recorded_from_debezium(rig: Rig, variant: str) -> None:
+    if isinstance(rig.server, MySQL) and rig.server.version != "9":
+        pytest.skip("only MySQL 9 is recorded")
+    columns, prefix = columns_of(rig), "ourprefix"
+    rig.settings |= {"skipped.operations": "none", "topic.prefix": prefix, **VARIANTS[variant]}
+    rig.sql(every_type.create(columns), *every_type.inserts(columns, 1))
+    rig.run()
+    rig.sql(*every_type.inserts(columns, 11), *CHANGES)
+    rig.run()
+    ours = defaultdict(list)
+    for record in encoded(rig.records, converters("JsonConverter") | REPLACES_NULLS):
+        ours[record.topic.partition(".")[2]].append(fields(prefix, record.key, record.value, record.headers))
+    assert_equal_records(repeatable(ours), recorded(recording_of(rig, variant)))
+
+
+def write_transaction(rig: Rig) -> dict[str, Any]:
+    """Insert the rows 1 to 4, and return the offset that Debezium stores after the last one."""
+    ((gtids,),) = rig.sql("SELECT @@gtid_executed" if isinstance(rig.server, MySQL) else "SELECT @@gtid_binlog_pos")
+    rig.sql("BEGIN", "INSERT INTO items VALUES (1)", "INSERT INTO items VALUES (2), (3), (4)", "COMMIT")
+    file = rig.sql("SHOW BINARY LOGS")[-1][0]
+    begin = max(pos for _, pos, *_, text in rig.sql(f"SHOW BINLOG EVENTS IN '{file}'") if text.startswith("BEGIN"))
+    return {"ts_sec": ANY, "file": file, "pos": begin, "gtids": gtids, "row": 3, "server_id": 1, "event": 4}
+
+
+@pytest.mark.parametrize("by_file", ["false", "true"])
+def test_it_takes_over_debeziums_offset(rig: Rig, by_file: str) -> None:
+    rig.sql("FLUSH BINARY LOGS", ITEMS, "INSERT INTO items VALUES (0)")
+    stored = write_transaction(rig) | {"ts_sec": 1798684178}
+    rig.sql("INSERT INTO items VALUES (5)")
+    rig.settings["gtid.ignore.on.recovery"] = by_file
+    for row, rest in ((3, [5]), (1, [3, 4, 5])):
+        rig.position = stored | {"row": row}
+        assert [item["id"] for _, item in rig.run()] == rest, stored
+
+
+@pytest.mark.prove
+def test_debezium_stores_the_offset_that_is_taken_over(rig: Rig, debezium: Debezium) -> None:
     name = f"before{type(rig.server).__name__}"
-    rig.sql("CREATE TABLE items (id INT PRIMARY KEY)", "INSERT INTO items VALUES (0)")
+    rig.sql("FLUSH BINARY LOGS", ITEMS, "INSERT INTO items VALUES (0)")
     debezium.create(name, config(rig, debezium, name, 300))
     debezium.read(f"{name}.shop.items", 1)
-    rig.sql("BEGIN", "INSERT INTO items VALUES (1)", "INSERT INTO items VALUES (2), (3), (4)", "COMMIT")
-    debezium.read(f"{name}.shop.items", 5)
+    expected = write_transaction(rig)
 
     def offset() -> Any:
         return next((each["offset"] for each in debezium.request("GET", f"/connectors/{name}/offsets")["offsets"]), {})
@@ -143,9 +201,4 @@ def test_it_takes_over_debeziums_offset(rig: Rig, debezium: Debezium) -> None:
     debezium.wait(lambda: offset().get("row") == 3, "the offset of the last row")
     stored = offset()
     debezium.request("DELETE", f"/connectors/{name}")
-    rig.sql("INSERT INTO items VALUES (5)")
-    for by_file in ("false", "true"):
-        rig.settings["gtid.ignore.on.recovery"] = by_file
-        for row, rest in ((3, [5]), (1, [3, 4, 5])):
-            rig.position = stored | {"row": row}
-            assert [each["id"] for _, each in rig.run()] == rest, stored
+    assert stored == expected

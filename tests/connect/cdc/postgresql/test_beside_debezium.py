@@ -1,4 +1,4 @@
-"""For the same changes, our records equal those of a live Debezium, and we continue from its offsets."""
+"""For the same changes, our records equal those of Debezium, live or recorded, and we continue from its offsets."""
 
 from __future__ import annotations
 
@@ -12,13 +12,15 @@ import pytest
 from moldau.serialization.changes.snapshot_marks import find_mark
 from tests.support.apps import postgres_capture as capture
 from tests.support.apps.debezium import Debezium
+from tests.support.apps.debezium_recordings import Topics, assert_equal_records, record_if_asked, recorded, repeatable
 from tests.support.apps.postgres_capture import Database, Run
 from tests.support.brokers.moldau_broker import MoldauBroker
 
-pytestmark = [pytest.mark.prove, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.external, pytest.mark.timeout(900)]
 
 LARGE = "(SELECT string_agg(md5(n::text), '') FROM generate_series(1, 500) n)"
 MANY = "FROM generate_series(1, 3000) n)"
+TIME = "'2026-03-04 05:06:07.123456Z'"
 TABLES = [
     capture.TYPES_SETUP,
     capture.create_types_table("types"),
@@ -29,7 +31,7 @@ TABLES = [
         i mood DEFAULT 'ok', j jsonb DEFAULT '{}', k float8 DEFAULT 2.5, l int[] DEFAULT '{1}',
         m varchar(9) DEFAULT NULL, n bigint GENERATED ALWAYS AS IDENTITY, o interval DEFAULT '1 hour',
         p time DEFAULT '01:02:03', PRIMARY KEY (region, id))""",
-    "INSERT INTO defaults (region) VALUES ('north')",
+    f"INSERT INTO defaults (region, e, g, h) VALUES ('north', {TIME}, {TIME}, md5('')::uuid)",
     """CREATE TABLE required (id int PRIMARY KEY, a text NOT NULL, b bigint NOT NULL, c numeric(6,2) NOT NULL,
         d timestamptz NOT NULL, e date NOT NULL, f boolean NOT NULL, g uuid NOT NULL, h jsonb NOT NULL,
         i bytea NOT NULL, j float8 NOT NULL, k timestamp NOT NULL, l int[] NOT NULL, m mood NOT NULL)""",
@@ -44,9 +46,10 @@ CHANGES = [
     *capture.insert_all_types("types", 11),
     "UPDATE types SET c_integer = 1 WHERE id = 1",
     "DELETE FROM types WHERE id = 2",
-    "INSERT INTO defaults (region, b) VALUES ('south', NULL)",
+    f"INSERT INTO defaults (region, b, e, g, h) VALUES ('south', NULL, {TIME}, {TIME}, md5('')::uuid)",
     "UPDATE defaults SET region = 'east' WHERE id = 1; DELETE FROM defaults WHERE id = 2",
-    "INSERT INTO required VALUES (1, 'a', 2, 3, now(), now(), true, md5('')::uuid, '1', 'b', 4, now(), '{1}', 'ok')",
+    f"""INSERT INTO required VALUES (1, 'a', 2, 3, {TIME}, {TIME}, true, md5('')::uuid, '1', 'b', 4, {TIME}, ARRAY[1],
+        'ok')""",
     "DELETE FROM required",
     f"""INSERT INTO toast VALUES (1, 1, {LARGE}, {LARGE}::bytea, ARRAY[{LARGE}], (SELECT array_agg(hashint4(n)) {MANY},
         to_jsonb({LARGE}), hstore('k', {LARGE}), (SELECT array_agg(md5(n::text)::uuid) {MANY})""",
@@ -158,42 +161,51 @@ def fields(key: bytes | None, value: bytes | None, headers: Sequence[tuple[str, 
     return found | {name: type(found[name]) for name in varying if name in found}
 
 
+def settings_of(variant: str) -> dict[str, str]:
+    # Both read the same log, in which our connector writes watermarks.
+    common = {"message.prefix.exclude.list": "moldau[.].*", "moldau.generated.columns.fetch": "false"}
+    return {"topic.prefix": variant, **common, **VARIANTS[variant]}
+
+
+def our_records(database: Database, variant: str) -> Topics:
+    """Take the snapshot of `TABLES`, run `CHANGES`, and return the records of both."""
+    with Run(database, settings_of(variant), {"replace.null.with.default": "true"}) as run:
+        run.until(lambda: run.position and "moldau_snapshot" not in run.position)
+        database.run(*CHANGES)
+        run.drain()
+    ours = defaultdict(list)
+    for record in run.records:
+        mark = find_mark(record.headers)
+        if not (mark and mark.carrier) and "moldau.repeated" not in dict(record.headers):  # Debezium sends none
+            ours[record.topic].append(fields(record.key, record.value, record.headers))
+    assert len(ours) >= 9
+    return ours
+
+
+@pytest.mark.parametrize("variant", VARIANTS)
+def test_records_equal_those_recorded_from_debezium(database: Database, variant: str) -> None:
+    database.run(*TABLES)
+    assert_equal_records(repeatable(our_records(database, variant)), recorded(f"postgresql-{variant}"))
+
+
+@pytest.mark.prove
 @pytest.mark.parametrize("variant", VARIANTS)
 def test_records_equal_those_of_debezium(debezium: Debezium, database: Database, variant: str) -> None:
-    # Both read the same log, in which our connector writes watermarks.
-    settings = {"topic.prefix": variant, "message.prefix.exclude.list": "moldau[.].*", **VARIANTS[variant]}
-    settings["moldau.generated.columns.fetch"] = "false"
     database.run(*TABLES)
-    start(debezium, database, variant, settings)
+    start(debezium, database, variant, settings_of(variant))
     try:
-        with Run(database, settings, {"replace.null.with.default": "true"}) as run:
-            run.until(lambda: run.position and "moldau_snapshot" not in run.position)
-            database.run(*CHANGES)
-            run.drain()
-        ours = defaultdict(list)
-        for record in run.records:
-            mark = find_mark(record.headers)
-            if not (mark and mark.carrier) and "moldau.repeated" not in dict(record.headers):  # Debezium sends none
-                ours[record.topic].append(fields(record.key, record.value, record.headers))
+        ours = our_records(database, variant)
         theirs = {
             topic: [fields(m.key(), m.value(), m.headers() or ()) for m in debezium.read(topic, len(records))]
             for topic, records in ours.items()
         }
     finally:
         debezium.request("DELETE", f"/connectors/{variant}")
-    differences = {
-        (topic, name, repr(own.get(name, "absent"))[:200], repr(other.get(name, "absent"))[:200])
-        for topic in ours
-        for own, other in zip(ours[topic], theirs[topic], strict=True)
-        for name in own.keys() | other.keys()
-        if own.get(name, "absent") != other.get(name, "absent")
-        # Debezium starts first, so it has seen a commit from before our slot was created.
-        and not (name.endswith(".source.sequence") and str(own.get(name)).startswith("[null,"))
-    }
-    assert len(ours) >= 9
-    assert not differences
+    record_if_asked(f"postgresql-{variant}", repeatable(theirs))
+    assert_equal_records(ours, theirs)
 
 
+@pytest.mark.prove
 def test_it_continues_from_the_offset_of_debezium(debezium: Debezium, database: Database) -> None:
     database.run("CREATE TABLE t (id int PRIMARY KEY)", "INSERT INTO t VALUES (1)")
     start(debezium, database, "handed", {})
