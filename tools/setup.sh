@@ -191,10 +191,19 @@ fi
 # Clients in other languages go into the user's cache. One whose toolchain is missing is reported and skipped.
 "$venv/bin/python" -m tests.support.foreign "$what"
 with_progress Kubernetes "$venv/bin/python" -m tests.support.deploy.programs fetch || say "Helm, Compose and Kubernetes could not be fetched: what needs them will be skipped"
+# fetch_server MODULE [VERSION...]: without a version, all that the tests know.
+fetch_server() {
+    server=$1
+    shift
+    with_progress "$server" "$venv/bin/python" -m "tests.support.apps.$server" fetch "$@" || say "$server could not be fetched: what needs it will be skipped"
+}
+fetch_server mysql 9
+fetch_server postgresql 14 18
+fetch_server s3_server
 if [ "$what" = prove ]; then
     with_progress "base image" "$venv/bin/python" -m tests.support.deploy.image fetch || say "the base image could not be built, which needs root: the image's tests will be skipped"
-    for server in debezium mysql opensearch postgresql s3_server; do
-        with_progress "$server" "$venv/bin/python" -m "tests.support.apps.$server" fetch || say "$server could not be fetched: what needs it will be skipped"
+    for server in debezium mysql opensearch postgresql; do
+        fetch_server $server
     done
     with_progress "Flink and Quix Streams" "$venv/bin/python" -m bench.peers.installation || say "Flink or Quix Streams could not be installed: their benchmark rows will fail"
 fi

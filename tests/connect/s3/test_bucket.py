@@ -105,7 +105,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[S3Server]:
         yield running
 
 
-@pytest.mark.parametrize("kind", ["memory", pytest.param("real", marks=pytest.mark.prove)])
+@pytest.mark.parametrize("kind", ["memory", pytest.param("real", marks=pytest.mark.external)])
 def test_buckets_provide_the_operations_that_commits_rely_on(kind: str, request: pytest.FixtureRequest) -> None:
     memory = MemoryStore()
 
@@ -129,7 +129,7 @@ def test_buckets_provide_the_operations_that_commits_rely_on(kind: str, request:
     assert (bucket.keys("contract"), bucket.size(f"{key}c"), bucket.keys("contrac")) == ([f"{key}c"], 2, [])
 
 
-@pytest.mark.prove
+@pytest.mark.external
 @pytest.mark.parametrize(
     ("name", "value"),
     [
@@ -150,7 +150,7 @@ def test_storage_options_work_on_a_real_server(server: S3Server, name: str, valu
     assert sorted(rows(objects(server.client, name)), key=str) == values
 
 
-@pytest.mark.prove
+@pytest.mark.external
 @pytest.mark.parametrize(
     ("name", "text"), [("s3.bucket.name", "does not exist"), ("aws.secret.access.key", "check the credentials")]
 )
@@ -268,7 +268,7 @@ def test_staged_files_that_cannot_be_deleted_stop_nothing(refusal: Reply, caplog
     assert "Staged files stay" in caplog.text
 
 
-@pytest.mark.prove
+@pytest.mark.external
 @pytest.mark.parametrize("sends_digest", ["true", "false"])
 def test_the_sink_writes_to_a_bucket_with_object_lock(server: S3Server, sends_digest: str) -> None:
     server.create_locked_bucket(bucket := f"locked-{sends_digest}")

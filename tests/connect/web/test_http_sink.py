@@ -210,7 +210,7 @@ def test_a_bad_setting_is_rejected_by_name(given: dict[str, str]) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("form", ["PEM", "PKCS12", pytest.param("JKS", marks=pytest.mark.prove)])
+@pytest.mark.parametrize("form", ["PEM", "PKCS12", pytest.param("JKS", marks=pytest.mark.external)])
 def test_a_client_certificate_is_loaded_from_each_store_format(tmp_path: Path, form: str) -> None:
     site = Site(tmp_path)
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=site.ca)

@@ -1,12 +1,13 @@
-"""Real MySQL servers, for `prove` tests: conda-forge's builds, in the user's cache.
+"""Real MySQL servers: conda-forge's builds, in the user's cache. `make test-all` uses 9, and `make prove` all of them.
 
-`python -m tests.support.apps.mysql fetch` installs them with micromamba.
+`python -m tests.support.apps.mysql fetch [VERSION...]` installs them with micromamba.
 """
 
 from __future__ import annotations
 
 import subprocess
 import sys
+from collections.abc import Iterable
 from pathlib import Path
 
 from tests.support import peer
@@ -29,12 +30,12 @@ def _server(version: str) -> Path:
     return _home(version) / "bin" / "mysqld"
 
 
-def fetch() -> None:
+def fetch(versions: Iterable[str]) -> None:
     """Install the versions that are missing. Raises CalledProcessError or FileNotFoundError."""
-    for version, (_, package) in VERSIONS.items():
+    for version in versions:
         if not _server(version).exists():
             options = ["-y", "-q", "-p", str(_home(version)), "-c", "conda-forge", "--override-channels"]
-            subprocess.run(["micromamba", "create", *options, package], check=True)
+            subprocess.run(["micromamba", "create", *options, VERSIONS[version][1]], check=True)
 
 
 class MySQL(MariaDB):
@@ -56,6 +57,6 @@ class MySQL(MariaDB):
 
 
 if __name__ == "__main__":
-    if sys.argv[1:] != ["fetch"]:
-        sys.exit("usage: python -m tests.support.apps.mysql fetch")
-    fetch()
+    if sys.argv[1:2] != ["fetch"]:
+        sys.exit("usage: python -m tests.support.apps.mysql fetch [VERSION...]")
+    fetch(sys.argv[2:] or VERSIONS)

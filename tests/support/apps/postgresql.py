@@ -1,7 +1,7 @@
 """A PostgreSQL of the tests' own: one server for a run, emptied for each test.
 
 PostgreSQL refuses to run as root, so its files are neither in `tmp_path` nor ours there.
-`python -m tests.support.apps.postgresql fetch` installs conda-forge's builds of `VERSIONS` for `prove` tests.
+`python -m tests.support.apps.postgresql fetch [VERSION...]` installs conda-forge's builds, by default all `VERSIONS`.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -43,9 +44,9 @@ def _home(version: int) -> Path:
     return cache / f"postgresql-{version}"
 
 
-def fetch() -> None:
+def fetch(versions: Iterable[int]) -> None:
     """Install the versions that are missing. Raises CalledProcessError or FileNotFoundError."""
-    for version in VERSIONS:
+    for version in versions:
         if not (_home(version) / "bin" / "initdb").exists():
             options = ["-y", "-q", "-p", str(_home(version)), "-c", "conda-forge", "--override-channels"]
             subprocess.run(["micromamba", "create", *options, f"postgresql={version}"], check=True)
@@ -170,6 +171,6 @@ class PostgreSQL:
 
 
 if __name__ == "__main__":
-    if sys.argv[1:] != ["fetch"]:
-        sys.exit("usage: python -m tests.support.apps.postgresql fetch")
-    fetch()
+    if sys.argv[1:2] != ["fetch"]:
+        sys.exit("usage: python -m tests.support.apps.postgresql fetch [VERSION...]")
+    fetch([int(version) for version in sys.argv[2:]] or VERSIONS)

@@ -1,4 +1,4 @@
-"""A real S3 server, for `prove` tests: conda-forge's build of MinIO, in the user's cache.
+"""A real S3 server: conda-forge's build of MinIO, in the user's cache.
 
 `python -m tests.support.apps.s3_server fetch` installs it with micromamba.
 """

@@ -1,4 +1,4 @@
-"""One server of each kind for the run. Tests with `rig` run on MariaDB, and on MySQL as `prove` tests.
+"""One server of each kind for the run. Tests with `rig` run on MariaDB and on MySQL.
 
 PROVE_MYSQL_VERSION chooses MySQL's version: 8.0, 8.4 or 9, the default.
 """
@@ -29,7 +29,7 @@ def binlog_mysql() -> Iterator[MariaDB]:
     server.stop()
 
 
-@pytest.fixture(params=["mariadb", pytest.param("mysql", marks=pytest.mark.prove)])
+@pytest.fixture(params=["mariadb", pytest.param("mysql", marks=pytest.mark.external)])
 def rig(request: pytest.FixtureRequest) -> Rig:
     server: MariaDB = request.getfixturevalue(f"binlog_{request.param}")
     server.emptied()

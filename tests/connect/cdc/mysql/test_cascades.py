@@ -137,7 +137,6 @@ def test_the_mode_warn_reads_nothing(mariadb_rig: Rig, caplog) -> None:
     assert "a foreign key or a statement may have changed rows of shop.grandchild" in caplog.text
 
 
-@pytest.mark.prove
 def test_cascades_that_mysql_logs_cause_no_snapshot(mysql_rig: Rig) -> None:
     if mysql_rig.sql("SHOW VARIABLES LIKE 'innodb_native_foreign_keys'") == []:
         pytest.skip("MySQL logs cascades since 9.6")

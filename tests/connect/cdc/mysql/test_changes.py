@@ -121,7 +121,6 @@ def test_another_server_repeats_a_transaction_that_was_read_in_part(rig: Rig, ca
     assert "the server changed" in caplog.text
 
 
-@pytest.mark.prove
 def test_a_row_larger_than_a_packet_is_captured(mysql_rig: Rig) -> None:
     mysql_rig.sql("CREATE TABLE items (id INT PRIMARY KEY, note LONGTEXT)")
     mysql_rig.run()

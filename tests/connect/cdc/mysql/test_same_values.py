@@ -62,7 +62,6 @@ def test_the_key_is_the_first_unique_index_without_nulls(rig: Rig, columns: str,
     assert [list(record.key or ()) for record in rig.records] == [key, key]
 
 
-@pytest.mark.prove
 def test_a_hidden_generated_key_is_in_snapshots(mysql_rig: Rig) -> None:
     rig = mysql_rig
     rig.sql("SET sql_generate_invisible_primary_key = ON", "CREATE TABLE items (n INT)", "INSERT INTO items VALUES (7)")

@@ -32,7 +32,8 @@ external, prove = pytest.mark.external, pytest.mark.prove
 
 
 @pytest.fixture(
-    scope="module", params=[pytest.param(kind, marks=external if kind == "mariadb" else prove) for kind in SERVERS]
+    scope="module",
+    params=[pytest.param(kind, marks=external if kind in ("mariadb", "mysql-9") else prove) for kind in SERVERS],
 )
 def kind(request: pytest.FixtureRequest) -> str:
     return str(request.param)
@@ -251,9 +252,9 @@ def test_an_altered_offset_resumes_although_it_keeps_the_fingerprint(rig: Rig) -
     assert ids(rig.run()) == ["c2"]
 
 
-@prove
+@external
 def test_a_reset_and_a_restore_stop_it_on_a_server_without_gtids() -> None:
-    rig = Rig(MySQL(settings="gtid_mode = OFF", version="8.4"))
+    rig = Rig(MySQL(settings="gtid_mode = OFF"))
     try:
         for first in (1, 11):  # the two files may be of the same second
             rig.server.emptied()

@@ -130,7 +130,7 @@ def test_required_tls_is_not_given_up(mariadb_rig: Rig, tmp_path: Path) -> None:
             mariadb_rig.run()
 
 
-@pytest.mark.prove
+@pytest.mark.external
 def test_the_servers_certificate_is_verified(mysql_rig: Rig) -> None:
     rig = mysql_rig
     rig.sql("CREATE TABLE a (id INT PRIMARY KEY)")

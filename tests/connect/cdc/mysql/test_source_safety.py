@@ -111,7 +111,6 @@ def test_a_new_task_ends_the_sessions_of_a_frozen_one(rig: Rig) -> None:
     assert len(other.changes()) == len(rig.changes()) == 3
 
 
-@pytest.mark.prove
 def test_a_long_query_blocks_neither_the_snapshot_nor_writers(mysql_rig: Rig) -> None:
     rig = mysql_rig
     rig.sql("CREATE TABLE a (id INT PRIMARY KEY)", "INSERT INTO a VALUES (1)")
@@ -126,7 +125,6 @@ def test_a_long_query_blocks_neither_the_snapshot_nor_writers(mysql_rig: Rig) ->
             rig.sql(f"KILL {rig.sql(long_query)[0][0]}")
 
 
-@pytest.mark.prove
 def test_an_open_transaction_does_not_keep_the_snapshot_from_its_lock(mysql_rig: Rig) -> None:
     rig = mysql_rig
     rig.sql("CREATE TABLE a (id INT PRIMARY KEY)")
@@ -137,7 +135,6 @@ def test_an_open_transaction_does_not_keep_the_snapshot_from_its_lock(mysql_rig:
     assert rig.run() == [("c", {"id": 1})]
 
 
-@pytest.mark.prove
 def test_writers_go_on_while_the_snapshot_waits_for_its_lock(mysql_rig: Rig) -> None:
     rig = mysql_rig
     rig.sql("CREATE TABLE a (id INT AUTO_INCREMENT PRIMARY KEY)", "CREATE TABLE b (id INT PRIMARY KEY)")

@@ -13,6 +13,7 @@ import pytest
 from moldau.core.base.errors import ConfigError
 from tests.support.apps.postgres_capture import SERVER_SETTINGS, Database, Run, summary
 from tests.support.apps.postgresql import VERSIONS, PostgreSQL
+from tests.support.scale import only_in_prove
 
 pytestmark = pytest.mark.external
 
@@ -24,7 +25,7 @@ NEVER_FULL = {"moldau.replica.identity.full.enabled": "false"}
 READER = {"database.user": "limited"}
 
 
-@pytest.fixture(scope="module", params=[None, *(pytest.param(major, marks=pytest.mark.prove) for major in VERSIONS)])
+@pytest.fixture(scope="module", params=[None, *only_in_prove(*VERSIONS)])
 def server(request: pytest.FixtureRequest) -> Iterator[PostgreSQL]:
     if request.param is None:
         yield request.getfixturevalue("logical_server")
@@ -43,8 +44,12 @@ def source(server: PostgreSQL) -> Iterator[Database]:
     database.connection.close()
 
 
-def require_version(source: Database, least: int, most: int = 99) -> None:
-    if not least <= source.connection.info.server_version // 10000 <= most:
+on_18 = pytest.mark.parametrize("server", [18], indirect=True)
+also_on_18 = pytest.mark.parametrize("server", [18, None, *only_in_prove(14, 17)], indirect=True)
+
+
+def require_version(source: Database, least: int) -> None:
+    if source.connection.info.server_version // 10000 < least:
         pytest.skip("not in this version of PostgreSQL")
 
 
@@ -130,8 +135,8 @@ def test_a_later_table_without_a_key_is_asked_for_by_a_list(source: Database, ca
     assert "public.later is published only from now on" in caplog.text
 
 
+@on_18
 def test_a_virtual_column_that_is_added_to_a_full_identity_stops_the_task(source: Database) -> None:
-    require_version(source, 18)
     source.run(TABLE, "ALTER TABLE t REPLICA IDENTITY FULL")
     run = Run(source, {"snapshot.generated.columns": "false"})
     run.catch_up()
@@ -179,8 +184,8 @@ def test_a_replacement_waits_for_a_writer_and_keeps_the_tables_of_other_slots(
 
 @pytest.mark.parametrize("kind", ["STORED", "VIRTUAL"])
 @pytest.mark.parametrize("is_later", [False, True])
+@on_18
 def test_a_generated_column_of_another_table_never_blocks_writes(source: Database, kind: str, is_later: bool) -> None:
-    require_version(source, 18)
     run = Run(source, ONLY_T | {"snapshot.generated.columns": "false"})
     source.run(TABLE)
     if is_later:
@@ -214,8 +219,8 @@ def test_stored_generated_columns_in_an_identity_stay_writable(source: Database,
         assert summary(run.drain())[-1][:3] == ("u", 1, 2)
 
 
+@on_18
 def test_a_virtual_column_in_a_full_identity_is_not_published(source: Database) -> None:
-    require_version(source, 18)
     source.run(GENERATED.format("t", "VIRTUAL"), "ALTER TABLE t REPLICA IDENTITY FULL", "INSERT INTO t VALUES (1, 1)")
     run = Run(source)
     statements = statements_of(run)
@@ -252,6 +257,7 @@ def test_the_application_does_not_queue_behind_a_change_of_the_identity(source: 
     assert "the table is in use" in statements[0]
 
 
+@also_on_18
 def test_sessions_survive_the_time_limits_of_the_server(source: Database) -> None:
     limits = ["statement_timeout", "idle_in_transaction_session_timeout", "idle_session_timeout", "lock_timeout"]
     limits += ["wal_sender_timeout"] + ["transaction_timeout"] * (source.connection.info.server_version >= 170000)
@@ -318,6 +324,7 @@ def test_a_table_that_is_only_streamed_needs_no_right_to_read_it(source: Databas
     assert "GRANT rds_replication" in statements_of(run)[0]
 
 
+@also_on_18
 def test_a_key_with_a_generated_column_is_whole(source: Database) -> None:
     source.run(
         "CREATE TABLE t (team int, mail text, login text GENERATED ALWAYS AS (lower(mail)) STORED, "

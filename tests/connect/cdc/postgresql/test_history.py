@@ -231,11 +231,11 @@ def test_a_timeline_is_known_by_its_number_and_its_start() -> None:
     assert log.left_at(Timeline(2, 310)) == log.left_at(Timeline(3, 500)) == 0
 
 
-@pytest.mark.prove
+@pytest.mark.parametrize("version", [18, pytest.param(17, marks=pytest.mark.prove)])
 @pytest.mark.parametrize("lags", [False, True])
-def test_a_failover_stops_only_if_the_standby_lagged(lags: bool) -> None:
+def test_a_failover_stops_only_if_the_standby_lagged(lags: bool, version: int) -> None:
     with ExitStack() as stack:
-        primary = PostgreSQL(settings=SMALL_FILES, version=17)
+        primary = PostgreSQL(settings=SMALL_FILES, version=version)
         stack.callback(primary.stop)
         source = Database(primary)
         stack.callback(lambda: source.connection.close())

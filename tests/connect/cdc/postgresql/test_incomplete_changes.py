@@ -58,9 +58,9 @@ def test_encoded_changes_have_generated_values_of_a_large_column(database: Datab
     "migration",
     [
         "ALTER TABLE t ADD c int DEFAULT 5",
-        pytest.param("ALTER TABLE t RENAME a TO c", marks=pytest.mark.prove),
-        pytest.param("ALTER TABLE t DROP twice", marks=pytest.mark.prove),
-        pytest.param("ALTER TABLE t ALTER twice DROP EXPRESSION", marks=pytest.mark.prove),
+        "ALTER TABLE t RENAME a TO c",
+        "ALTER TABLE t DROP twice",
+        "ALTER TABLE t ALTER twice DROP EXPRESSION",
     ],
 )
 def test_generated_columns_stay_right_through_a_migration(database: Database, migration: str) -> None:

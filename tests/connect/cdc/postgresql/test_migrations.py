@@ -17,7 +17,7 @@ from moldau.core.base.errors import ConfigError
 from tests.support.apps.postgres_capture import SERVER_SETTINGS, Database, Run, summary
 from tests.support.apps.postgresql import PostgreSQL
 from tests.support.apps.record_copy import comparable, copied_rows, rename_steps
-from tests.support.scale import seed_range
+from tests.support.scale import only_in_prove, prove_after_first, seed_range
 
 pytestmark = pytest.mark.external
 
@@ -192,10 +192,6 @@ NEED_NO_READ = {
     "swapped keys": Migration(DEFERRABLE, ["UPDATE t SET id = 3 - id"]),
     "row replaced under its key": Migration(DEFERRABLE, ["INSERT INTO t VALUES (1, 0, 0); DELETE FROM t WHERE a = 10"]),
 }
-MAIN_CASES = {
-    *("constant default", "dropped and added", "another kind of type", "other key", "swapped", "partition detached"),
-    *("unlogged and back", "maintenance", "truncated", "quiet table", "swapped names", "shifted keys"),
-}
 
 
 @pytest.fixture(
@@ -230,13 +226,7 @@ def is_equal(run: Run, table: str = "t") -> bool:
     return copied_rows(run.records, f"db.public.{table}") == comparable(rows)
 
 
-@pytest.mark.parametrize(
-    "name",
-    [
-        name if name in MAIN_CASES else pytest.param(name, marks=pytest.mark.prove)
-        for name in NEED_A_READ | NEED_NO_READ
-    ],
-)
+@pytest.mark.parametrize("name", NEED_A_READ | NEED_NO_READ)
 def test_a_migration_while_the_connector_is_stopped_gives_an_equal_copy(source: Database, name: str) -> None:
     migration = (NEED_A_READ | NEED_NO_READ)[name]
     run = started(source, migration.setup)
@@ -248,8 +238,7 @@ def test_a_migration_while_the_connector_is_stopped_gives_an_equal_copy(source: 
     assert run.catch_up() == []
 
 
-@pytest.mark.prove
-@pytest.mark.parametrize("name", [*NEED_A_READ, *NEED_NO_READ])
+@pytest.mark.parametrize("name", prove_after_first(NEED_A_READ | NEED_NO_READ))
 def test_a_restart_after_each_batch_of_a_migration_gives_an_equal_copy(source: Database, name: str) -> None:
     migration = (NEED_A_READ | NEED_NO_READ)[name]
     run = started(source, migration.setup, {"max.batch.size": "1", "incremental.snapshot.chunk.size": "1"})
@@ -286,6 +275,7 @@ def test_a_running_connector_notices_a_migration(source: Database, name: str) ->
 
 
 @pytest.mark.parametrize("publication", [FOR_ALL, "CREATE PUBLICATION dbz_publication FOR TABLE t"])
+@pytest.mark.parametrize("server", [14, None, *only_in_prove(18)], indirect=True)  # 14 needs a new session for it
 def test_changes_follow_a_partition_that_is_attached_or_detached(source: Database, publication: str) -> None:
     setup = f"{PARTITIONED}; {publication} WITH (publish_via_partition_root = true)"
     with started(source, setup, {"table.poll.interval.ms": "1"}) as run:
@@ -572,7 +562,6 @@ def test_random_changes_of_columns_give_an_equal_copy(source: Database, seed: in
             assert is_equal(run)
 
 
-@pytest.mark.prove
 @pytest.mark.parametrize("server", [18], indirect=True)
 def test_a_new_expression_of_a_virtual_column_reaches_all_rows(source):
     run = started(source, f"{PLAIN}; ALTER TABLE t ADD c int GENERATED ALWAYS AS (a * 2) VIRTUAL")

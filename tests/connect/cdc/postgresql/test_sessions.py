@@ -27,7 +27,7 @@ pytestmark = pytest.mark.external
 TABLE = "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 9)"
 
 
-@pytest.mark.parametrize("mode", ["initial", pytest.param("initial_only", marks=pytest.mark.prove)])
+@pytest.mark.parametrize("mode", ["initial", "initial_only"])
 def test_a_paused_snapshot_holds_no_lock_and_resumes_after_its_last_row(database: Database, mode: str) -> None:
     database.run(TABLE, "SET lock_timeout = '20s'")
     with Run(database, {"max.batch.size": "2", "snapshot.mode": mode}) as run:

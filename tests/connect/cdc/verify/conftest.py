@@ -43,7 +43,7 @@ def pair(pair_of: Callable[[str, str], Pair]) -> Pair:
         pytest.param("postgresql-postgresql", marks=pytest.mark.prove),
         pytest.param("mariadb-mariadb", marks=pytest.mark.prove),
         pytest.param("mariadb-sqlite", marks=pytest.mark.prove),
-        pytest.param("mysql-mysql", marks=pytest.mark.prove),
+        "mysql-mysql",
         pytest.param("mysql-postgresql", marks=pytest.mark.prove),
         pytest.param("postgresql-mysql", marks=pytest.mark.prove),
     ]

@@ -14,10 +14,10 @@ from tests.support.scale import only_in_prove
 pytestmark = pytest.mark.external
 
 PairOf = Callable[[str, str], Pair]
-TARGETS = ["postgresql", *only_in_prove("mariadb", "sqlite")]
+TARGETS = ["postgresql", "mariadb", "sqlite"]
 MYSQL_PAIRS = [
-    "mariadb-postgresql",
-    *only_in_prove("mariadb-mariadb", "mariadb-sqlite", "mysql-mysql", "mysql-postgresql"),
+    *("mariadb-postgresql", "mysql-mysql"),
+    *only_in_prove("mariadb-mariadb", "mariadb-sqlite", "mysql-postgresql"),
 ]
 MYSQL_TYPES = {
     "tinyint(1)": ["1", "-7"],

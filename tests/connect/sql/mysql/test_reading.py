@@ -113,7 +113,7 @@ def _write(target: Target, writer: int, committed: list[int]) -> None:
                 committed.append(number)
 
 
-@pytest.mark.prove
+@pytest.mark.external
 def test_the_source_reads_from_a_real_mysql_server() -> None:
     server = MySQL()
     try:
