@@ -9,12 +9,10 @@ import pytest
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
-from moldau.serialization.registry_client import RegistryClient
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.registry.memory_registry import MemoryTopic
 from tests.support.registry.registry_api import Api
-from tests.support.wire.topic_admin import make_topic
 
 # No test crashes this broker, so it needs neither syncs nor large internal topics.
 BROKER_SETTINGS = {
@@ -40,7 +38,7 @@ def delete_topics(cluster: Admin) -> None:
 def rig(tmp_path: Path, connection: Connection) -> Iterator[ConnectRig]:
     cluster = Admin(connection)
     delete_topics(cluster)  # a client that outlived its test may have created a topic again
-    make_topic(connection.bootstrap, "lines", 1)
+    cluster.create_topic("lines", 1, 1, {})
     yield ConnectRig(tmp_path, connection)
     delete_topics(cluster)
     for group in cluster.groups():
@@ -55,11 +53,7 @@ def registry_api() -> Iterator[Api]:
 
 
 @pytest.fixture
-def registry(registry_api: Api) -> Iterator[str]:
+def registry(registry_api: Api) -> str:
     """The address of a schema registry without subjects."""
-    url = f"http://{registry_api.listener.address}"
-    yield url
-    with RegistryClient(url) as client:
-        for subject in client.subjects():
-            client.request("DELETE", f"/subjects/{subject}")
-            client.request("DELETE", f"/subjects/{subject}", query={"permanent": "true"})
+    registry_api.topic.clear()
+    return f"http://{registry_api.listener.address}"

@@ -53,7 +53,7 @@ def rows_after(rig: ConnectRig, source: dict[str, str], sink: dict[str, str], li
         return database.execute("SELECT text FROM lines").fetchall()
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("source", "sink"),
     [

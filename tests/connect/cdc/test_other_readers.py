@@ -97,9 +97,16 @@ class Table:
 NAMED = {"table.name.format": "t"}
 
 
-@pytest.mark.large
-@pytest.mark.parametrize("keys", [(2,), ()], ids=["snapshot", "empty"])
-@pytest.mark.parametrize("is_in_source", [True, False], ids=["source", "sink"])
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("is_in_source", "keys"),
+    [
+        pytest.param(True, (), id="source-empty"),
+        pytest.param(False, (2,), id="sink-snapshot"),
+        pytest.param(True, (2,), id="source-snapshot", marks=pytest.mark.prove),
+        pytest.param(False, (), id="sink-empty", marks=pytest.mark.prove),
+    ],
+)
 @pytest.mark.parametrize(
     ("steps", "removes"),
     [

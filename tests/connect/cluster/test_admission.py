@@ -10,9 +10,11 @@ from moldau.client.admin.admin_client import Admin
 from moldau.connect.cluster.admission import reason_to_stay_alone
 from moldau.connect.cluster.config_state import TaskId, assignment_record, connector_record
 from moldau.connect.runtime.worker_settings import WorkerSettings
-from tests.connect.cluster.test_herder import write
+from moldau.core.base.errors import ConfigError
+from tests.connect.cluster.test_herder import member, write
 from tests.support.apps.connect_cluster import CLUSTER, WorkerProcess
 from tests.support.apps.connect_rig import ConnectRig
+from tests.support.registry.memory_registry import joined_as
 from tests.support.security.limited_user import advised, team_in
 from tests.support.waiting import wait_until
 
@@ -39,7 +41,16 @@ def test_a_connector_left_by_kafka_connect_keeps_it_alone_but_one_of_our_cluster
     assert reason_to_stay_alone(SETTINGS, rig.connection, ["lines"]) == ""
 
 
-@pytest.mark.large
+def test_a_running_kafka_connect_keeps_it_out_of_the_cluster(rig: ConnectRig) -> None:
+    running = "Kafka Connect is running in group team"
+    with joined_as(rig.connection, "team", "connect"):
+        assert running in reason_to_stay_alone(SETTINGS, rig.connection, ["lines"])
+        write(rig, "team-configs", *connector_record("lines", {"connector.class": "org.example.Source"}))
+        assert reason_to_stay_alone(SETTINGS, rig.connection, ["lines"]) == "", "alone, it would duplicate records"
+        with pytest.raises(ConfigError, match=running), member(rig.connection):
+            pass
+
+
 def test_a_worker_whose_config_topic_cannot_be_created_runs_its_connectors_and_warns(
     rig: ConnectRig, tmp_path: Path
 ) -> None:

@@ -117,7 +117,6 @@ def test_any_worker_answers_and_sees_every_change(rig: ConnectRig, tmp_path: Pat
     assert sorted(rig.values()) == sorted([*files.expected(), b'"b:4"'])
 
 
-@pytest.mark.large
 def test_earlier_tasks_are_fenced_before_new_ones_start(rig: ConnectRig, tmp_path: Path) -> None:
     files = Files(tmp_path / "files")
     files.grow("ab", 3)

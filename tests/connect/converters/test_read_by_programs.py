@@ -84,7 +84,7 @@ def results(records: Any, value: Any, converter: str = "", changes: str | None =
     return driver.read("out")
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize("transforms", [{}, UNWRAP], ids=["envelope", "flattened"])
 @pytest.mark.parametrize("converter", CONVERTERS)
 def test_types_keys_and_deletes_arrive(converter: str, transforms: dict[str, str], registry: str) -> None:

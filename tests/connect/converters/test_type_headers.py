@@ -259,7 +259,7 @@ MIGRATIONS = [
 ]
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize("converter", WITH_REGISTRY)
 def test_migrations_pass_a_registry_on_which_no_level_was_set(converter: str, registry: str) -> None:
     own, records = (

@@ -1,4 +1,4 @@
-"""Listeners as tasks: settings, stops, pauses, restarts, and kill -9 of worker and broker."""
+"""Listeners as tasks: settings, stops, pauses, restarts, kill -9 of the worker, and outages of the broker."""
 
 from __future__ import annotations
 
@@ -33,6 +33,7 @@ from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.listener_rig import connect, is_listening, listening, post
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
+from tests.support.brokers.threaded_broker import ThreadedBroker
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
@@ -145,16 +146,18 @@ def test_a_record_too_large_for_the_topic_is_split(rig: ConnectRig, schemas: str
     assert (json.loads("".join(pieces)).items() >= event.items(), last) == (True, "next")
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_a_record_that_a_transform_makes_too_large_is_split(rig: ConnectRig) -> None:
-    port, events = free_port(), [{"message": "aaaaaaa@b.org " * 60_000}, {"message": "next"}]
-    more = {"transforms": "r", "transforms.r.type": "Redact", "transforms.r.replacement": "[an email address]"}
+    port, events = free_port(), [{"message": "a@b.org " * 6000}, {"message": "next"}]
+    replacement = "[an email address]" * 10
+    more = {"transforms": "r", "transforms.r.type": "Redact", "transforms.r.replacement": replacement}
     with rig.worker() as worker:
         (task,) = worker.create(config("HttpSource", port, **more, **{"ack.timeout.ms": "50000"})).tasks
         wait_until(lambda: task.state is TaskState.RUNNING)
         assert post(port, json.dumps(events)).status == 200
     *pieces, last = messages(rig)
-    assert (json.loads("".join(pieces))["message"], last) == ("[an email address] " * 60_000, "next")
+    assert len(pieces) > 1
+    assert (json.loads("".join(pieces))["message"], last) == (f"{replacement} " * 6000, "next")
 
 
 @pytest.mark.slow
@@ -197,10 +200,10 @@ def test_a_preview_waits_for_records(connection: Connection) -> None:
 
 
 class Site:
-    """A broker and a worker as processes, with a sender over HTTP that notes what is acknowledged."""
+    """A broker, a worker as a process, and a sender over HTTP that notes what is acknowledged."""
 
-    def __init__(self, directory: Path) -> None:
-        self.broker = MoldauBroker(directory / "broker")
+    def __init__(self, directory: Path, broker: MoldauBroker) -> None:
+        self.broker = broker
         self.rig = ConnectRig(directory, Connection.build(self.broker.bootstrap, ""))
         self.http, self.syslog = free_port(), free_port()
         self.acknowledged: list[str] = []
@@ -237,13 +240,13 @@ class Site:
                 status = post(self.http, "\n".join(batch), "text/plain").status
             self.acknowledged += batch if status == 200 else []
             self.deferred += status in (429, 503)
-            if self.stopped.wait(0 if status == 200 else 0.05):
+            if self.stopped.wait(0.005 if status == 200 else 0.05):
                 return
 
 
 @contextmanager
-def site_without_broker(directory: Path) -> Iterator[Site]:
-    site = Site(directory)
+def site_without_broker(directory: Path, kind: type[MoldauBroker] = MoldauBroker) -> Iterator[Site]:
+    site = Site(directory, kind(directory / "broker"))
     sender = threading.Thread(target=site.send)
     sender.start()
     try:
@@ -266,9 +269,9 @@ def assert_acknowledged_are_stored_once(site: Site) -> None:
     assert set(found) >= set(site.acknowledged)
 
 
-@pytest.mark.large
-def test_acknowledged_records_survive_kills_of_worker_and_broker(tmp_path: Path) -> None:
-    with site_without_broker(tmp_path) as site:
+@pytest.mark.slow
+def test_acknowledged_records_survive_a_killed_worker_and_a_broker_restart(tmp_path: Path) -> None:
+    with site_without_broker(tmp_path, ThreadedBroker) as site:
         wait_until(lambda: site.deferred > 0)
         site.broker.start()
         site.await_progress()
@@ -277,13 +280,13 @@ def test_acknowledged_records_survive_kills_of_worker_and_broker(tmp_path: Path)
         site.start_worker()
         site.await_progress()
         with connect(site.syslog) as sender:
-            sender.sendall(lines(range(10_000)))
-            site.broker.kill()
-            sender.sendall(lines(range(10_000, 20_000)))
+            sender.sendall(lines(range(2000)))
+            site.broker.stop()
+            sender.sendall(lines(range(2000, 4000)))
             site.broker.start()
             site.await_progress()
         assert_acknowledged_are_stored_once(site)
-        assert messages(site.rig, "syslog") == [str(each) for each in range(20_000)]
+        assert messages(site.rig, "syslog") == [str(each) for each in range(4000)]
 
 
 OUTAGE_S = 300

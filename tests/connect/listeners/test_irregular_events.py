@@ -26,7 +26,6 @@ from moldau.connect.listeners.source import ListenerSource
 from moldau.connect.listeners.syslog import SyslogSource
 from moldau.connect.parsing.json_repair import repaired
 from tests.support.apps.listener_rig import Listening, listening
-from tests.support.scale import slow_after_first
 from tests.support.waiting import wait_until
 
 QUEUE_BYTES = 200_000
@@ -251,11 +250,22 @@ ENCODINGS = {
     ),
     "syslog-udp": Encoding(SyslogSource, "udp", bytes, SYSLOG_EVENTS, over_udp),
 }
+PARSED = {"ndjson", "text", "otlp-protobuf", "packed", "syslog-lines"}  # the other encodings vary these
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("parser", slow_after_first([{}, {"parser": "auto"}]), ids=["plain", "parsed"])
-@pytest.mark.parametrize("name", ENCODINGS)
+@pytest.mark.parametrize(
+    ("name", "parser"),
+    [
+        *(pytest.param(name, {}, id=name) for name in ENCODINGS),
+        *(
+            pytest.param(
+                name, {"parser": "auto"}, id=f"{name}-parsed", marks=() if name in PARSED else pytest.mark.prove
+            )
+            for name in ENCODINGS
+        ),
+    ],
+)
 def test_an_irregular_event_never_costs_its_batch(name: str, parser: dict[str, str]) -> None:
     kind, scheme, ordinary, events, send = ENCODINGS[name]
     limits = {"queue_max_bytes": str(QUEUE_BYTES), "record_max_bytes": "16384", **parser}

@@ -82,7 +82,7 @@ def test_addresses_are_found_whole() -> None:
             assert parser.parse(f"from {text} port 1").fields == {"ip": text}
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_every_named_pattern_compiles() -> None:
     assert [name for name in LIBRARY if grok(f"^%{{{name}:it}}!", "") is not None] == []
 

@@ -21,6 +21,7 @@ import pytest
 from moldau.connect.connector import BadRecords
 from moldau.connect.records import Schema, SinkRecord
 from tests.support.apps.s3_memory import records_of, rows, written
+from tests.support.scale import only_in_prove
 
 PARQUET = {"format.class": "io.confluent.connect.s3.format.parquet.ParquetFormat"}
 STEM = "topics/logs/partition=0/logs+0+0000000000"
@@ -178,7 +179,7 @@ def comparable(value: Any, kind: Any = None) -> Any:
     return ("number", Decimal(str(value))) if type(value) in (int, float, Decimal) else value
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(4, 20))])
+@pytest.mark.parametrize("seed", [*range(1, 9), *only_in_prove(*range(9, 20))])
 def test_parquet_without_a_schema_changes_no_value(seed: int) -> None:
     random = Random(seed)
     values = [{"id": at, random.choice("xyz"): any_value(random, seed % 4)} for at in range(80)]

@@ -30,6 +30,9 @@ class MemoryTopic:
     problem = ""
 
     def __init__(self) -> None:
+        self.clear()
+
+    def clear(self) -> None:
         self.records: list[SchemasRecord] = []
         self.state = RegistryState()
         self.view = RegistryView(self.state, SchemaParser(self.state))

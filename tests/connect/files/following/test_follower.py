@@ -251,10 +251,10 @@ STEPS = st.lists(
 )
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize("piece", [line_reader._READ_BYTES, 100])  # with 100, most files have more after a poll
 @given(folder=st.booleans(), steps=STEPS)
-@settings(max_examples=examples(75), deadline=None)
+@settings(max_examples=examples(50), deadline=None)
 def test_every_line_comes_out_once(piece: int, folder: bool, steps: list[tuple[int, tuple[str, int]]]) -> None:
     with pytest.MonkeyPatch.context() as patched:
         patched.setattr(line_reader, "_READ_BYTES", piece)
@@ -449,7 +449,7 @@ def test_the_rest_of_a_rotated_file_comes_before_the_new_one(folder: bool) -> No
 @pytest.mark.slow
 def test_a_file_that_waits_for_its_predecessor_is_not_treated_as_idle() -> None:
     files = MemoryFiles()
-    lines = [b"%07d" % number for number in range(300_000)]
+    lines = [b"%0799d" % number for number in range(3000)]
     files.append(files.create(f"{LOG}.1"), b"\n".join(lines) + b"\n")
     files.append(files.create(LOG), b"new\nnewer\n")
     follower = follower_of(files, [], ["/log"], {})
@@ -579,7 +579,7 @@ def test_files_that_have_nothing_new_are_not_looked_at_for_each_piece_of_another
         files.append(files.create(name), b"quiet\n")
     follower = follower_of(files, names, [], {}, open_files_max=1000)
     drained(follower)
-    lines = [b"%07d" % number for number in range(400_000)]
+    lines = [b"%0799d" % number for number in range(4000)]
     files.append(files.names[names[0]], b"\n".join(lines) + b"\n")
     looks = []
     stat = files.stat

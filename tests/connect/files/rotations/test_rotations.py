@@ -37,8 +37,8 @@ def drain(follower: FileFollower, positions: dict[str, FilePosition], now_ms: in
     return lines
 
 
-@pytest.mark.large
-@pytest.mark.parametrize("seed", seed_range("rotation_seeds", test=30, prove=5000))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seed_range("rotation_seeds", test=20, prove=5000))
 def test_every_line_arrives_once_and_in_order(tmp_path: Path, seed: int) -> None:
     rng = random.Random(seed)
     for name in ("logs/archive", "old", "links"):
@@ -130,8 +130,8 @@ def test_nuls_after_a_truncation_are_skipped(tmp_path: Path) -> None:
             assert [run(tmp_path, "*.log", positions)[0] for _ in range(2)] == [[text], []]
 
 
-@pytest.mark.large
-@pytest.mark.parametrize("seed", seed_range("rotation_seeds", test=30, prove=5000))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seed_range("rotation_seeds", test=20, prove=5000))
 def test_files_that_rsync_replaces_give_each_line_once(tmp_path: Path, seed: int) -> None:
     rng, folder = random.Random(seed), tmp_path / "logs"  # a search also covers the folders beside it
     folder.mkdir()

@@ -102,7 +102,7 @@ def test_a_link_is_followed_through_its_targets_rotation(tmp_path: Path, watch: 
     assert watching.full_scans == 0
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(8))
 def test_partial_scans_return_every_line_once_and_in_order(tmp_path: Path, watch: Watch, seed: int) -> None:
     rng = random.Random(seed)

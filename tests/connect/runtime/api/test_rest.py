@@ -126,7 +126,7 @@ RESET = {"message": "The offsets for this connector have been reset successfully
 ALTERED = {"message": "The offsets for this connector have been altered successfully"}
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize("exactly_once", ["enabled", "disabled"])
 def test_the_offsets_of_a_source_are_changed(rig: ConnectRig, exactly_once: str) -> None:
     with rig.worker(exactly_once_source_support=exactly_once) as worker, serving(worker) as api:

@@ -116,7 +116,6 @@ def test_it_waits_in_its_group_and_reads_nothing_more(rig: ConnectRig, target: T
     assert sorted(target.values) == list(range(40))
 
 
-@pytest.mark.large
 def test_an_outage_outlasts_the_poll_interval_and_a_rebalance(rig: ConnectRig, target: Target) -> None:
     make_topic(rig.connection.bootstrap, "wide", 4)
     produce(rig, range(40), "wide", 4)

@@ -44,7 +44,7 @@ def test_lines_come_in_bulk_and_go_on_after_a_restart(rig: ConnectRig, lives: li
     assert lives == ["BulkSourceTask"] * 3
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_after_an_error_the_task_falls_back_to_single_records_and_returns_to_bulk(
     rig: ConnectRig, lives: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -116,7 +116,7 @@ def test_a_stopping_task_does_not_start_the_fallback(
     assert rig.values() == rig.expected()
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize("step", ["open", "append"])
 def test_the_fallback_period_doubles_while_bulk_runs_store_nothing(
     rig: ConnectRig, monkeypatch: pytest.MonkeyPatch, step: str

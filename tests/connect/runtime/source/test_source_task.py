@@ -23,7 +23,7 @@ def test_a_source_goes_on_where_the_last_worker_ended(rig: ConnectRig, support: 
     assert rig.values() == rig.expected()
 
 
-@pytest.mark.large
+@pytest.mark.slow
 def test_a_failed_task_starts_again_by_itself(rig: ConnectRig) -> None:
     rig.grow(30)
     with rig.worker() as worker:

@@ -197,7 +197,7 @@ def as_left_by_0_3(target: Target, *stored: dict[str, Any]) -> None:
     target.sql("DELETE FROM moldau_connect_offsets WHERE topic <> 't'")
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @batches
 @pytest.mark.parametrize(
     ("columns", "field"),

@@ -27,7 +27,7 @@ def view_records(query: str, docs: list[Any], headers: dict[str, bytes]) -> list
     return [SourceRecord("t", row.value, row.key, headers=list(dict(row.headers).items())) for row in driver.read("v")]
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("query", "inherited"),
     [

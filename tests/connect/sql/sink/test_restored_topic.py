@@ -105,7 +105,6 @@ def node(tmp_path: Path, sqlite: Target) -> Iterator[Node]:
     started.broker.stop()
 
 
-@pytest.mark.large
 def test_other_records_at_its_offsets_stop_a_sink_until_the_offsets_are_set(node: Node) -> None:
     node.lose_written_records()
     node.produce(101, 102, 103)
@@ -151,7 +150,6 @@ def test_stored_offsets_are_reset_although_the_group_does_not_exist(
     assert sqlite.sql(STORED_OFFSET) == []
 
 
-@pytest.mark.large
 def test_a_shorter_log_stops_a_sink_also_after_the_evidence_is_gone(node: Node) -> None:
     node.lose_written_records()
     assert isinstance(node.run_sink(), SinkHistoryLost)
@@ -176,7 +174,6 @@ def test_a_sink_warns_if_its_last_record_is_removed_and_its_group_went_back(
     assert not node.rig.once(node.config).counts["unconfirmed_offsets"]
 
 
-@pytest.mark.large
 def test_a_shorter_log_stops_a_sink_with_offsets_of_an_earlier_release(node: Node, sqlite: Target) -> None:
     node.lose_written_records()
     sqlite.sql("ALTER TABLE moldau_connect_offsets DROP COLUMN last_record")
@@ -298,7 +295,6 @@ def test_transactions_dropped_records_and_retention_do_not_stop_a_sink(node: Nod
     assert node.rows() == [1, 3, 4]
 
 
-@pytest.mark.large
 def test_an_s3_sink_stops_too_until_its_offsets_are_set(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(s3_memory.MemoryS3Sink, "store", store := MemoryStore())
     sink = {"name": "c", "connector.class": "tests.support.apps.s3_memory:MemoryS3Sink", "topics": "lines"}

@@ -103,7 +103,7 @@ def test_rows_without_a_number_or_time_hide_no_others(target: Target, more: dict
     assert found == ["one", "two"]
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize("indexed", [True, False])
 @pytest.mark.parametrize(
     "more",

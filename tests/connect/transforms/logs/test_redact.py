@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 from decimal import Decimal
 from random import Random
 from typing import Any
@@ -282,14 +283,17 @@ def test_the_prefilter_misses_nothing(name: str, monkeypatch: pytest.MonkeyPatch
     assert fast.counts[f"transforms.t.{name}"] > 30
 
 
-@pytest.mark.large
-def test_long_and_malformed_values_end_in_linear_time() -> None:
-    """With quadratic time, each would take minutes."""
+@pytest.mark.slow
+@pytest.mark.parametrize("size", [15_000, pytest.param(60_000, marks=pytest.mark.prove)])
+def test_long_and_malformed_values_end_in_linear_time(size: int) -> None:
+    """Linear work needs hundredths of a CPU second for such a value, and quadratic work several seconds."""
     chain = chain_of("Redact", {"patterns": ",".join(BUILT_IN)})
     units = ("a", "@", "a@a.", "4", "4111 ", ":", "1.", "AA11 ", "eyJ", "://a:", 'token="\\', "[", '{"a":', "+1")
     units += ("%25", "%C3", "a+", "%208.8.8.8", "token%3D%28")
     for unit in (*units, "token", "token=[", "<token ", "--token ", "cookie:a;", "token:a b=", "\\", "password:x\n"):
-        (clean,) = as_batch(chain, [f"{unit * (60_000 // len(unit))} {MAIL}"])
+        began_s = time.thread_time()
+        (clean,) = as_batch(chain, [f"{unit * (size // len(unit))} {MAIL}"])
+        assert time.thread_time() - began_s < size / 15_000, unit
         assert MAIL not in clean
 
 

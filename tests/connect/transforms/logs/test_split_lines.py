@@ -142,7 +142,7 @@ def test_a_listener_removes_a_value_before_it_splits() -> None:
     assert (b"ZZ" in b"".join(values), b"".join(values).count(b"kept") >= 2000) == (False, True)
 
 
-@pytest.mark.large
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "own"), STEPS)
 @pytest.mark.parametrize("parser", slow_after_first(["json", "logfmt"]))
 def test_a_value_is_followed_through_the_pieces_of_a_topic(parser: str, kind: str, own: Any, tmp_path: Path) -> None:
