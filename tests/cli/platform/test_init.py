@@ -5,6 +5,9 @@ from __future__ import annotations
 import re
 import subprocess
 import sys
+from contextlib import closing
+from importlib import import_module
+from inspect import signature
 from pathlib import Path
 
 import pytest
@@ -12,14 +15,26 @@ import pytest
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
 from moldau.cli.platform import init
+from moldau.cli.platform.parts.part_commands import prepare
+from moldau.cli.platform.platform_file import parse_platform, read_document
+from moldau.cli.platform.ports import PortReservations
+from moldau.cli.platform.wiring import wire
 from tests.support.brokers.process import clean_environment
+from tests.support.brokers.threaded_broker import SMALL_INTERNAL_TOPICS
 from tests.support.cli.projects import MOLDAU, free_ports, running, wait_until_records_move
+from tests.support.cli.user_modules import in_project
+from tests.support.scale import only_in_prove
 
 # The report on each sample input.
 RESULTS = {
     "logs": [r"6  info +\S+/sample.log", r"3  error +\S+/sample.log", r"2  warning +\S+/sample.log"],
     "streams": ["cake +1 +9.00", "coffee +2 +14.00", "cake +1 +4.50", "coffee +1 +7.00", "tea +2 +9.00"],
     "events": ["ann +70.00", "bob +30.00"],
+}
+SUMMARIES = {
+    "logs": r"log-files: records written [1-9]\d+, skipped 0\n",
+    "streams": r"sales-to-sql: records written [1-9]\d*, skipped 0\n",
+    "events": r": events read [1-9]\d*\n",
 }
 NODES = {
     "logs": ["source:log-files", "topic:logs", "program:log-counts", "topic:log-counts", "sink:counts-to-sql"],
@@ -75,16 +90,28 @@ def test_the_next_steps_name_missing_extras(
     assert "moldau up " in start
 
 
-@pytest.mark.large
-@pytest.mark.parametrize(
-    "kind", [pytest.param(kind, marks=() if kind == "events" else pytest.mark.large) for kind in init.PROJECT_EXTRAS]
-)
-def test_a_new_project_passes_its_tests_and_shows_a_result(kind: str, tmp_path: Path) -> None:
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", list(init.PROJECT_EXTRAS))
+def test_a_new_project_passes_its_tests_and_the_check_of_its_parts(kind: str, tmp_path: Path) -> None:
     assert run(["init", kind, str(tmp_path)]) == Exit.OK
-    own_plugins_only = ("env", "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1")
-    assert "2 passed" in output_of(tmp_path, *own_plugins_only, sys.executable, "-m", "pytest", "-q")
-    shown = output_of(tmp_path, *MOLDAU, "up", "--once", *free_ports(tmp_path))
+    (module,) = tmp_path.glob("test_*.py")
+    with in_project(tmp_path), closing(PortReservations()) as ports:
+        first, second = (test for name, test in vars(import_module(module.stem)).items() if name.startswith("test_"))
+        for test in (first, second):
+            test(*[tmp_path for _ in signature(test).parameters])
+        file = parse_platform("platform.toml", read_document(tmp_path / "platform.toml"), (), {})
+        specs = wire(file, ports, once=True).specs.values()
+        assert [problem for spec in specs for problem in prepare(spec)[0].problems] == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", ["logs", "events", *only_in_prove("streams")])
+def test_a_new_project_shows_a_result(kind: str, tmp_path: Path) -> None:
+    assert run(["init", kind, str(tmp_path)]) == Exit.OK
+    small = [f"--set=broker.{name}=1" for name in SMALL_INTERNAL_TOPICS]
+    shown = output_of(tmp_path, *MOLDAU, "up", "--once", *free_ports(tmp_path), *small)
     assert [row for row in RESULTS[kind] if not re.search(rf"^services.report +\| .*{row}$", shown, re.M)] == [], shown
+    assert re.search(SUMMARIES[kind], shown), shown
 
 
 @pytest.mark.prove

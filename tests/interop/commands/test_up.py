@@ -1,96 +1,28 @@
-"""`moldau up` as users run it. tests/durability/layers/test_up_kill.py kills its processes."""
+"""`moldau up` as users run it.
+
+tests/cli/platform has its rules, and tests/durability/layers/test_up_kill.py kills its processes.
+"""
 
 import json
 import os
 import pty
 import re
 import signal
-import sqlite3
 import ssl
 import subprocess
 import sys
 import urllib.error
 import urllib.request
 from base64 import b64encode
-from contextlib import chdir, closing
+from contextlib import chdir, suppress
 
 import pytest
 
-from tests.support.apps.platform_project import BROKER, FILE_SOURCE, PATIENCE_S, PIPELINE, PROGRAM, Project
+from tests.support.apps.platform_project import BROKER, PATIENCE_S, PIPELINE, PROGRAM, Project
 from tests.support.brokers.process import clean_environment
+from tests.support.brokers.threaded_broker import ThreadedBroker
 from tests.support.cli.in_process import run_in_process
 from tests.support.security.certificates import Site
-
-EVENTS = """
-import asyncio, os
-import msgspec
-from sqlalchemy import Column, Integer, MetaData, Table
-from moldau.eventstore import Projection, Store
-
-class Paid(msgspec.Struct, tag="Paid"):
-    cents: int
-
-store = Store("payments", [Paid], bootstrap_servers=os.environ["MOLDAU_BOOTSTRAP"])
-table = Table("payments", MetaData(), Column("cents", Integer))
-view = Projection("payments", [table])
-
-@view.on(Paid)
-def paid(database, recorded):
-    database.execute(table.insert().values(cents=recorded.event.cents))
-
-async def main():
-    async with store:
-        await store.append("ann", [Paid(5), Paid(7)], expected=0)
-
-if __name__ == "__main__":
-    asyncio.run(main())
-"""
-PROJECTION = """
-[projections.payments]
-projection = "events:view"
-store = "events:store"
-database = "sqlite:///views.db"
-
-[services.pay]
-command = ["python", "events.py"]
-once = true
-"""
-
-
-@pytest.mark.large
-def test_every_mistake_is_reported_and_nothing_starts(tmp_path):
-    project = Project(
-        tmp_path,
-        f"""{BROKER}"num.partitons" = 3
-        [registry]
-        listener = 0
-        max-json-depth = 5
-        [connect]
-        listener = 0
-        {FILE_SOURCE.replace("auto", "other")}
-        [console]
-        listener = 0
-        idel = 5
-        [streams.broken]
-        app = "broken:app"
-        [streams.settings]
-        app = "jobs:app"
-        "comit.interval.ms" = 5
-        [services.load]
-        command = "no-such-program"
-        """,
-        broken="import os\n1 / 0",
-        jobs=PROGRAM,
-    )
-    assert project.run() == 2
-    lines = project.output.splitlines()
-    assert [re.search(r"platform.toml: (\S+):", line)[1] for line in lines] == [
-        *("broker.num.partitons", "registry.max-json-depth", "connectors.files.parser", "streams.broken.app"),
-        *("streams.settings.comit.interval.ms", "console.idel", "services.load.command"),
-    ]
-    assert "broken.py, line 2: ZeroDivisionError" in lines[3]
-    assert not (tmp_path / "data").exists()
-    assert project.processes() == {}
 
 
 def test_a_module_whose_import_blocks_is_reported(tmp_path):
@@ -98,27 +30,6 @@ def test_a_module_whose_import_blocks_is_reported(tmp_path):
     project = Project(tmp_path, platform, stuck="import time\ntime.sleep(1000)")
     assert project.run() == 2
     assert "streams.stuck: its code was not imported within start.timeout.ms" in project.output
-    assert project.processes() == {}
-
-
-@pytest.mark.large
-def test_once_runs_all_stages_in_the_order_of_the_flow(tmp_path):
-    # The last program is the first in the file, and reads a topic that it writes itself.
-    relay = PROGRAM.replace('App("errors")', 'App("relay")').replace('"logs"', '"found"').replace('"errors"', '"again"')
-    project = Project(
-        tmp_path,
-        f'{BROKER}[console]\n[streams.relay]\napp = "relay:app"\n{PIPELINE}{PROJECTION}',
-        jobs=PROGRAM.replace('to("errors")', 'to("found")'),
-        relay=relay + 'app.stream("again", value=Line).to("errors")',
-        events=EVENTS,
-    )
-    project.append(500)
-    assert project.run("--once") == 0, project.output
-    assert project.stored() == list(range(500))
-    assert "files: records written 1000, skipped 0" in project.output
-    assert "database: records written 500, skipped 0" in project.output
-    assert ": events read 2\n" in project.output
-    assert project.query("views.db", "select cents from payments") == [(5,), (7,)]
     assert project.processes() == {}
 
 
@@ -136,7 +47,7 @@ def stop_first_run():
 """
 
 
-@pytest.mark.prove  # the next test stops another kind of stage
+@pytest.mark.prove  # tests/cli/platform tests the program and `up` separately
 @pytest.mark.parametrize(("processes", "stopped"), [(1, "part_main"), (2, "stream_child")])
 def test_once_runs_a_stage_again_that_a_signal_has_stopped(tmp_path, processes, stopped):
     program = PROGRAM.replace(".filter(", ".filter(lambda _: stop_first_run()).filter(")
@@ -148,29 +59,7 @@ def test_once_runs_a_stage_again_that_a_signal_has_stopped(tmp_path, processes, 
     assert project.stored() == list(range(1500))
 
 
-@pytest.mark.large
-def test_once_runs_a_sink_again_that_a_signal_has_stopped(tmp_path):
-    project = Project(tmp_path, BROKER + PIPELINE, jobs=PROGRAM)
-    project.append(10)
-    with project.cleaned_up():
-        with closing(sqlite3.connect(tmp_path / "errors.db")) as database:
-            database.execute("begin exclusive")  # so that the sink cannot finish
-            process = project.launch("--once")
-            log = tmp_path / ".moldau" / "logs" / "connect.log"
-            project.wait_for(lambda: log.exists() and "connectors: database" in log.read_text(), "start of the sink")
-            os.kill(project.pid_of("connect"), signal.SIGTERM)
-        assert process.wait(PATIENCE_S) == 0, project.output
-    assert "connect (database) has ended: stopped by a signal" in project.output
-    assert set(project.stored()) == set(range(10))
-
-
-def test_once_fails_with_the_error_of_its_stage(tmp_path):
-    project = Project(tmp_path, f'{BROKER}[streams.errors]\napp = "jobs:app"', jobs=PROGRAM)
-    assert project.run("--once") == 1
-    assert "error: streams.errors failed: topic logs does not exist" in project.output
-
-
-@pytest.mark.large
+@pytest.mark.prove  # tests/cli/platform has the drain with scripted parts
 def test_ctrl_c_stops_the_sources_and_drains_the_rest(tmp_path):
     # Until the file exists, the program is too slow to finish before the sink has started.
     sleep = 'time.sleep(0.002 if os.path.exists("faster") else 0.05)'
@@ -213,72 +102,56 @@ pathlib.Path("flushed").touch()
     assert project.processes() == {}
 
 
-@pytest.mark.large
-def test_a_comma_in_the_project_s_path_does_not_split_the_data_directory(tmp_path):
-    project = Project(tmp_path / "one, two", BROKER + "brokers = 2")
-    assert project.run("--once") == 0, project.output
-    found = sorted(str(each.parent.relative_to(tmp_path)) for each in tmp_path.rglob("meta.properties"))
-    assert found == ["one, two/data", "one, two/data-2"]
+WATCHED = """
+from moldau.eventstore import Store, Subscription
+from rules import Paid
+
+store, mail = Store("watched-payments", [Paid], partitions=1), Subscription("mail")
+
+@mail.on(Paid)
+async def send(recorded):
+    pass
+"""
+RULES = """
+import msgspec
+
+print("VERSION of the rules")
+
+class Paid(msgspec.Struct, tag="Paid"):
+    cents: int
+"""
 
 
-@pytest.mark.large
-def test_watch_restarts_what_has_changed_and_survives_mistakes(tmp_path):
-    program = "from rules import WANTED\n" + PROGRAM.replace('"error"', "WANTED")
-    project = Project(tmp_path, BROKER + PIPELINE, jobs=program, rules='WANTED = "other"')
-    with project.cleaned_up():
-        project.start("--watch")
-        pids = {name: project.pid_of(name) for name in ("broker", "connect", "streams.errors")}
-
-        (tmp_path / "rules.py").write_text("WANTED = (")
-        project.wait_for(lambda: "rules.py, line 1: SyntaxError" in project.output, "error")
-        (tmp_path / "platform.toml").write_text(BROKER + PIPELINE + "[topics")
-        project.wait_for(lambda: project.output.count("the platform keeps running") == 2, "error")
-        assert {name: project.pid_of(name) for name in pids} == pids
-
-        (tmp_path / "rules.py").write_text('WANTED = "error"')
-        added = '[topics.more]\n[services.hello]\ncommand = ["echo", "hello there"]'
-        (tmp_path / "platform.toml").write_text(BROKER + PIPELINE + added)
-        project.wait_for(lambda: "| hello there" in project.output, "new service")
-        assert "+ topic more" in project.output
-        assert [name for name in pids if project.pid_of(name) != pids[name]] == ["streams.errors"]
-        project.append(10)
-        project.wait_for(lambda: project.stored() == list(range(10)), "rows")
-        assert project.stop(signal.SIGTERM) == 0
-
-
-@pytest.mark.large
-def test_a_terminal_shows_states_and_the_error_of_a_program_that_keeps_failing(tmp_path):
-    program = PROGRAM.replace("severity: str", "severity: int").replace('"error"', "1")
-    project = Project(tmp_path, f"{BROKER}[console]\nlistener = 0\n{PIPELINE}", jobs=program)
-    project.append(1)
+def test_a_terminal_shows_how_watch_rejects_a_mistake_and_applies_its_fix(tmp_path):
+    section = '[subscriptions.mail]\nsubscription = "events:mail"\nstore = "events:store"'
     screen, terminal = pty.openpty()
     os.set_blocking(screen, False)
     shown = bytearray()
 
     def shows(pattern):
-        try:
+        with suppress(BlockingIOError):
             shown.extend(os.read(screen, 1 << 16))
-        except BlockingIOError:
-            pass
         text = re.sub(r"\x1b\[[0-9;?]*\w", "", shown.decode(errors="replace"))
         project.output_path.write_text(text)  # for the message of a failure
         return re.search(pattern, text)
 
-    try:
+    with ThreadedBroker(tmp_path / "broker") as broker, open(screen, "rb"), open(terminal, "wb"):
+        project = Project(tmp_path, f'bootstrap = "{broker.bootstrap}"\n{section}', events=WATCHED, rules=RULES)
         with project.cleaned_up():
-            project.launch(stdout=terminal, TERM="xterm", COLUMNS="160", LINES="40")
-            project.wait_for(lambda: shows(r"console\s+http://127.0.0.1:\d+,\s+broker\s+127"), "headline")
-            project.wait_for(lambda: shows(r"\n  files +running .*FileStreamSource"), "source")
-            project.wait_for(lambda: shows(r"\nstreams.errors +restarting +[\d.]* +[23] "), "lag")  # with the marker
-            project.wait_for(lambda: shows(r"\nstreams.errors: .*offset 0"), "error")
-            project.process.send_signal(signal.SIGINT)
+            project.launch("--watch", stdout=terminal, TERM="xterm", COLUMNS="160", LINES="40")
+            project.wait_for(lambda: shows(r"\nsubscriptions.mail +running"), "table")
+            first = project.pid_of("subscriptions.mail")
+            (tmp_path / "rules.py").write_text("Paid = (")
+            project.wait_for(lambda: shows("rules.py, line 1: SyntaxError"), "error")
+            assert project.pid_of("subscriptions.mail") == first
+            (tmp_path / "rules.py").write_text(RULES.replace("VERSION", "new version"))
+            project.wait_for(lambda: shows("new version of the rules"), "import")
+            project.wait_for(lambda: shows("") and first not in project.processes(), "restart")
+            project.process.terminate()
             project.wait_for(lambda: shows(r"\nstopped"), "end", while_running=False)
-    finally:
-        os.close(screen)
-        os.close(terminal)
+            assert project.process.wait(PATIENCE_S) == 0
 
 
-@pytest.mark.large
 def test_without_a_file_the_servers_start_with_defaults(tmp_path):
     environment = {**clean_environment(), "XDG_DATA_HOME": str(tmp_path), "XDG_STATE_HOME": str(tmp_path / "state")}
     ports = [f"--set={name}.listener=0" for name in ("broker", "registry", "connect", "console")]
@@ -296,7 +169,6 @@ def test_without_a_file_the_servers_start_with_defaults(tmp_path):
     assert (tmp_path / "moldau" / "meta.properties").exists()
 
 
-@pytest.mark.large
 def test_a_secured_platform_requires_logins_everywhere_and_shows_no_secret(tmp_path):
     site = Site(tmp_path / "tls")
     certificate = f'certificate = "{site.broker}"'
@@ -329,6 +201,7 @@ def test_a_secured_platform_requires_logins_everywhere_and_shows_no_secret(tmp_p
     project.append(10)
     with project.cleaned_up():
         project.start(ADMIN="top-s3cret")
+        assert project.output.count("ready") == 1, "scripts wait for this word"
         project.wait_for(lambda: project.stored() == list(range(10)), "rows")
         addresses, tls = project.addresses, ssl.create_default_context(cafile=site.ca)
         for url in (f"{addresses['connect']}/connectors", f"{addresses['streams.errors']}/tables/none"):
@@ -346,6 +219,7 @@ def test_a_secured_platform_requires_logins_everywhere_and_shows_no_secret(tmp_p
             assert {"connectors.files", "streams.errors"} < {row["part"] for row in report["parts"]}
         assert project.stop() == 0
     assert "still under way" not in project.output
+    assert project.processes() == {}
     written = [project.output_path, *(path for path in (tmp_path / ".moldau").rglob("*") if path.is_file())]
     assert [path for path in written if b"top-s3cret" in path.read_bytes()] == []
 
