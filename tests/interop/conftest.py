@@ -37,6 +37,12 @@ SETTINGS = {
 }
 
 
+@pytest.fixture(autouse=True)
+def _untuned_broker(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep a `ServeOnThread` from tuning the garbage collector of the test process."""
+    monkeypatch.setattr("moldau.core.server.process.runner.reduce_gc_frequency", lambda: None)
+
+
 @pytest.fixture(scope="session")
 def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrokerProcess]:
     """One broker for all tests that do not stop it. A second listener has SASL (`sasl_of`)."""

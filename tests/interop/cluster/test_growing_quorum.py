@@ -32,7 +32,7 @@ from tests.support.workloads.producer_load import (
 )
 from tests.support.workloads.transaction_history import Outcome
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.prove  # test_join_and_leave.py has these steps without load
 
 TOPIC, PAYMENTS, GROUP, PARTITIONS = "orders", "payments", "readers", 3
 CONFIGS = {
@@ -117,7 +117,6 @@ class Growing:
         wait_until(lambda: run(["cluster", "health", "-b", self.bootstrap]) == Exit.OK, "it is healthy")
 
 
-@pytest.mark.large
 def test_nodes_join_leave_and_restart_under_load(tmp_path: Path) -> None:
     """From one node to three; one that is lost is replaced, the first one is retired, the rest restart in turn.
 

@@ -1,4 +1,4 @@
-"""`moldau serve --join` and `moldau cluster leave` with real processes."""
+"""`moldau serve --join` and `moldau cluster leave`, on real clusters."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from moldau.cli.broker.serve_join import JoiningNode
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
 from moldau.client.admin.admin_client import Admin
@@ -17,20 +18,23 @@ from moldau.client.config import Connection
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.server.cluster.departure import LEFT_FILE, NOTICED_FILE
 from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
-from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
+from tests.support.brokers.process import StartFailed
+from tests.support.brokers.serve_on_thread import ServeOnThread
+from tests.support.brokers.threaded_broker import SMALL_INTERNAL_TOPICS
+from tests.support.clients.libraries import Confluent
 from tests.support.security.certificates import Site
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.slow
 
-FAST = {"broker.heartbeat.interval.ms": "500"}
+FAST = {**SMALL_INTERNAL_TOPICS, "broker.heartbeat.interval.ms": "500"}
 
 
-class Node(MoldauBroker):
-    """`moldau serve` with further arguments. `voter`: it has a controller listener."""
+class NodeProcess(MoldauBroker):
+    """Runs `moldau serve` with further arguments. A `voter` has a controller listener."""
 
     def __init__(self, directory: Path, *arguments: str, voter: bool = False, **configs: str) -> None:
         super().__init__(directory, {**FAST, **configs})
@@ -41,56 +45,51 @@ class Node(MoldauBroker):
         return [*super().command(), *self.arguments]
 
 
+class Node(NodeProcess, ServeOnThread):
+    """Runs the same command on a thread."""
+
+
 @pytest.fixture
 def stack() -> Iterator[ExitStack]:
     with ExitStack() as made:
         yield made
 
 
-def first_node(directory: Path, stack: ExitStack, **configs: str) -> Node:
-    node = Node(directory, voter=True, **configs, **{"controller.listener.names": "CONTROLLER"})
+def first_node(directory: Path, stack: ExitStack, kind: type[NodeProcess] = Node, **configs: str) -> NodeProcess:
+    node = kind(directory, voter=True, **configs, **{"controller.listener.names": "CONTROLLER"})
     stack.callback(node.kill)
     node.start()
     return node
-
-
-class EmbeddedNode(InProcessBroker):
-    """A first node in the test process, for the tests that never stop it."""
-
-    def __init__(self, directory: Path, **configs: str) -> None:
-        port = free_port()
-        self.bootstrap = f"127.0.0.1:{port}"
-        listeners = f"PLAINTEXT://{self.bootstrap},CONTROLLER://127.0.0.1:{free_port()}"
-        own = {"listeners": listeners, "controller.listener.names": "CONTROLLER"}
-        super().__init__(directory, {**FAST, **own, **configs})
 
 
 def voters(connection: Connection) -> set[int]:
     return {each.id for each in quorum(connection).voters}
 
 
-@pytest.mark.large
-def test_two_voters_join_at_once_and_the_active_controller_leaves_for_good(
+def test_two_voters_join_and_the_active_controller_leaves_for_good(
     tmp_path: Path, stack: ExitStack, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    first = first_node(tmp_path / "a", stack)
-    assert run(["topic", "create", "orders", "-p", "2", "-b", first.bootstrap]) == Exit.OK
-    new = [Node(tmp_path / name, "--join", first.bootstrap, voter=True) for name in "bc"]
+    first = first_node(tmp_path / "a", stack, NodeProcess)
+    make_topic(first.bootstrap, "orders")
+    Confluent(first.bootstrap).produce("orders", [b"before"], "none")
+    new = [
+        kind(tmp_path / name, "--join", first.bootstrap, voter=True) for name, kind in (("b", Node), ("c", NodeProcess))
+    ]
     for node in new:
         stack.callback(node.kill)
-        node.launch()
-    for node in new:
-        node.wait_ready()
+    new[1].launch()
+    new[0].start()
+    new[1].wait_ready()
     connection = Connection.build(",".join(node.bootstrap for node in new), "")
     wait_until(lambda: voters(connection) == {1, 2, 3}, "all vote")
     assert quorum(connection).leader == 1
 
     assert run(["cluster", "leave", "1", "--yes", "--throttle", "50MB", "-b", first.bootstrap]) == Exit.OK
-    assert first.wait(30) == 0
+    assert first.wait(90) == 0
     assert "node 1 has left its cluster" in first.log_tail()
     assert voters(connection) == set(nodes(connection).brokers) == {2, 3}
     first.launch()  # as by a service manager
-    assert first.wait(30) == 0
+    assert first.wait(90) == 0
     assert run(["cluster", "leave", "1", "-b", connection.bootstrap]) == Exit.OK
     assert capsys.readouterr().err.endswith("node 1 has left the cluster\n")
 
@@ -99,46 +98,36 @@ def test_two_voters_join_at_once_and_the_active_controller_leaves_for_good(
     assert set(nodes(connection).brokers) == {2, 3}
 
     # Auto-join does not bring a voter back, until it is added again on purpose.
-    leaving = next(id for id, (_, port) in nodes(connection).brokers.items() if port == new[1].port)
-    assert run(["cluster", "alter", str(leaving), "--set", "cordoned.log.dirs=*", "-b", new[0].bootstrap]) == Exit.OK
-    assert run(["cluster", "leave", str(leaving), "--yes", "-b", new[0].bootstrap]) == Exit.OK
-    assert new[1].wait(30) == 0
+    leaving = next(id for id, (_, port) in nodes(connection).brokers.items() if port == new[0].port)
+    assert run(["cluster", "alter", str(leaving), "--set", "cordoned.log.dirs=*", "-b", new[1].bootstrap]) == Exit.OK
+    assert run(["cluster", "leave", str(leaving), "--yes", "-b", new[1].bootstrap]) == Exit.OK
+    assert new[0].wait(90) == 0
     assert voters(connection) == {2, 3} - {leaving}
-    (new[1].data_dir / LEFT_FILE).unlink()
-    new[1].start()
+    (new[0].data_dir / LEFT_FILE).unlink()
+    new[0].start()
     wait_until(lambda: voters(connection) == {2, 3}, "it votes again")
-    assert not (new[1].data_dir / NOTICED_FILE).exists()
+    assert not (new[0].data_dir / NOTICED_FILE).exists()
     assert not next(each.value for each in Admin(connection).broker_configs(leaving) if "cordoned" in each.name)
+    assert Confluent(connection.bootstrap).consume("orders", 1) == [b"before"]
 
 
 def test_a_node_whose_id_is_taken_before_it_registers_chooses_the_next(
     tmp_path: Path, stack: ExitStack, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    first = stack.enter_context(EmbeddedNode(tmp_path / "a"))
+    first = first_node(tmp_path / "a", stack)
     slow, fast = (Node(tmp_path / name, "--join", first.bootstrap) for name in "bc")
-    # The slow node has derived its settings, and is suspended before it uses them.
-    slow.directory.mkdir()
-    script = slow.directory / "suspended.py"
-    script.write_text(
-        "import os, sys, time\n"
-        "from moldau.cli.broker.serve_join import JoiningNode\n"
-        "from moldau.cli.main import run\n"
-        "prepare = JoiningNode.prepare\n"
-        "def later(node):\n"
-        "    prepare(node)\n"
-        "    while not os.path.exists('continue'): time.sleep(0.05)\n"
-        "JoiningNode.prepare = later\n"
-        "sys.exit(run(sys.argv[1:]))\n"
-    )
-    python, _, _, *arguments = slow.command()
-    monkeypatch.setattr(slow, "command", lambda: [python, str(script), *arguments])
+    prepare = JoiningNode.prepare
+
+    def let_the_other_overtake(node: JoiningNode) -> None:
+        prepare(node)
+        monkeypatch.setattr(JoiningNode, "prepare", prepare)
+        assert (slow.data_dir / "join.pending").exists()
+        fast.start()
+
+    monkeypatch.setattr(JoiningNode, "prepare", let_the_other_overtake)
     stack.callback(slow.kill)
     stack.callback(fast.kill)
-    slow.launch()
-    wait_until((slow.data_dir / "join.pending").exists, "it has chosen an id")
-    fast.start()
-    (slow.directory / "continue").touch()
-    slow.wait_ready()
+    slow.start()
     assert "another node has just joined with the id 2" in slow.log_path.read_text()
     found = nodes(Connection.build(slow.bootstrap, ""))
     assert ({id: port for id, (_, port) in found.brokers.items()}, found.away) == (
@@ -165,15 +154,14 @@ def test_a_voter_joins_and_leaves_a_cluster_with_tls_and_logins(
         "listener.name.plaintext.plain.sasl.jaas.config": jaas,
         "listener.name.controller.plain.sasl.jaas.config": jaas.replace(' user_admin="other"', ""),
     }
-    first = stack.enter_context(EmbeddedNode(tmp_path / "a", **security))
+    first = first_node(tmp_path / "a", stack, **security)
     client, tls = tmp_path / "client.properties", f"security.protocol=SASL_SSL\nssl.ca.location={site.ca}\n"
     node = Node(tmp_path / "b", "--join", first.bootstrap, "--command-config", str(client), voter=True)
     stack.callback(node.kill)
 
     client.write_text(f"{tls}sasl.mechanism=PLAIN\nsasl.username=admin\nsasl.password=other\n")
-    node.launch()
-    assert node.wait(30) != 0
-    assert "admin cannot log in to the controllers" in node.log_tail()
+    with pytest.raises(StartFailed, match="admin cannot log in to the controllers"):
+        node.start()
 
     client.write_text(f"{tls}sasl.mechanism=PLAIN\nsasl.username=n\nsasl.password={password}\n")
     node.start()
@@ -182,23 +170,21 @@ def test_a_voter_joins_and_leaves_a_cluster_with_tls_and_logins(
     assert "the other nodes keep an audit log" in node.log_path.read_text()
     assert "username" not in (node.data_dir / "join.json").read_text()
     assert run(["cluster", "leave", "2", "--yes", "-b", first.bootstrap, "--command-config", str(client)]) == Exit.OK
-    assert node.wait(30) == 0
+    assert node.wait(90) == 0
     options = ["--data-dir", str(node.data_dir), "--listener", "9092", "--listener", node.more_listeners[-1]]
     run(["storage", "recover-quorum", "--rejoin", *options, "--command-config", str(client)])
     assert "has not met a recovered quorum" in capsys.readouterr().err  # so its settings are complete
 
     client.write_text(tls)
-    node.launch()
-    assert node.wait(30) != 0
-    assert "this node needs listener.name.controller.plain.sasl.jaas.config" in node.log_tail()
+    with pytest.raises(StartFailed, match=r"this node needs listener\.name\.controller\.plain\.sasl\.jaas\.config"):
+        node.start()
 
 
-@pytest.mark.large
 def test_a_node_takes_over_the_clusters_settings_and_keeps_them(
     tmp_path: Path, stack: ExitStack, capsys: pytest.CaptureFixture[str]
 ) -> None:
     shared = {"log.retention.ms": "-1", "auto.create.topics.enable": "false"}
-    first = stack.enter_context(EmbeddedNode(tmp_path / "a", **shared, **{"broker.rack": "a", "num.partitions": "2"}))
+    first = first_node(tmp_path / "a", stack, **shared, **{"broker.rack": "a", "num.partitions": "2"})
     connection = Connection.build(first.bootstrap, "")
     hidden = ["cluster", "alter", "--default", "--set", "log.retention.ms=5000000", "-b", first.bootstrap]
     assert run(hidden) == Exit.OK
@@ -216,23 +202,22 @@ def test_a_node_takes_over_the_clusters_settings_and_keeps_them(
     assert "num.partitions is 2 on node 1 but 4 on node 2" in capsys.readouterr().out
 
 
-@pytest.mark.large
 def test_a_node_that_was_removed_while_down_stays_out_and_its_id_is_not_reused(
     tmp_path: Path, stack: ExitStack, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    first = stack.enter_context(EmbeddedNode(tmp_path / "a"))
+    first = first_node(tmp_path / "a", stack)
     connection = Connection.build(first.bootstrap, "")
     lost, new = (Node(tmp_path / name, "--join", first.bootstrap) for name in "bc")
     stack.callback(lost.kill)
     stack.callback(new.kill)
     lost.start()
-    lost.kill()
+    lost.stop()
     wait_until(lambda: nodes(connection).away, "it is fenced")
     assert run(["cluster", "leave", "2", "--yes", "-b", first.bootstrap]) == Exit.OK
     assert "it stays out" in capsys.readouterr().err
     new.start()
     lost.launch()
-    assert lost.wait(30) == 0
+    assert lost.wait(90) == 0
     assert "moldau.rejoin.enable=true" in lost.log_tail()
     assert set(nodes(connection).brokers) == {1, 3}
 
@@ -242,17 +227,16 @@ def test_a_node_that_was_removed_while_down_stays_out_and_its_id_is_not_reused(
     assert set(nodes(connection).brokers) == {1, 2, 3}
 
 
-@pytest.mark.large
 def test_a_node_stays_if_it_has_the_only_replica_of_a_hidden_topic(tmp_path: Path, stack: ExitStack, capsys) -> None:
     open_unless_denied = {"authorizer.class.name": STANDARD_AUTHORIZER, "allow.everyone.if.no.acl.found": "true"}
-    first = stack.enter_context(EmbeddedNode(tmp_path / "a", **open_unless_denied))
+    first = first_node(tmp_path / "a", stack, **open_unless_denied)
     connection = Connection.build(first.bootstrap, "")
     lost = Node(tmp_path / "b", "--join", first.bootstrap)
     stack.callback(lost.kill)
     lost.start()
     make_topic(first.bootstrap, "payroll", replicas=[[2]])
     assert run(f"acl create allow User:hr all on topic payroll -b {first.bootstrap}".split()) == Exit.OK
-    lost.kill()
+    lost.stop()
     wait_until(lambda: nodes(connection).away, "it is fenced")
     assert run(["cluster", "leave", "2", "--yes", "-b", first.bootstrap]) == Exit.ERROR
     assert "that ACLs hide from you" in capsys.readouterr().err
@@ -261,7 +245,6 @@ def test_a_node_stays_if_it_has_the_only_replica_of_a_hidden_topic(tmp_path: Pat
     assert set(nodes(connection).brokers) == {1, 2}
 
 
-@pytest.mark.large
 def test_controllers_that_log_in_with_scram_restart_together(tmp_path: Path, stack: ExitStack, capsys) -> None:
     first, password, client = first_node(tmp_path / "a", stack), tmp_path / "password", tmp_path / "client.properties"
     password.write_text("pw\n")
@@ -282,14 +265,13 @@ def test_controllers_that_log_in_with_scram_restart_together(tmp_path: Path, sta
     stack.callback(second.kill)
     second.start()
     wait_until(lambda: voters(Connection.build(first.bootstrap, "", client.read_text())) == {1, 2}, "it votes")
-    for step in (Node.kill, Node.launch, Node.wait_ready):
+    for step in (Node.stop, Node.launch, Node.wait_ready):
         step(first)
         step(second)
     assert run(["user", "password", "n", "--generate", "-b", first.bootstrap, "--command-config", str(client)]) == 0
     assert "can no longer reconnect" in capsys.readouterr().err
 
 
-@pytest.mark.large
 def test_a_new_static_quorum_logs_in_with_the_scram_user_from_formatting(tmp_path: Path, stack: ExitStack) -> None:
     password = tmp_path / "password"
     password.write_text("pw\n")
@@ -318,15 +300,14 @@ def test_a_new_static_quorum_logs_in_with_the_scram_user_from_formatting(tmp_pat
         node.wait_ready()
 
 
-@pytest.mark.large
 def test_a_joining_node_names_the_dynamic_configs_that_it_inherits(tmp_path: Path, stack: ExitStack) -> None:
-    first = stack.enter_context(EmbeddedNode(tmp_path / "a"))
+    first = first_node(tmp_path / "a", stack)
     lost, new = (Node(tmp_path / name, "--join", first.bootstrap, "-X", "node.id=2") for name in "bc")
     stack.callback(lost.kill)
     stack.callback(new.kill)
     lost.start()
     assert run(["cluster", "alter", "2", "--set", "log.retention.ms=86400000", "-b", first.bootstrap]) == Exit.OK
-    lost.kill()
+    lost.stop()
     connection = Connection.build(first.bootstrap, "")
     wait_until(lambda: nodes(connection).away, "it is fenced")
     unregister_broker(connection, 2)

@@ -6,17 +6,15 @@ import socket
 import sys
 from pathlib import Path
 
-import pytest
-
 from tests.support.brokers.cluster import CLUSTER_ID
 from tests.support.brokers.kafka_properties import BROKER, CONTROLLER, SERVER, properties
-from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
+from tests.support.brokers.serve_on_thread import ServeOnThread
 from tests.support.wire import simple_requests
 from tests.support.wire.connection import Wire
 
 
-class FromFile(MoldauBroker):
+class FromFile(ServeOnThread):
     """Started with nothing but a file: its port and its directory stand in there."""
 
     def __init__(self, directory: Path, settings: dict[str, str], controller_port: int) -> None:
@@ -38,7 +36,6 @@ def listens(port: int) -> bool:
         return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
-@pytest.mark.large
 def test_kafkas_server_properties_start_a_node(tmp_path: Path) -> None:
     controller_port = free_port()
     with FromFile(tmp_path, SERVER, controller_port) as node:
@@ -47,7 +44,6 @@ def test_kafkas_server_properties_start_a_node(tmp_path: Path) -> None:
         assert listens(controller_port)
 
 
-@pytest.mark.large
 def test_kafkas_files_of_a_controller_and_a_broker_start_a_cluster(tmp_path: Path) -> None:
     controller_port = free_port()
     same = {"moldau.cluster.id": CLUSTER_ID}

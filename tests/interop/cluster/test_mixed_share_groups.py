@@ -16,6 +16,7 @@ from tests.support.brokers.cluster import CLUSTER_ID, SHARED_FEATURES, Cluster, 
 from tests.support.brokers.earlier_releases import source_of
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.share_cluster import PATIENCE_S, ROLES, SETTINGS, ask, configure, lags, move_leader
+from tests.support.brokers.threaded_broker import ThreadedBroker
 from tests.support.peer import ApacheKafka
 from tests.support.scale import only_in_prove
 from tests.support.waiting import wait_until
@@ -163,12 +164,11 @@ def test_the_leader_and_both_coordinators_move_between_kafka_and_moldau(tmp_path
         cluster.nodes[MOLDAU].kill()
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("nodes", [1, *only_in_prove(3)])
 def test_an_earlier_release_gets_share_groups_once_all_nodes_are_upgraded(tmp_path, nodes):
-    def restart(node, source):
-        assert node.stop() == 0
-        node.source = source
+    def restart(id, node):
+        assert cluster.nodes[id].stop() == 0
+        cluster.nodes[id] = node
         node.start()
         cluster.wait_in_sync(TOPIC)
 
@@ -176,21 +176,22 @@ def test_an_earlier_release_gets_share_groups_once_all_nodes_are_upgraded(tmp_pa
         return run(["cluster", command, "--feature", f"share.version={level}", "-b", cluster.bootstrap]) == Exit.OK
 
     cluster, earlier = Cluster(tmp_path, SETTINGS, nodes=nodes), source_of(WITHOUT_SHARE_GROUPS, tmp_path)
-    for node in cluster.nodes.values():
+    old = dict(cluster.nodes)
+    for node in old.values():
         node.source = earlier
     with cluster:
         make_topic(cluster.bootstrap, TOPIC, replicas=[list(cluster.nodes)])
         configure(cluster, EARLIEST)
         send(cluster, range(10))
-        for node in cluster.nodes.values():
+        for id, node in old.items():
             assert not set_level("upgrade", 1)
-            restart(node, None)
+            restart(id, ThreadedBroker.like(node))
         assert ask(node, ShareGroupDescribeRequest([GROUP])).groups[0].error_code == ErrorCode.UNSUPPORTED_VERSION
         wait_until(lambda: set_level("upgrade", 1), "every controller has registered again")
         with closing(Workers(cluster.bootstrap, tmp_path / "journal", 1)) as workers:
             wait_until(lambda: workers.history().jobs[DELIVERED] == set(range(10)), "the worker has the old records")
         assert set_level("downgrade", 0)
-        for node in cluster.nodes.values():
-            restart(node, earlier)
+        for id, node in old.items():
+            restart(id, node)
         # The earlier release loads __consumer_offsets despite the share group's records.
         assert run(["group", "list", "-b", cluster.bootstrap]) == Exit.OK

@@ -32,7 +32,6 @@ spec:
 """
 
 
-@pytest.mark.large
 def test_apply_creates_resources_and_prune_removes_them(moldau: Shell, tmp_path: Path) -> None:
     name = f"apply-{uuid.uuid4().hex[:8]}"
     file = tmp_path / "resources.yaml"

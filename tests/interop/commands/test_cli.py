@@ -128,7 +128,6 @@ def test_consume_starts_at_a_given_time(moldau: Shell, topic: str) -> None:
     assert moldau("consume", topic, "-o", "@2099-01-01", "--exit") == b""
 
 
-@pytest.mark.large
 def test_a_group_goes_on_where_it_stopped_and_shows_its_lag(moldau: Shell, topic: str) -> None:
     group = f"g-{topic}"
     moldau("produce", topic, stdin=b"".join(b"%d\n" % number for number in range(10)))

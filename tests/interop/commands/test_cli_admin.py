@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
+from contextlib import closing
 from pathlib import Path
 
 import confluent_kafka
-import pytest
 
 from tests.interop.commands.test_cli import Shell, cluster, moldau, topic
 from tests.support.waiting import wait_until
@@ -71,18 +69,13 @@ def test_groups_are_reset_and_deleted(moldau: Shell, topic: str, tmp_path: Path)
     assert moldau.code == 3
 
 
-@pytest.mark.large
 def test_a_group_with_members_is_not_reset(moldau: Shell, topic: str) -> None:
-    moldau("produce", topic, "-p", "0", stdin=b"x\n")
-    command = [sys.executable, "-m", "moldau", "consume", topic, "-g", f"busy-{topic}", "-f", r"%v\n"]
-    with subprocess.Popen(command, env=moldau.environment, stdout=subprocess.PIPE) as reader:
-        try:
-            assert reader.stdout is not None
-            assert reader.stdout.readline() == b"x\n"
-            moldau.any("group", "reset", f"busy-{topic}", "--to", "earliest", "-t", topic, "--yes")
-            assert (moldau.code, "has 1 members" in moldau.err) == (1, True)
-        finally:
-            reader.terminate()
+    settings = {"bootstrap.servers": moldau.environment["MOLDAU_BOOTSTRAP"], "group.id": f"busy-{topic}"}
+    with closing(confluent_kafka.Consumer(settings)) as member:
+        member.subscribe([topic])
+        wait_until(lambda: member.poll(0.05) or member.assignment(), "it is a member")
+        moldau.any("group", "reset", f"busy-{topic}", "--to", "earliest", "-t", topic, "--yes")
+        assert (moldau.code, "has 1 members" in moldau.err) == (1, True)
 
 
 def test_cluster_commands_report_brokers_health_log_dirs_and_settings(moldau: Shell) -> None:

@@ -14,8 +14,6 @@ import sys
 from contextlib import chdir
 from pathlib import Path
 
-import pytest
-
 from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import clean_environment
@@ -23,7 +21,7 @@ from tests.support.cli.in_process import run_with_files
 
 TOUR = Path(__file__).with_name("command_tour.txt")
 # A command in which a shell would interpret only quotes, and perhaps the redirection of its output.
-PLAIN = re.compile(r"\$ moldau ((?:[\w =:,./@-]|'[^']*')+)(?: > ([\w.]+))?")
+PLAIN = re.compile(r"moldau ((?:[\w =:,./@-]|'[^']*')+)(?: > ([\w.]+))?")
 FOLLOWS = "$ moldau consume orders"  # goes on until Ctrl-C
 
 
@@ -69,26 +67,32 @@ class Terminal:
 
     def run(self, command: str) -> tuple[int, str, str]:
         """Exit code, output and messages of a command."""
+        code, output, messages = 0, b"", ""
+        for stage in command.removeprefix("$ ").split(" | "):
+            code, output, messages = self._run_stage(stage, output)
+            if code:
+                break
+        return code, output.decode(), messages
+
+    def _run_stage(self, command: str, stdin: bytes) -> tuple[int, bytes, str]:
         if plain := PLAIN.fullmatch(command):
             with chdir(self.directory):
-                code, output, messages = run_with_files(shlex.split(plain[1]), self.environment)
+                code, output, messages = run_with_files(shlex.split(plain[1]), self.environment, stdin)
             if plain[2]:
                 (self.directory / plain[2]).write_bytes(output)
-            return code, output.decode(), messages
+            return code, output, messages
         done = subprocess.run(
-            ["bash", "-o", "pipefail", "-c", command.removeprefix("$ ")],
+            ["bash", "-c", command],
             cwd=self.directory,
             env=self.environment,
-            stdin=subprocess.DEVNULL,
+            input=stdin,
             capture_output=True,
-            text=True,
             timeout=120,
             check=False,
         )
-        return done.returncode, done.stdout, done.stderr
+        return done.returncode, done.stdout, done.stderr.decode()
 
 
-@pytest.mark.large
 def test_the_commands_of_the_tour_run_as_shown(tmp_path: Path) -> None:
     port, metrics = free_port(), free_port()
     text = TOUR.read_text()

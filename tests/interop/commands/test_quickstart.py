@@ -16,7 +16,7 @@ import tarfile
 import termios
 import time
 from collections import Counter
-from contextlib import suppress
+from contextlib import chdir
 from pathlib import Path
 from typing import Any
 
@@ -24,6 +24,7 @@ import pytest
 
 from tests.interop.commands.test_cli import Shell
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.cli.in_process import run_with_files
 from tests.support.scale import amount
 from tests.support.waiting import wait_until
 
@@ -36,13 +37,14 @@ def command(data_dir: Path, *arguments: str) -> list[str]:
     return [sys.executable, "-m", "moldau", "quickstart", "--data-dir", str(data_dir), *arguments]
 
 
-def once(data_dir: Path, *paths: Path, cwd: Path | None = None) -> dict[str, Any]:
-    line = command(data_dir, "--once", "--output", "json", *map(str, paths))
-    done = subprocess.run(line, capture_output=True, text=True, env=environment(), timeout=100, cwd=cwd)
-    assert done.returncode == 0, done.stderr
-    summary: dict[str, Any] = json.loads(done.stdout)
+def once(data_dir: Path, *paths: Path) -> tuple[dict[str, Any], str]:
+    """Run it in the test process, with its broker as a child, and return its summary and its messages."""
+    arguments = ["quickstart", "--data-dir", str(data_dir), "--once", "--output", "json", *map(str, paths)]
+    code, output, messages = run_with_files(arguments, environment())
+    assert code == 0, messages
+    summary: dict[str, Any] = json.loads(output)
     assert summary["lines_read"] == summary["lines_counted"]
-    return summary
+    return summary, messages
 
 
 def in_topic(data_dir: Path) -> list[bytes]:
@@ -51,7 +53,6 @@ def in_topic(data_dir: Path) -> list[bytes]:
         return Shell(f"{broker.host}:{broker.port}")("consume", "logs", "-o", "start", "--exit").splitlines()
 
 
-@pytest.mark.large
 def test_a_directory_of_an_earlier_version_is_resumed(tmp_path: Path) -> None:
     """It was made by release 0.1, which read five lines of app.log and was killed when three were counted.
 
@@ -66,11 +67,25 @@ def test_a_directory_of_an_earlier_version_is_resumed(tmp_path: Path) -> None:
         file.write("six\n")
     log.rename(tmp_path / "app.log.1")
     log.write_text("seven\n")
-    summary = once(tmp_path / "data", Path("/proc/self/cwd/app.log"), cwd=tmp_path)
+    with chdir(tmp_path):
+        summary, _ = once(tmp_path / "data", Path("/proc/self/cwd/app.log"))
     assert (summary["lines_read"], summary["caught_up"]) == (2, 2)
     assert in_topic(tmp_path / "data") == [*before.splitlines(), b"six", b"seven"]
     state = json.loads((tmp_path / "data" / "quickstart.json").read_bytes())
     assert sum(state["totals"]["/proc/self/cwd/app.log"].values()) == 7
+
+
+def test_another_port_is_used_if_the_usual_one_is_taken(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    log = tmp_path / "app.log"
+    log.write_text("2026-11-24 14:49:01 ERROR one\n2026-11-24 14:49:02 INFO two\n")
+    with socket.create_server(("127.0.0.1", 0)) as other:
+        port = other.getsockname()[1]
+        monkeypatch.setattr("moldau.cli.quickstart.broker_process.PORT", port)
+        summary, messages = once(tmp_path / "data", log)
+    assert f"Port {port} is taken" in messages
+    assert not summary["bootstrap"].endswith(f":{port}")
+    assert (summary["topic"], summary["lines_read"]) == ("logs", 2)
+    assert summary["sources"][str(log)]["severities"] == {"error": 1, "info": 1}
 
 
 def test_kills_lose_and_double_no_line(tmp_path: Path) -> None:
@@ -89,7 +104,7 @@ def test_kills_lose_and_double_no_line(tmp_path: Path) -> None:
         time.sleep(generator.uniform(0.0, 0.8))
         running.kill()
         running.wait()
-    summary = once(data_dir, log)
+    summary, _ = once(data_dir, log)
     assert summary["lines_read"] + summary["caught_up"] <= written
     expected = Counter(b"2026-11-24 14:49:01 INFO line number %d" % number for number in range(written))
     assert Counter(in_topic(data_dir)) == expected
@@ -97,32 +112,6 @@ def test_kills_lose_and_double_no_line(tmp_path: Path) -> None:
     assert saved["totals"] == {str(log): {"info": written}}
 
 
-@pytest.mark.large
-def test_another_port_is_used_if_the_usual_one_is_taken(tmp_path: Path) -> None:
-    log = tmp_path / "app.log"
-    log.write_text("2026-11-24 14:49:01 ERROR one\n2026-11-24 14:49:02 INFO two\n")
-    with taken(9092):
-        line = command(tmp_path / "data", "--once", "--output", "json", str(log))
-        done = subprocess.run(line, capture_output=True, text=True, env=environment(), timeout=60)
-    assert done.returncode == 0
-    assert "Port 9092 is taken" in done.stderr
-    summary = json.loads(done.stdout)
-    assert not summary["bootstrap"].endswith(":9092")
-    assert (summary["topic"], summary["lines_read"]) == ("logs", 2)
-    assert summary["sources"][str(log)]["severities"] == {"error": 1, "info": 1}
-
-
-def taken(port: int) -> socket.socket:
-    """Listens there, unless somebody has it who stays, which is as good; another test's broker is soon gone."""
-    deadline = time.monotonic() + 30
-    while time.monotonic() < deadline:
-        with suppress(OSError):
-            return socket.create_server(("127.0.0.1", port))
-        time.sleep(0.05)
-    return socket.socket()
-
-
-@pytest.mark.large
 def test_a_terminal_gets_the_live_view_until_ctrl_c(tmp_path: Path) -> None:
     log = tmp_path / "app.log"
     log.write_text("2026-11-24 14:49:01 ERROR one\n")

@@ -1,14 +1,11 @@
 """The commands for share groups, on Moldau and on Apache Kafka."""
 
-import pytest
-
 from tests.interop.commands.test_cli import cluster, moldau, topic
 from tests.support.waiting import wait_until
 
 __all__ = ["cluster", "moldau", "topic"]
 
 
-@pytest.mark.large
 def test_a_share_group_is_declared_reset_consumed_and_deleted(moldau, topic, tmp_path):
     group, file = f"{topic}-workers", tmp_path / "group.toml"
 

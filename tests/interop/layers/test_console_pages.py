@@ -367,7 +367,6 @@ def test_the_console_works_below_the_path_of_a_proxy(world: World, tmp_path: Pat
         assert page.url.startswith(f"{url}/c/")
 
 
-@pytest.mark.large
 def test_partitions_move_and_a_broker_that_is_away_is_seen(tmp_path: Path) -> None:
     with ThreadedCluster(tmp_path) as cluster:
         make_topic(cluster.bootstrap, "moved", 1, replicas=[[1, 2]])

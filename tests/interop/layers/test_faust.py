@@ -4,12 +4,19 @@ import json
 import subprocess
 import sys
 import urllib.request
+from contextlib import closing
 
-import pytest
-from confluent_kafka import Consumer, Producer
+import msgspec
 
-from tests.support.apps.platform_project import BROKER, Project
+from moldau.cli.platform.resources import topic_sizes
+from moldau.client.config import Connection
+from moldau.streams import App
+from moldau.streams.runtime.worker import StreamWorker
+from moldau.worker.shutdown import ShutdownFlag
+from tests.support.apps.platform_project import Project
+from tests.support.brokers.threaded_broker import ThreadedBroker
 from tests.support.security.certificates import Site
+from tests.support.waiting import wait_until
 
 FAUST_APP = """
 import faust
@@ -33,47 +40,53 @@ async def add(stream):
         accounts[order.customer] = Account(order.cents + (before.total if before else 0))
         hourly[order.customer] += 1
 """
-OURS = """
-import msgspec
-from moldau.streams import App
+HOUR_MS = 1_700_002_800_000
+
 
 class Account(msgspec.Struct, forbid_unknown_fields=True):
     total: int
 
-app = App("ours")
-app.faust_table("shop", "accounts", value=Account).to("copies")
-app.faust_table("shop", "hourly", value=int, windowed=True).to("copies")
-"""
-HOUR_MS = 1_700_002_800_000
 
-
-@pytest.mark.large
 def test_a_faust_app_runs_with_our_settings_and_its_tables_are_ours_too(tmp_path):
     site = Site(tmp_path / "tls")
-    login = {"ssl.ca.location": site.ca, "sasl.mechanism": "PLAIN", "sasl.username": "ann", "sasl.password": "s3cret"}
+    login = {"security.protocol": "SASL_SSL", "ssl.ca.location": site.ca}
+    login |= {"sasl.mechanism": "PLAIN", "sasl.username": "ann", "sasl.password": "s3cret"}
     settings = {
         **site.keys(),
+        "listener.security.protocol.map": "PLAINTEXT:SASL_SSL",
         "sasl.enabled.mechanisms": "PLAIN",
-        "listener.name.sasl_ssl.plain.sasl.jaas.config": (
+        "listener.name.plaintext.plain.sasl.jaas.config": (
             'org.apache.kafka.common.security.plain.PlainLoginModule required user_ann="s3cret";'
         ),
     }
-    platform = f"""{BROKER.replace('"127.0.0.1:0"', '"SASL_SSL://127.0.0.1:0"')}{toml(settings)}
+    broker = ThreadedBroker(tmp_path / "broker", settings)
+    platform = f"""bootstrap = "{broker.bootstrap}"
     [client]\n{toml(login)}
     [topics.orders]\n[topics.copies]\n[topics.shop-accounts-changelog]\n[topics.shop-hourly-changelog]
     [streams.shop]\napp = "shop:app"\nlogin = false
-    [streams.ours]\napp = "ours:app"
     """
-    project = Project(tmp_path, platform, shop=FAUST_APP, ours=OURS)
-    with project.cleaned_up():
+    project, connection = Project(tmp_path, platform, shop=FAUST_APP), Connection.build(broker.bootstrap, "", "", login)
+
+    def status():
+        with urllib.request.urlopen(f"{project.addresses['streams.shop']}/status", timeout=30) as response:
+            return json.load(response)
+
+    with broker, project.cleaned_up():
         project.start()
-        client = {**login, "bootstrap.servers": project.addresses["bootstrap"], "security.protocol": "SASL_SSL"}
-        producer = Producer(client)
+        producer = connection.producer({})
         for customer, cents in (("ann", 5), ("bob", 1), ("ann", 7)):
             producer.produce("orders", json.dumps({"customer": customer, "cents": cents}), timestamp=HOUR_MS + 1000)
         assert producer.flush(60) == 0
-        consumer = Consumer({**client, "group.id": "test", "auto.offset.reset": "earliest"})
-        consumer.subscribe(["copies"])
+        changelogs = ["shop-accounts-changelog", "shop-hourly-changelog"]
+        project.wait_for(lambda: topic_sizes(connection, changelogs) == dict.fromkeys(changelogs, 3), "changelogs")
+        assert (status()["state"], status()["records_in"]["orders"]) == ("running", 3)
+        assert [step["text"] for step in status()["steps"]] == ["read orders", "agent shop.add"]
+        assert project.stop() == 0, project.output
+
+        ours = App("ours")
+        ours.faust_table("shop", "accounts", value=Account).to("copies")
+        ours.faust_table("shop", "hourly", value=int, windowed=True).to("copies")
+        StreamWorker(ours.plan(), connection, ShutdownFlag(), once=True).run()
         rows = {}
         expected = {"ann": {"total": 12}, "bob": {"total": 1}, f'["ann",{HOUR_MS}]': 2, f'["bob",{HOUR_MS}]': 1}
 
@@ -81,15 +94,9 @@ def test_a_faust_app_runs_with_our_settings_and_its_tables_are_ours_too(tmp_path
             rows.update({each.key().decode(): json.loads(each.value()) for each in consumer.consume(10, 0.1)})
             return rows == expected
 
-        try:
-            project.wait_for(is_complete, "copied rows")
-        finally:
-            consumer.close()
-        with urllib.request.urlopen(f"{project.addresses['streams.shop']}/status", timeout=30) as response:
-            status = json.load(response)
-        assert (status["state"], status["records_in"]["orders"]) == ("running", 3)
-        assert [step["text"] for step in status["steps"]] == ["read orders", "agent shop.add"]
-        assert project.stop() == 0, project.output
+        with closing(connection.consumer({"group.id": "test", "auto.offset.reset": "earliest"})) as consumer:
+            consumer.subscribe(["copies"])
+            wait_until(is_complete)
 
 
 def test_a_faust_app_rejects_settings_other_than_security(tmp_path):

@@ -6,6 +6,7 @@ import hmac
 import json
 import os
 import signal
+import ssl
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -30,8 +31,8 @@ from moldau.streams.runtime.queries.query_key import QueryKey
 from moldau.worker.rest import RestError, RestRequest, route
 from moldau.worker.rest_server import RestServer
 from tests.support import requirements
-from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
+from tests.support.brokers.threaded_broker import ThreadedBroker
 from tests.support.peer import ApacheKafka
 from tests.support.security.certificates import Site
 from tests.support.security.sasl_listener import SaslListener, add_sasl
@@ -75,13 +76,14 @@ class Cluster(NamedTuple):
     root: Connection
     site: Site
     directory: Path
+    tls: ssl.SSLContext  # shared, because loading the system's CAs costs more than a request
 
     def login(self, user: str) -> list[str]:
         settings = {**self.sasl.librdkafka("PLAIN", user, f"{user}-password"), "ssl.ca.location": self.site.ca}
         return [word for name, value in settings.items() for word in ("-X", f"{name}={value}")]
 
     def ask(self, port: int, user: str, path: str, method: str = "GET", body: Any = None) -> tuple[int, Any]:
-        client = HttpClient("127.0.0.1", port, trusting(self.site.ca), timeout_s=60, response_max=1 << 20)
+        client = HttpClient("127.0.0.1", port, self.tls, timeout_s=60, response_max=1 << 20)
         headers = {"Authorization": basic_authorization(user, f"{user}-password")} if user else {}
         try:
             status, content, said = client.request(method, path, json.dumps(body).encode() if body else None, headers)
@@ -119,7 +121,7 @@ def cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
     }
     if request.param == "kafka":
         requirements.need_peer()
-    broker = (ApacheKafka if request.param == "kafka" else MoldauBroker)(directory / "broker", settings)
+    broker = (ApacheKafka if request.param == "kafka" else ThreadedBroker)(directory / "broker", settings)
     sasl = add_sasl(broker)
     users = " ".join(f'user_{name}="{name}-password"' for name in (*USERS, "worker"))
     module = "org.apache.kafka.common.security.plain.PlainLoginModule"
@@ -131,10 +133,10 @@ def cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
         wait_until(lambda: len(acls(root)) == len(entries))
         for topic, partitions in (("team.lines", 1), ("shared", 1), ("lines", 4)):
             make_topic(broker.bootstrap, topic, partitions)
-        yield Cluster(sasl, root, Site(directory / "site"), directory)
+        site = Site(directory / "site")
+        yield Cluster(sasl, root, site, directory, trusting(site.ca))
 
 
-@pytest.mark.large
 def test_a_connect_worker_checks_logins_and_acls(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
     port, ask = free_port(), cluster.ask
     source = {"connector.class": "FileStreamSource", "file": "absent.log"}
@@ -227,7 +229,6 @@ def test_the_processes_of_a_stream_program_check_logins_and_acls(cluster: Cluste
     assert Admin(cluster.root).has_topic("words-query-key")
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("cluster", ["moldau"], indirect=True)  # the event store needs Moldau brokers
 def test_the_status_of_a_projection_needs_an_authorized_login(cluster: Cluster) -> None:
     port, ask = free_port(), cluster.ask

@@ -8,30 +8,39 @@ import re
 import sqlite3
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, contextmanager, suppress
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
 from dataclasses import replace
+from functools import partial
 from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
 from confluent_kafka import KafkaException
 
+from moldau.cli.records.record_reader import CliConsumer
+from moldau.cli.records.record_writer import CliProducer, ProduceOptions
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.errors import TlsFailed
 from moldau.client.groups.group_admin import CLASSIC, describe_group
+from moldau.client.net import tls_renewal
 from moldau.core.base.errors import MoldauError
-from moldau.eventstore import Store
+from moldau.eventstore import Projection, Recorded, Store, Subscription
+from moldau.registry.server import RegistryServer, RegistrySettings
 from moldau.serialization.registry_client import RegistryClient
 from moldau.streams import App
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
+from tests.connect.cluster.test_herder import member
 from tests.support.apps.accounts import EVENTS, Opened
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.brokers.cluster import CLUSTER_ID
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
+from tests.support.console.asgi_client import Web
 from tests.support.scale import only_in_prove
 from tests.support.security.certificates import Site, authority, issued
 from tests.support.waiting import wait_until
@@ -150,7 +159,7 @@ def wait_while_running(processes: list[subprocess.Popen[bytes]], condition: Call
     wait_until(holds, timeout_s=150)  # groups form again after the broker's restart
 
 
-@pytest.mark.large
+@pytest.mark.prove  # the next test has the same programs, without processes
 def test_programs_outlive_a_new_ca_and_new_client_certificates(tmp_path: Path) -> None:
     port, registry_port, console_port = free_port(), free_port(), free_port()
     issue(tmp_path, by="old", trusted=["old"])
@@ -186,8 +195,8 @@ def test_programs_outlive_a_new_ca_and_new_client_certificates(tmp_path: Path) -
         wait_while_running(processes, lambda: f"topic-{word}" in topics_page())
         wait_while_running(processes, lambda: word in view())
         wait_while_running(processes, lambda: word in (tmp_path / "consume.out").read_text())
-        with RegistryClient(f"127.0.0.1:{registry_port}", timeout_s=30) as registry:
-            wait_while_running(processes, lambda: registry.register(word, '"int"'))
+        with RegistryClient(f"127.0.0.1:{registry_port}", timeout_s=30) as client:
+            wait_while_running(processes, lambda: client.register(word, '"int"'))
         wait_while_running(processes, lambda: word in (tmp_path / "owners.txt").read_text())
         wait_while_running(processes, lambda: word in (tmp_path / "out.txt").read_text())
 
@@ -221,6 +230,141 @@ def test_programs_outlive_a_new_ca_and_new_client_certificates(tmp_path: Path) -
         assert admin.has_topic("lines")
         assert list(dict.fromkeys((tmp_path / "out.txt").read_text().split())) == words
         assert (tmp_path / "consume.out").read_text().split() == words
+
+
+Check = Callable[[str], None]  # passes a word through a program, and returns when it has arrived
+
+
+@contextmanager
+def on_thread(work: Callable[[], object], stop: Callable[[], object]) -> Iterator[None]:
+    with ThreadPoolExecutor(1) as pool:
+        running = pool.submit(work)
+        try:
+            yield
+        finally:
+            stop()
+        running.result()
+
+
+@contextmanager
+def produce_and_consume(connection: Connection, _directory: Path) -> Iterator[Check]:
+    producer, sent, read = CliProducer(connection, "lines", ProduceOptions()), [], []
+    with CliConsumer(connection, ["lines"], start="start", stop=False, count=None, group=None, partitions=()) as reader:
+
+        def check(word: str) -> None:
+            sent.append(word.encode())
+            time.sleep(2 * tls_renewal.CHECK_INTERVAL_S)  # so that the producer looks at its files before this record
+            producer.write(sent[-1:])
+            producer.flush()
+            while sent[-1] not in read:
+                read.extend(record.value() for record in next(batches))
+            assert read == sent
+
+        batches = reader.batches()
+        yield check
+
+
+@contextmanager
+def registry(connection: Connection, _directory: Path) -> Iterator[Check]:
+    with closing(RegistryServer(connection, RegistrySettings(port=0))) as server:
+        server.start()
+        with RegistryClient(server.url, timeout_s=30) as client:
+            yield lambda word: wait_while_running([], lambda: client.register(word, '"int"'))
+
+
+@contextmanager
+def connectors(connection: Connection, directory: Path) -> Iterator[Check]:
+    def check(word: str) -> None:
+        with rig.input.open("a") as file:
+            file.write(f"{word}\n")
+        wait_while_running([], lambda: word in rig.output.read_text())
+
+    rig = ConnectRig(directory, connection)
+    rig.input.touch()
+    with member(connection, rig.source(), rig.sink()) as worker:
+        yield check
+        wait_until(lambda: worker("PUT", "/connectors/out/pause")[0] == 202, "it still works in its cluster")
+
+
+@contextmanager
+def stream_program(connection: Connection, _directory: Path) -> Iterator[Check]:
+    def check(word: str) -> None:
+        producer = connection.producer({})
+        producer.produce("lines", word)
+        assert producer.flush(60) == 0
+        wait_until(lambda: word in seen)
+
+    app, stopping, seen = App("copy"), ShutdownFlag(), []
+    app.stream("lines", value=str).filter(lambda line: bool(seen.append(line))).to("copied")
+    with on_thread(StreamWorker(app.plan(), connection, stopping).run, stopping.request):
+        yield check
+
+
+@contextmanager
+def event_store(connection: Connection, directory: Path) -> Iterator[Check]:
+    async def handle(recorded: Recorded[Opened]) -> None:
+        handled.append(recorded.event.owner)
+
+    async def append(owner: str) -> None:
+        async with store() as other:
+            await other.append(owner, [Opened(owner)], expected=0)
+
+    def check(word: str) -> None:
+        asyncio.run(append(word))
+        wait_until(lambda: word in handled and word in projected)
+
+    async def work() -> None:
+        async with store() as events, asyncio.TaskGroup() as group:
+            runs = (subscription.run(events), view.run(events, f"sqlite:///{directory}/view.db"))
+            tasks = [group.create_task(run) for run in runs]
+            await asyncio.to_thread(stopping.wait, 400)
+            for task in tasks:
+                task.cancel()
+
+    store = partial(
+        Store, "accounts", EVENTS, partitions=1, bootstrap_servers=connection.bootstrap, settings=connection.settings
+    )
+    subscription, view, stopping, handled, projected = Subscription("s"), Projection("v", []), ShutdownFlag(), [], []
+    subscription.on(Opened)(handle)
+    view.on(Opened)(lambda _database, recorded: projected.append(recorded.event.owner))
+    with on_thread(lambda: asyncio.run(work()), stopping.request):
+        yield check
+
+
+@contextmanager
+def console(connection: Connection, _directory: Path) -> Iterator[Check]:
+    def check(word: str) -> None:
+        Admin(connection).create_topic(f"topic-{word}", 1, 1, {})
+        wait_until(lambda: f"topic-{word}" in web.get("/topics").text)
+
+    with Web({"here": connection}) as web:
+        yield check
+
+
+@pytest.mark.parametrize("running", [produce_and_consume, registry, connectors, stream_program, event_store, console])
+def test_a_program_outlives_a_new_ca_and_a_new_client_certificate(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, running: Callable[..., AbstractContextManager[Check]]
+) -> None:
+    monkeypatch.setattr(tls_renewal, "CHECK_INTERVAL_S", 0.05)
+    port = free_port()
+    issue(tmp_path, by="old", trusted=["old"])
+    settings = {"listeners": f"SSL://127.0.0.1:{port}", **broker_tls(tmp_path)}
+    connection = client_connection(tmp_path, port)
+    with ExitStack() as brokers:
+        broker = brokers.enter_context(InProcessBroker(tmp_path / "data", settings))
+        for topic in ("lines", "copied"):
+            Admin(connection).create_topic(topic, 1, 1, {})
+        with running(connection, tmp_path) as check:
+            check("first")
+            issue(tmp_path, by="old", trusted=["old", "new"])
+            broker.on_loop(broker.broker.listeners.tls.reload)
+            issue(tmp_path, by="new", trusted=["old", "new"])
+            broker.on_loop(broker.broker.listeners.tls.reload)
+            check("second")
+            issue(tmp_path, by="new", trusted=["new"])
+            broker.stop()  # ends the connections from before
+            brokers.enter_context(InProcessBroker(tmp_path / "data", settings))
+            check("third")
 
 
 def test_nodes_outlive_a_new_ca_and_new_certificates_of_each_other(tmp_path: Path) -> None:

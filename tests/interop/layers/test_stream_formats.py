@@ -184,7 +184,6 @@ def running(app: App, broker: BrokerProcess, url: str, **more: str) -> Iterator[
         assert (failures, thread.is_alive()) == ([], False)
 
 
-@pytest.mark.large
 def test_programs_read_and_write_each_format_across_schema_changes(
     broker: BrokerProcess, registry: RegistryProcess, client: SchemaRegistryClient, new_topic: NewTopic
 ) -> None:

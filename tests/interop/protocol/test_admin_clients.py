@@ -60,7 +60,6 @@ def left(broker: BrokerProcess, topic: str) -> str:
     return name
 
 
-@pytest.mark.large
 def test_confluent_adds_partitions_and_deletes_records(broker: BrokerProcess, topic: str) -> None:
     admin = admin_client(broker.bootstrap)
     admin.create_partitions([MorePartitions(topic, 3)])[topic].result(PATIENCE_S)

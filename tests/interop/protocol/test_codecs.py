@@ -28,7 +28,6 @@ def marks_of(client: type[Client], codec: str) -> list[pytest.MarkDecorator]:
     return [pytest.mark.external] if client in (Java, Kcat) else []
 
 
-@pytest.mark.large
 @pytest.mark.parametrize(
     ("client_class", "codec"),
     [
@@ -50,7 +49,6 @@ def test_a_client_reads_what_it_wrote_and_so_does_another(
         assert Confluent(broker.bootstrap).consume(topic, len(values)) == values
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("codec", CODECS)
 @pytest.mark.parametrize("reader", [Aiokafka, KafkaPython, pytest.param(Kcat, marks=pytest.mark.external)])
 def test_every_client_reads_what_librdkafka_wrote(

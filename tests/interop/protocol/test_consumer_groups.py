@@ -107,7 +107,6 @@ def test_members_of_two_clients_come_go_and_are_killed(quick: BrokerProcess, sto
         story.shared_by("r3")
 
 
-@pytest.mark.large
 def test_a_static_member_that_returns_disturbs_nobody(host: Host, story: Story) -> None:
     host.join("stays", story.name, story.name, instance="one")
     host.join("goes", story.name, story.name, instance="two")

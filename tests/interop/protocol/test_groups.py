@@ -28,7 +28,6 @@ def seen_by(members: list[Member]) -> set[bytes]:
     return {value for member in members for _, _, value in member.seen}
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("kind", MEMBERS, ids=lambda kind: kind.name)
 def test_members_that_come_and_go_read_each_record_once(kind: type[Member], broker: BrokerProcess, new_topic) -> None:
     topic, group = new_topic(PARTITIONS), f"group-{uuid.uuid4().hex[:8]}"
@@ -53,7 +52,6 @@ def test_members_that_come_and_go_read_each_record_once(kind: type[Member], brok
     assert len(places) == len(set(places)) == 600
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("kind", MEMBERS, ids=lambda kind: kind.name)
 def test_a_static_member_that_returns_gets_its_partitions_back_and_disturbs_nobody(
     kind: type[Member], broker: BrokerProcess, new_topic

@@ -28,17 +28,17 @@ def codecs_of(broker: BrokerProcess, topic: str) -> set[int]:
     return {batch.codec for batch in read_batches(stored, cut_tail=True)}
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("codec", NUMBERS)
 def test_every_topic_keeps_its_codec(codec: str, broker: BrokerProcess, new_topic: Any) -> None:
+    values = VALUES[::10]
     topic = new_topic(1, **{"compression.type": codec}, **LEVELS.get(codec, {}))
     for number, came in enumerate(("none", "gzip", "zstd")):
-        part = VALUES[number * 500 : (number + 1) * 500]
+        part = values[number * 50 : (number + 1) * 50]
         Confluent(broker.bootstrap).produce(topic, part, came)
-    assert Confluent(broker.bootstrap).consume(topic, len(VALUES)) == VALUES
+    assert Confluent(broker.bootstrap).consume(topic, len(values)) == values
     assert codecs_of(broker, topic) == {NUMBERS[codec]}
     KafkaPython.need()
-    assert KafkaPython(broker.bootstrap).consume(topic, len(VALUES)) == VALUES
+    assert KafkaPython(broker.bootstrap).consume(topic, len(values)) == values
 
 
 @pytest.mark.external

@@ -76,7 +76,6 @@ def check(told: dict[str, Any]) -> None:
     }
 
 
-@pytest.mark.large
 @pytest.mark.parametrize("name", TRANSACTORS)
 def test_python_clients_commit_and_abort_transactions(name: str, broker: BrokerProcess, prefix: str) -> None:
     check(tell(TRANSACTORS[name], broker.bootstrap, prefix, lambda: committed(broker, prefix)))

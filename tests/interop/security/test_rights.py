@@ -70,7 +70,6 @@ def tenant(admin: Connection) -> Callable[..., Connection]:
     return made
 
 
-@pytest.mark.large
 def test_connectors_run_with_the_documented_acls(
     tenant: Callable[..., Connection], admin: Connection, tmp_path: Path
 ) -> None:
@@ -85,7 +84,6 @@ def test_connectors_run_with_the_documented_acls(
             wait_until(lambda count=5 * start: len(written(sink.output)) == count)
 
 
-@pytest.mark.large
 def test_two_teams_can_run_sources_with_the_same_name(
     tenant: Callable[..., Connection], admin: Connection, tmp_path: Path
 ) -> None:
@@ -109,7 +107,6 @@ def test_a_source_names_its_denied_transactional_id(tenant: Callable[..., Connec
         assert "requires write on transactional-id connect-lines-0" in str(task.failure)
 
 
-@pytest.mark.large
 def test_a_stream_program_runs_with_the_documented_acls(tenant: Callable[..., Connection], admin: Connection) -> None:
     for topic in ("words", "counts"):
         Admin(admin).create_topic(topic, 1, 1, {})

@@ -16,6 +16,8 @@ from tests.interop.commands.test_cli import Shell
 from tests.support.brokers.cluster import Cluster
 from tests.support.brokers.earlier_releases import source_of
 from tests.support.brokers.moldau_broker import MoldauBroker
+from tests.support.brokers.threaded_broker import ThreadedBroker
+from tests.support.scale import proving
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.log_history import group_problems, problems
@@ -65,7 +67,7 @@ def test_a_directory_of_an_older_release_opens_and_its_backup_can_go_back(tmp_pa
         archive.extractall(tmp_path, **safely)
     broker = MoldauBroker(tmp_path, SETTINGS)
     assert run(["backup", f"{tmp_path}/before", "--data-dir", str(broker.data_dir)]) == Exit.OK
-    with broker:
+    with ThreadedBroker.like(broker):
         moldau = Shell(broker.bootstrap)
         end_open_transaction(broker)
         assert stable_orders(broker.bootstrap, len(ORDERS)) == ORDERS
@@ -98,25 +100,25 @@ def wait_for_more(producer: IdempotentProducer) -> None:
     wait_until(lambda: any(each.offset is not None for each in producer.sends()[before:]), "producing goes on")
 
 
-@pytest.mark.large
 def test_a_cluster_changes_version_node_by_node_and_back(tmp_path: Path) -> None:
     old = source_of(CLUSTER, tmp_path)
     cluster = Cluster(tmp_path, {"min.insync.replicas": "2", "offsets.topic.num.partitions": "3"})
-    for node in cluster.nodes.values():
+    earlier = dict(cluster.nodes)
+    for node in earlier.values():
         node.source = old
+    upgrades = [(id, ThreadedBroker.like(node)) for id, node in earlier.items()]
+    rollbacks = list(earlier.items())[: len(earlier) if proving() else 1]
     with cluster:
         make_topic(cluster.bootstrap, "orders", 2, replicas=[(1, 2, 3), (2, 3, 1)])
-        producer = IdempotentProducer(cluster, "orders", 2, "producer", 0.05)
+        producer = IdempotentProducer(cluster, "orders", 2, "producer", 0.2)
         member = CommittingConsumer(cluster, "orders", "billing", "member")
         for worker in (producer, member):
             worker.start()
-        for version in (None, old):
-            for node in cluster.nodes.values():
-                assert node.stop() == 0
-                node.source = version
-                node.start()
-                healthy = ["cluster", "health", "-w", "--exit-when-healthy", "-b", cluster.bootstrap]
-                Shell(cluster.bootstrap)(*healthy)
+        for id, node in (*upgrades, *rollbacks):
+            assert cluster.nodes[id].stop() == 0
+            cluster.nodes[id] = node
+            node.start()
+            Shell(cluster.bootstrap)("cluster", "health", "-w", "--exit-when-healthy")
             wait_for_more(producer)
         producer.stop()
         log = read_all(cluster.bootstrap, "orders", 2)
