@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
+from moldau.core.base.errors import KafkaError
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.registry.memory_registry import MemoryTopic
 from tests.support.registry.registry_api import Api
+from tests.support.waiting import wait_until
 
 # No test crashes this broker, so it needs neither syncs nor large internal topics.
 BROKER_SETTINGS = {
@@ -39,7 +42,15 @@ def rig(tmp_path: Path, connection: Connection) -> Iterator[ConnectRig]:
     cluster = Admin(connection)
     delete_topics(cluster)  # a client that outlived its test may have created a topic again
     cluster.create_topic("lines", 1, 1, {})
-    yield ConnectRig(tmp_path, connection)
+    rig = ConnectRig(tmp_path, connection)
+
+    def is_served() -> bool:
+        with suppress(KafkaError):
+            return rig.values() == []
+        return False
+
+    wait_until(is_served)
+    yield rig
     delete_topics(cluster)
     for group in cluster.groups():
         cluster.delete_group(group.name)

@@ -60,6 +60,17 @@ def test_a_withdrawn_entry_is_not_taken_again() -> None:
     assert queue.size == 0
 
 
+def test_a_waiting_entry_can_be_withdrawn_but_a_committed_one_cannot() -> None:
+    queue = ReceiveQueue(1 << 20)
+    waiting, stored = queue.put([b"a"], "x"), queue.put([b"b"], "x")
+    assert queue.withdraw(waiting)
+    taken = queue.take(0)
+    assert taken is not None
+    assert taken.items == [b"b"]
+    queue.commit(taken.position)
+    assert (queue.withdraw(stored), queue.size) == (False, 0)
+
+
 def test_the_queue_asks_for_a_commit_only_for_a_waiting_sender_or_for_room() -> None:
     for items, on_commit, expected in (([b"a"], None, False), ([b"a"], list, True), ([b"a" * 600_000], None, True)):
         queue = ReceiveQueue(1 << 20)
