@@ -79,8 +79,9 @@ def pytest_collection() -> Generator[None, object, object]:
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    """Give each test the same random numbers in every run. In `make prove`, pytest-randomly seeds them instead."""
-    if not item.config.pluginmanager.hasplugin("randomly"):
+    """Free the clients of earlier tests, and give this one the same random numbers in every run."""
+    gc.collect(1)  # in a reference cycle, a producer would keep reconnecting to its stopped broker for minutes
+    if not item.config.pluginmanager.hasplugin("randomly"):  # which seeds them in `make prove`
         random.seed(item.nodeid)
 
 

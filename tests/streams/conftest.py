@@ -1,16 +1,8 @@
 """Fixtures for all tests of stream programs."""
 
-import gc
-
 import pytest
 
 from moldau.streams.runtime import session
-
-
-@pytest.fixture(autouse=True)
-def _collect_earlier_clients() -> None:
-    """Free the producers of earlier tests' workers. In reference cycles, they would keep reconnecting for minutes."""
-    gc.collect(1)
 
 
 @pytest.fixture(autouse=True)

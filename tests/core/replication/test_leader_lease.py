@@ -123,7 +123,6 @@ def query_error(node: BrokerProcess) -> int:
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("forked_brokers")
 def test_a_frozen_leader_that_wakes_up_alone_answers_no_query(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         with SyncStore("accounts", EVENTS, bootstrap_servers=cluster.bootstrap, partitions=1) as store:

@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).parents[3]
+ENVIRONMENT = dict(os.environ)  # without the changes of the test that needs the first fork
 HANDLERS = "moldau.core.server.handlers"
 PRELOADED = ("uvloop", "moldau.cli.main", "moldau.cli.broker.serve", "moldau.core.server.process.runner")
 
@@ -30,6 +31,7 @@ class ForkServer:
     """The client of a server process, which starts with the first fork. `close` kills the forks that are left."""
 
     def __init__(self) -> None:
+        self.cpu_seconds = 0.0  # of the forks that have ended
         self._server: subprocess.Popen[str] | None = None
         self._lock = threading.Lock()
 
@@ -45,12 +47,11 @@ class ForkServer:
             if self._server is None:
                 command = [sys.executable, "-m", __name__]
                 pipe = subprocess.PIPE
-                self._server = subprocess.Popen(command, stdin=pipe, stdout=pipe, cwd=ROOT, text=True)
+                self._server = subprocess.Popen(command, stdin=pipe, stdout=pipe, cwd=ROOT, env=ENVIRONMENT, text=True)
             print(json.dumps(request), file=self._server.stdin, flush=True)
             return json.loads(self._server.stdout.readline())
 
     def close(self) -> None:
-        """Wait for the server, which adds the CPU time of all forks to that of this process's children."""
         if self._server is not None:
             self._server.communicate()
 
@@ -65,7 +66,8 @@ class Fork:
 
     def poll(self) -> int | None:
         if self._status is None:
-            self._status = self._server.ask({"poll": self.pid})
+            self._status, cpu_seconds = self._server.ask({"poll": self.pid})
+            self._server.cpu_seconds += cpu_seconds
         return self._status
 
     def wait(self, timeout: float | None = None) -> int:
@@ -97,9 +99,9 @@ def _serve() -> dict[str, Any] | None:
                 return request["start"]
             alive.add(response)
         else:
-            pid, status = os.waitpid(request["poll"], os.WNOHANG)
+            pid, status, usage = os.wait4(request["poll"], os.WNOHANG)
             alive.discard(pid)
-            response = os.waitstatus_to_exitcode(status) if pid else None
+            response = (os.waitstatus_to_exitcode(status), usage.ru_utime + usage.ru_stime) if pid else (None, 0)
         print(json.dumps(response), flush=True)
     for pid in alive:
         os.kill(pid, signal.SIGKILL)

@@ -12,6 +12,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.plugins import forks
+
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--costs", type=Path, help="write the CPU time and the outcome of each test to this file")
@@ -49,4 +51,4 @@ class CostRecorder:
 
 def _cpu_seconds() -> float:
     usages = map(resource.getrusage, (resource.RUSAGE_SELF, resource.RUSAGE_CHILDREN))
-    return sum(usage.ru_utime + usage.ru_stime for usage in usages)
+    return sum(usage.ru_utime + usage.ru_stime for usage in usages) + forks.server.cpu_seconds

@@ -16,7 +16,7 @@ from tests.support import requirements
 
 # A test belongs to the last of these whose mark it has. A unit test has none.
 TIERS = ("unit", "slow", "external", "prove")
-# A test that uses one of these fixtures, or is marked `large`, is `external` without that mark.
+# A test that uses one of these fixtures is `external` without that mark.
 EXTERNAL_FIXTURES = {
     *("apache_kafka", "store_kafka", "chromium"),
     *("postgresql", "postgresql_server", "logical_server"),
@@ -52,7 +52,7 @@ def pytest_itemcollected(item: pytest.Item) -> None:
     fixtures = set(getattr(item, "fixturenames", ()))
     if "request" in fixtures and hasattr(item, "callspec"):  # a parameter may name a fixture for `getfixturevalue`
         fixtures |= {value for value in item.callspec.params.values() if isinstance(value, str)}
-    if fixtures & EXTERNAL_FIXTURES or item.get_closest_marker("large"):
+    if fixtures & EXTERNAL_FIXTURES:
         item.add_marker(pytest.mark.external)
 
 

@@ -38,7 +38,6 @@ def can_log_in(site: Site, node: int) -> bool:
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("forked_brokers")
 def test_limits_hold_across_three_nodes(tmp_path: Path) -> None:
     with tenant_cluster(tmp_path, {"moldau.tenant.usage.interval.ms": "100"}, ["red"]) as site:
         cluster = site.server
