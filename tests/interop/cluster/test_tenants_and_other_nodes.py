@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from moldau.cli.main import run
 from moldau.client.admin import tenants
 from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.tenant_deletion import delete_tenant
@@ -50,6 +51,8 @@ def test_a_node_without_tenants_joins_only_after_the_last_is_deleted(tmp_path: P
     other.configs |= SECURED
     try:
         ours.start()
+        if kind == "earlier-release":  # which also lacks share groups
+            assert run(["cluster", "downgrade", "--feature", "share.version=0", "--yes", "-b", ours.bootstrap]) == 0
         root = Connection.build(ours.bootstrap, "", timeout_s=60)
         tenants.create_tenant(root, "red")
         Admin(root).create_topic("red.orders", 1, 1, {})

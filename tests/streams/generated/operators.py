@@ -307,7 +307,9 @@ def join_streams(name: str, a: Relation, b: Relation, on: str, how: str, bound: 
     both, grace = _both(a, b), "" if is_forever else f", grace=seconds({GRACE_S})"
     sql = f"""select coalesce(a.{on}, b.{on}) as k, greatest(a.t, b.t) as t, {_JOINED_SQL}, 0 as origin
         from {a.sql} a {_JOINS[how]} {b.sql} b on a.{on} = b.{on} and {_BOUNDS[bound]}"""
-    is_revised = both.is_revised or (how != "inner" and (both.may_idle or bound.startswith("ttl")))
+    # With `ttl`, results never become final if the join is outer, or if an input's records can be retracted.
+    is_never_final = bound.startswith("ttl") and (how != "inner" or not (a.is_immediate and b.is_immediate))
+    is_revised = both.is_revised or is_never_final or (how != "inner" and both.may_idle)
     call = _join_call(name, f"{b.python}, {bound}{grace}", on, how)
     return both.then(call, sql, is_ordered=False, is_revised=is_revised)
 
