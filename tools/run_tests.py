@@ -34,7 +34,7 @@ FOLDERS = (
     *("tests/deploy", "tests/examples", "tests/conformance", "tests/tenants", "tests/client", "tests/registry"),
     "tests/testing",
 )
-ALONE_FOLDER = "tests/durability"  # the only one with tests that are marked `alone`
+ALONE_MARK = re.compile(r"\bmark\.alone\b|\balone_in_prove\(")
 COSTS = Path("build/test-costs")
 SHOWN_FILES = 15
 NO_TESTS = 5  # pytest's exit status if a folder has no test of the tiers
@@ -82,7 +82,7 @@ def main() -> int:
     jobs += [pytest_job(folder, [*options, "-m", "not alone", *paths], scratch) for folder, paths in split(files)]
     failed = run_jobs(jobs)
     if "external" in arguments.tiers:
-        failed += run_jobs([pytest_job("alone", [*options, "-m", "alone", ALONE_FOLDER], scratch)])
+        failed += run_jobs([pytest_job("alone", [*options, "-m", "alone", *files_with_alone_tests()], scratch)])
     costs = read_costs(scratch)
     report(costs, COSTS / f"{arguments.tiers}.tsv")
     if failed:
@@ -101,6 +101,12 @@ def split(files: list[str] | None) -> Iterator[tuple[str, list[str]]]:
             yield folder, [folder, *(f"--ignore={inner}" for inner in FOLDERS if inner.startswith(f"{folder}/"))]
         elif own_files := [path for path in files or () if folder_of(path) == folder]:
             yield folder, own_files
+
+
+def files_with_alone_tests() -> list[str]:
+    """Search the files' text for the mark, because importing all of them would take a minute."""
+    paths = sorted(Path("tests").rglob("test_*.py"))
+    return [str(path) for path in paths if ALONE_MARK.search(path.read_text(encoding="utf-8"))]
 
 
 def pytest_job(name: str, arguments: list[str], scratch: Path) -> Job:

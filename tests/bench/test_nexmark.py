@@ -15,13 +15,13 @@ from bench.nexmark.queries import GRACE, LABELS, QUERIES, build
 from bench.nexmark.sql_queries import SQL_QUERIES
 from bench.nexmark.values import Label
 from moldau.streams import App, TestDriver
-from tests.support.scale import amount, only_in_prove
+from tests.support.scale import amount, only_in_prove, seed_range
 from tests.support.sql_views import assert_same_rows
 
 pytestmark = pytest.mark.slow
 
 EVENTS = amount("nexmark_events", test=1_000, prove=20_000)
-SEEDS = amount("nexmark_seeds", test=1, prove=4)
+SEEDS = seed_range("nexmark_seeds", test=1, prove=4)
 SECONDS = 60
 MIDNIGHT_MS = 1_700_006_400_000  # 2023-11-15, in the middle of the events
 END_MS = MIDNIGHT_MS + 3_600_000  # the time of the records that close all windows
@@ -190,7 +190,7 @@ def seeded_run(app, query, seed):
     return topics, *run(app, query, topics, random.Random(f"{query} {seed}"), **options)
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("query", represented_by("q5", "q11"))  # hopping windows, sessions
 def test_a_query_equals_duckdb(query, seed):
     topics, driver, arrived = seeded_run(build(query), query, seed)
@@ -200,7 +200,7 @@ def test_a_query_equals_duckdb(query, seed):
     assert (list(found - wanted)[:3], list(wanted - found)[:3]) == ([], [])
 
 
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("query", represented_by("q4", "q13"))  # a join with aggregates, a lookup
 def test_a_query_in_sql_equals_duckdb(query, seed):
     app = App("nexmark")

@@ -30,7 +30,7 @@ from tests.support.wire.connection import Wire
 from tests.support.wire.topic_admin import make_topic, make_topics
 from tests.support.workloads.producer_load import produce_request
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, *scale.alone_in_prove()]
 
 TOPICS = scale.amount("console_topics", test=20, prove=1000)
 GROUPS = scale.amount("console_groups", test=10, prove=200)

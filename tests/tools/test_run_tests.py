@@ -68,7 +68,7 @@ def test_each_test_of_the_chosen_tiers_runs_once_and_its_cost_is_shown(tmp_path)
 
 def test_the_external_tier_has_the_tests_with_servers_and_those_that_run_alone(tmp_path):
     alone = "@pytest.mark.external\n@pytest.mark.alone\ndef test_alone(): ..."
-    status, output, ran = run_tests(tmp_path, {"tests/durability/test_tiered.py": TIERED + alone}, "external")
+    status, output, ran = run_tests(tmp_path, {"tests/console/test_tiered.py": TIERED + alone}, "external")
     assert (status, ran) == (0, ["test_alone", "test_database"]), output
 
 

@@ -26,7 +26,7 @@ from tests.support.scale import amount
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
-pytestmark = [pytest.mark.prove, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.prove, pytest.mark.alone, pytest.mark.timeout(3600)]
 
 PARTITIONS = 2
 OVERHEAD_MB = 300

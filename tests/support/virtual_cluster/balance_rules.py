@@ -130,13 +130,15 @@ def _began_ms(state: PartitionImage) -> int | None:
 class RestingCluster:
     """`racks` and `used` bytes are by running broker.
 
-    Only the partitions in `settled` can move: the others wait for a broker to return.
+    Only the partitions in `settled` can move: the others wait for a broker to return. Until then, a broker keeps the
+    `releasing` bytes of replicas that it has lost, because they may be the last copies.
     """
 
     replicas: Mapping[Place, tuple[int, ...]]
     sizes: Mapping[Place, int]
     racks: Mapping[int, str]
     used: Mapping[int, int]
+    releasing: Mapping[int, int]
     settled: frozenset[Place]
 
     def problems(self) -> Iterator[str]:
@@ -145,7 +147,7 @@ class RestingCluster:
         for giver, taker in permutations(self.racks, 2):
             for place in self._movable(giver, taker):
                 move = f"{place} could move from {giver} to {taker}"
-                if self.used[giver] > DISK_LIMIT * DISK_BYTES and self.sizes[place]:
+                if self.used[giver] - self.releasing[giver] > DISK_LIMIT * DISK_BYTES and self.sizes[place]:
                     yield f"a disk is above the limit, and {move}"
                 if self._count(place[0], giver) - self._count(place[0], taker) > 1:
                     yield f"a topic's counts are uneven, and {move}"

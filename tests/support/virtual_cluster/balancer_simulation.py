@@ -348,6 +348,11 @@ class BalancedWorld(World):
         logs = (self.machines[id].broker.directories.get(*place) for id in self._up())
         return max((replica.size for replica in logs if replica is not None), default=0)
 
+    def _releasing(self, id: int) -> int:
+        lost = (place for place, state in self.partitions().items() if id not in state.replicas)
+        logs = (self.machines[id].broker.directories.get(*place) for place in lost)
+        return sum(log.size for log in logs if log is not None)
+
     def _check_balance(self) -> None:
         partitions, up = self.partitions(), self._up()
         led = {place: state for place, state in partitions.items() if state.leader != NO_LEADER}
@@ -364,6 +369,7 @@ class BalancedWorld(World):
             {place: self._size(place) for place in partitions},
             {id: self.racks[id] for id in up},
             {id: self._disk(id).used() for id in up},
+            {id: self._releasing(id) for id in up},
             frozenset(settled),
         )
         if problem := next(resting.problems(), None):

@@ -35,6 +35,7 @@ class Statements:
         self.database = database
         self.chance = chance
         self._numbers = count()
+        self.rekeyed: set[str] = set()  # tables with a new primary key that the copy may still lack
 
     def tables(self) -> list[str]:
         """The first tables."""
@@ -128,6 +129,7 @@ class Statements:
 
     def extend_key(self, table: Table) -> list[str]:
         """Adds a column to the primary key, or takes it out again."""
+        self.rekeyed.add(table.name)
         alter, added = f"ALTER TABLE {table.name}", self._name()
         drop = "DROP PRIMARY KEY"
         if self.database.is_postgresql:
@@ -170,6 +172,8 @@ class Statements:
         return [*self._filled_twin(table, new), *renames, *self.chance.choice([[], [f"DROP TABLE {old}"]])]
 
     def recreate(self, table: Table) -> list[str]:
+        if table.name in self.rekeyed:  # capture could not read it with the new key, so the sink would ask for a user
+            return self.truncate(table)
         columns = (f"{column.name} {self.database.sql_type(column.type)}" for column in table.columns)
         definition = f"{table.name} ({', '.join(columns)}, PRIMARY KEY ({', '.join(table.key)}))"
         return [

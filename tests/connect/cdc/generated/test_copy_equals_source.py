@@ -24,13 +24,13 @@ from tests.support.apps.mysql import MySQL
 from tests.support.apps.postgres_capture import SERVER_SETTINGS
 from tests.support.apps.postgresql import PostgreSQL
 from tests.support.brokers.in_process import InProcessBroker
-from tests.support.scale import amount, only_in_prove
+from tests.support.scale import amount, only_in_prove, seed_range
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.external
 
 PATIENCE_S = amount("copy_patience_s", test=120, prove=120)
-SEEDS = amount("copy_seeds", test=1, prove=100)
+SEEDS = seed_range("copy_seeds", test=1, prove=100)
 EPISODES = amount("copy_episodes", test=10, prove=30)
 SOURCES = {
     "postgresql": partial(PostgreSQL, settings=SERVER_SETTINGS),
@@ -182,6 +182,7 @@ class Run:
             return f"{difference}\nfailed tasks: {[self.pipeline.failures(name) for name in self.pipeline.settings]}"
 
         wait_until(is_equal, "the copy equals the source", state=state, timeout_s=PATIENCE_S)
+        self.statements.rekeyed.clear()
 
 
 @pytest.fixture(scope="module")
@@ -194,7 +195,7 @@ def target_servers() -> Iterator[list[PostgreSQL | MariaDB]]:
 
 
 @pytest.mark.timeout(3600)
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("kind", ["postgresql", "mariadb", *only_in_prove("postgresql-18", "mysql-8.4")])
 def test_the_copy_equals_the_source(kind, seed, registry, target_servers, tmp_path, result):
     chance = Random(f"{kind} {seed}")

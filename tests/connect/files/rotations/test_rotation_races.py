@@ -15,7 +15,7 @@ import pytest
 from moldau.connect.files.file_system import OsLogFiles
 from tests.connect.files.rotations.test_rotations import drain
 from tests.support.apps.followers import follower_of
-from tests.support.scale import amount
+from tests.support.scale import seed_range
 
 FIRST = "the first line of the program that is followed"
 
@@ -81,7 +81,7 @@ class RotatedLog:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", sorted({*range(amount("rotation_seeds", test=40, prove=5000)), 192}))
+@pytest.mark.parametrize("seed", sorted({*seed_range("rotation_seeds", test=40, prove=5000), 192}))
 def test_rotations_between_system_calls_keep_each_line_once_and_in_order(tmp_path: Path, seed: int) -> None:
     rng, folder = random.Random(seed), tmp_path / "logs"
     folder.mkdir()
