@@ -37,6 +37,8 @@ def test_a_timer_keeps_the_last_ones(
         monkeypatch.setattr("moldau.cli.broker.backup.time.time", lambda day=day: day * 86400.0)
         assert run(command) == Exit.OK
         made.append(json.loads(capsys.readouterr().out)["path"])
+        if day == 1:
+            (tmp_path / "backups/1970-01-02T120000Z").mkdir()  # as a killed backup leaves it
     assert sorted(map(str, (tmp_path / "backups").iterdir())) == made[1:]
     assert run(["restore", f"{tmp_path}/backups", "--data-dir", f"{tmp_path}/restored"]) == Exit.ERROR
     assert f"holds 2 backups: name one. The last is {made[-1]}" in capsys.readouterr().err

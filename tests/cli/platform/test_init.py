@@ -77,6 +77,8 @@ def test_a_repository_keeps_its_readme_and_gitignore(
     shown = capsys.readouterr()
     assert "add data/ to it" in shown.err
     assert "  cd " not in shown.out
+    assert run(["init", "events", "inner"]) == Exit.OK
+    assert Path("inner/README.md").exists()
 
 
 def test_the_next_steps_name_missing_extras(

@@ -108,6 +108,13 @@ def test_a_permanent_deletion_needs_a_soft_one_first(topic: MemoryTopic) -> None
     assert topic.state.with_id(1) == []
 
 
+def test_a_soft_deleted_version_keeps_its_number(topic: MemoryTopic) -> None:
+    register(topic, "s", '"int"')
+    done(topic, schema_changes.delete_version(topic.state, "s", 1, permanent=False))
+    register(topic, "s", '"long"')
+    assert [stored.version for stored in topic.state.versions("s", deleted=True)] == [1, 2]
+
+
 def test_a_schema_stored_in_another_formatting_is_recognized(topic: MemoryTopic) -> None:
     key = {"keytype": "SCHEMA", "subject": "s", "version": 1, "magic": 1}
     text = '{ "type" : "record", "name" : "R", "fields" : [ ] }'

@@ -20,7 +20,8 @@ CALLS = {
     "totals": """count(*); count(i); sum(i); sum(d); sum(f); sum(i > 1); avg(i); avg(d); count_if(i > 1); min(f);
         max(f); min(s); max(t); bool_and(i > 0); bool_or(i > 0); sum(i) FILTER (i > 2); sum(NULL); wavg(d, i)""",
     "picks": """arg_max(d, u); arg_min(u, f ORDER BY u); arg_max_null(i, u); max(i, 2); arg_min(t, u, 2); max([i, d]);
-        first(d ORDER BY i DESC NULLS FIRST, u); last(f ORDER BY u); any_value(i ORDER BY u); first(g); any_value(g)""",
+        first(d ORDER BY i DESC NULLS FIRST, u); last(f ORDER BY u); any_value(i ORDER BY u); first(g); any_value(g);
+        first(u ORDER BY nullif(i % 2, 0) NULLS FIRST, u); first(u ORDER BY nullif(i % 2, 0) DESC, u)""",
     "lists": """count(DISTINCT f); count(DISTINCT (i, d)); sum(DISTINCT i); list(d ORDER BY u DESC); histogram(i);
         list(DISTINCT i ORDER BY i) FILTER (d > 1); string_agg(s, '-' ORDER BY u); median(i); median(d); bit_or(i);
         quantile_cont(i, [0.1, 0.75]); quantile_disc(f, 0.6)""",

@@ -105,6 +105,14 @@ def test_the_fast_paths_equal_the_general_ones(seed):
         assert (fast.start_offset, fast.counts, fast.changes) == (general.start_offset, general.counts, general.changes)
 
 
+def test_the_end_of_a_session_releases_only_its_own_records():
+    records, log = InFlightRecords(GroupSettings(), 0), [LogBatch(0, 0), LogBatch(1, 1)]
+    assert [acquire(records, log, Demand(member, 1, 1, False)) for member in "ab"] == [{0: 1}, {1: 1}]
+    records.release_all("a")
+    assert acquire(records, log, Demand("c", 9, 9, False)) == {0: 2}
+    assert acquire(records, log, Demand("d", 9, 9, False)) == {}
+
+
 def test_a_record_that_crashes_its_worker_fails_alone():
     records, log, accepted = InFlightRecords(GroupSettings(dead_letter_topic="d"), 0), [LogBatch(0, 63)], []
     while got := acquire(records, log, Demand("worker", 500, 500, False)):

@@ -68,9 +68,9 @@ def test_the_first_init_allocates_a_new_id_with_epoch_zero() -> None:
 
 
 @pytest.mark.parametrize("state", [S.EMPTY, S.COMPLETE_COMMIT, S.COMPLETE_ABORT])
-def test_each_init_raises_the_epoch(state: TransactionState) -> None:
+def test_each_init_raises_the_epoch_and_sets_the_timeout(state: TransactionState) -> None:
     new = initial(init(rested(state)))
-    assert (new.producer_id, new.epoch, new.state) == (7, 4, S.EMPTY)
+    assert (new.producer_id, new.epoch, new.state, new.timeout_ms) == (7, 4, S.EMPTY, 2000)
 
 
 def test_init_with_the_current_epoch_bumps_it_idempotently() -> None:

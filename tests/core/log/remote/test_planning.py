@@ -9,9 +9,9 @@ from moldau.core.log.remote.planning import expired_offset, forked
 from tests.support.log.log_rig import LogRig, append
 
 
-def tiered_log(local_start: int, earliest: int = 0) -> PartitionLog:
+def tiered_log(local_start: int, earliest: int = 0, **config: int) -> PartitionLog:
     """Offsets 0 to 29 in epoch 1, each in a segment of its own."""
-    rig = LogRig(defaults=LogConfig(remote_storage_enable=True))
+    rig = LogRig(defaults=LogConfig(remote_storage_enable=True, **config))
     log = rig.log()
     for _ in range(30):
         append(log, [b"value"], epoch=1)
@@ -33,6 +33,12 @@ def test_a_new_leader_deletes_its_local_copies_of_what_the_previous_one_let_expi
     assert expired_offset(log, emptied, now_ms=0) == 20
     log.replica.mark_replicated(15)
     assert expired_offset(log, emptied, now_ms=0) == 15
+
+
+def test_retention_bytes_counts_an_uploaded_segment_once_while_it_is_also_local() -> None:
+    uploaded = manifest((1, 0))
+    log = tiered_log(local_start=0, retention_bytes=2 * uploaded.segments[0].size)
+    assert expired_offset(log, uploaded, now_ms=0) == 10
 
 
 def test_the_segments_below_the_local_log_stay_and_the_others_are_kept_aside() -> None:

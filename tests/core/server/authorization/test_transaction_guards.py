@@ -52,6 +52,8 @@ def test_a_transaction_needs_access_to_each_topic_and_group(me: Wire, stranger: 
     theirs.group_ready("allowed")
     assert errors(theirs.commit_offset("denied", "open", 1)) == [GROUP_DENIED]
     assert errors(theirs.commit_offset("allowed", "secret", 1)) == [TOPIC_DENIED]
+    allow(me, STRANGER, AclResourceType.TOPIC, "unreadable", AclOperation.WRITE)  # which implies DESCRIBE
+    assert errors(theirs.commit_offset("allowed", "unreadable", 1)) == [TOPIC_DENIED]
     assert errors(theirs.commit_offset("allowed", "open", 1)) == [0]
     assert theirs.end().error_code == 0
 
