@@ -21,6 +21,7 @@ from hypothesis.internal.conjecture import providers
 from moldau.core.base.file_descriptors import raise_open_files_limit
 from moldau.core.base.memory import GC_THRESHOLDS
 from tests.support import requirements, scale
+from tests.support.plugins.tiers import tier_of
 from tests.support.threads import OwnThreads, own_threads
 
 # Figures that tests hand over with the `result` fixture, in the order they came.
@@ -79,18 +80,19 @@ def pytest_collection() -> Generator[None, object, object]:
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    """Free the clients of earlier tests, and give this one the same random numbers in every run."""
-    gc.collect(1)  # in a reference cycle, a producer would keep reconnecting to its stopped broker for minutes
-    if not item.config.pluginmanager.hasplugin("randomly"):  # which seeds them in `make prove`
+    """Give each test the same random numbers in every run. In `make prove`, pytest-randomly seeds them instead."""
+    if not item.config.pluginmanager.hasplugin("randomly"):
         random.seed(item.nodeid)
 
 
 @pytest.hookimpl(wrapper=True, trylast=True)
 def pytest_runtest_teardown(item: pytest.Item) -> Generator[None]:
-    """Collect the sockets that kafka-python leaves open while the test's own filter for their warning applies."""
+    """Collect the clients that a test has left in reference cycles."""
     yield
     if "kafka" in sys.modules and item.get_closest_marker("filterwarnings"):
-        gc.collect()
+        gc.collect()  # now, because the test's own filter allows the warning about kafka-python's sockets
+    elif tier_of(item) != "unit":
+        gc.collect(1)  # otherwise, a producer would keep reconnecting to its stopped broker for minutes
 
 
 @pytest.fixture(autouse=True, scope="module")

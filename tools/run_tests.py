@@ -25,13 +25,14 @@ from typing import NamedTuple
 
 from tools.affected_tests import affected_tests, changed_files
 
-# Each of these folders is a job, without the listed folders below it. The longest come first, so that all end together.
+# Each of these folders is a job, without the listed folders below it. Those that wait most come first, and short ones
+# that only compute come last, so that no core idles at the end.
 FOLDERS = (
-    *("tests/manual", "tests/durability/tiered", "tests/core/server", "tests/streams/sql", "tests/connect"),
-    *("tests/interop/cluster", "tests/durability", "tests/streams", "tests/eventstore", "tests/interop"),
-    *("tests/durability/layers", "tests/interop/commands", "tests/streams/runtime", "tests/connect/cdc", "tests/core"),
-    *("tests/interop/layers", "tests/cli", "tests/connect/sql", "tests", "tests/core/server/cluster", "tests/console"),
-    *("tests/deploy", "tests/examples", "tests/conformance", "tests/tenants", "tests/client", "tests/registry"),
+    *("tests/manual", "tests/connect/cdc", "tests/durability/tiered", "tests/interop", "tests/eventstore"),
+    *("tests/connect", "tests/interop/cluster", "tests/connect/sql", "tests/durability", "tests/durability/layers"),
+    *("tests/registry", "tests/interop/commands", "tests/interop/layers", "tests/cli", "tests/streams/runtime"),
+    *("tests/core/server", "tests/examples", "tests/tenants", "tests/client", "tests/streams", "tests/deploy"),
+    *("tests/core", "tests", "tests/streams/sql", "tests/console", "tests/core/server/cluster", "tests/conformance"),
     "tests/testing",
 )
 ALONE_MARK = re.compile(r"\bmark\.alone\b|\balone_in_prove\(")
