@@ -4,23 +4,11 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from moldau.core.base.files import OsFiles
-from tests.support.brokers.in_process import InProcessBroker
+from tests.support.brokers.in_process import InProcessBroker, UnsyncedFiles
 from tests.support.brokers.threaded_broker import SMALL_INTERNAL_TOPICS
-
-
-class _UnsyncedFiles(OsFiles):
-    def sync_data(self, handle: int) -> None:
-        pass
-
-    def sync_filesystem(self, handle: int) -> None:
-        pass
-
-    def sync_directory(self, path: str) -> None:
-        pass
 
 
 def small_broker(directory: Path, settings: dict[str, str] | None = None) -> InProcessBroker:
     """Return a broker in this process that has one partition in each internal topic, and does not sync its logs."""
     settings = {**SMALL_INTERNAL_TOPICS, "moldau.durability": "page-cache", **(settings or {})}
-    return InProcessBroker(directory, settings, files=_UnsyncedFiles())
+    return InProcessBroker(directory, settings, files=UnsyncedFiles())

@@ -64,6 +64,19 @@ class HeldFiles(OsFiles):
             raise self._error
 
 
+class UnsyncedFiles(OsFiles):
+    """A disk that skips its syncs, which saves their CPU time."""
+
+    def sync_data(self, handle: int) -> None:
+        pass
+
+    def sync_filesystem(self, handle: int) -> None:
+        pass
+
+    def sync_directory(self, path: str) -> None:
+        pass
+
+
 class InProcessBroker:
     """A broker and its thread. As a context manager it is started, and stopped in order, at most once."""
 
