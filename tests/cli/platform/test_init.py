@@ -107,7 +107,7 @@ def test_a_new_project_passes_its_tests_and_the_check_of_its_parts(kind: str, tm
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("kind", ["logs", "events", *only_in_prove("streams")])
+@pytest.mark.parametrize("kind", ["events", *only_in_prove("logs", "streams")])
 def test_a_new_project_shows_a_result(kind: str, tmp_path: Path) -> None:
     assert run(["init", kind, str(tmp_path)]) == Exit.OK
     small = [f"--set=broker.{name}=1" for name in SMALL_INTERNAL_TOPICS]

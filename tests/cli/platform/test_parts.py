@@ -109,6 +109,24 @@ def test_each_mistake_is_reported_with_its_key(tmp_path):
     assert not (tmp_path / "data").exists()
 
 
+@pytest.mark.parametrize(("line", "has_login"), [("", True), ("login = false", False)])
+def test_a_part_that_logs_in_requires_a_login_unless_its_section_says_no(tmp_path, monkeypatch, line, has_login):
+    (tmp_path / "jobs.py").write_text(PROGRAM)
+    monkeypatch.setattr("moldau.cli.platform.parts.part_commands._runner", runner := Mock())
+    text = f"""bootstrap = "127.0.0.1:1"
+        [client]
+        "security.protocol" = "SASL_PLAINTEXT"
+        "sasl.mechanism" = "PLAIN"
+        "sasl.username" = "ann"
+        "sasl.password" = "secret"
+        [streams.errors]
+        app = "jobs:app"
+        {line}
+        """
+    assert prepare(specs(text)["streams.errors"])[0].problems == []
+    assert ("--login" in runner.call_args.args[1]) == has_login
+
+
 def test_a_comma_in_the_project_s_path_does_not_split_the_data_directory(tmp_path, monkeypatch):
     (folder := tmp_path / "one, two").mkdir()
     monkeypatch.setattr("moldau.core.server.process.runner.serve_multi_broker", serve := Mock(return_value=0))

@@ -10,6 +10,7 @@ import pytest
 from moldau.cli.platform.parts.part_commands import prepare
 from moldau.cli.platform.platform_file import parse_platform, read_document
 from moldau.cli.platform.ports import PortReservations, PortUnavailable
+from moldau.cli.platform.up import _default_document
 from moldau.cli.platform.wiring import wire
 from moldau.client.config import Connection
 from moldau.client.net import tls_files
@@ -143,6 +144,14 @@ def test_each_part_gets_the_addresses_of_the_others(ports):
         "MOLDAU_REGISTRY": addresses["registry"],
     }
     assert wire(platform.file, ports).specs == platform.specs, "a reload keeps the ports"
+
+
+def test_the_default_platform_has_all_servers_and_uses_the_xdg_folders(monkeypatch, tmp_path):
+    monkeypatch.delenv("MOLDAU_DATA_DIR", raising=False)
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    servers = {"broker": {"data": f"{tmp_path}/moldau"}, "registry": {}, "connect": {}, "console": {}}
+    assert _default_document() == {"state": f"{tmp_path}/state/moldau/up", **servers}
 
 
 def test_a_part_may_have_a_login_of_its_own(ports):

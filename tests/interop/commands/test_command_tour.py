@@ -14,6 +14,8 @@ import sys
 from contextlib import chdir
 from pathlib import Path
 
+import pytest
+
 from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
 from tests.support.brokers.ports import free_port
 from tests.support.brokers.process import clean_environment
@@ -93,6 +95,7 @@ class Terminal:
         return done.returncode, done.stdout, done.stderr.decode()
 
 
+@pytest.mark.external
 def test_the_commands_of_the_tour_run_as_shown(tmp_path: Path) -> None:
     port, metrics = free_port(), free_port()
     text = TOUR.read_text()

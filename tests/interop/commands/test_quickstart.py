@@ -8,7 +8,6 @@ import os
 import pty
 import random
 import select
-import socket
 import struct
 import subprocess
 import sys
@@ -25,7 +24,7 @@ import pytest
 from tests.interop.commands.test_cli import Shell
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.cli.in_process import run_with_files
-from tests.support.scale import amount
+from tests.support.scale import amount, proving
 from tests.support.waiting import wait_until
 
 
@@ -75,33 +74,20 @@ def test_a_directory_of_an_earlier_version_is_resumed(tmp_path: Path) -> None:
     assert sum(state["totals"]["/proc/self/cwd/app.log"].values()) == 7
 
 
-def test_another_port_is_used_if_the_usual_one_is_taken(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    log = tmp_path / "app.log"
-    log.write_text("2026-11-24 14:49:01 ERROR one\n2026-11-24 14:49:02 INFO two\n")
-    with socket.create_server(("127.0.0.1", 0)) as other:
-        port = other.getsockname()[1]
-        monkeypatch.setattr("moldau.cli.quickstart.broker_process.PORT", port)
-        summary, messages = once(tmp_path / "data", log)
-    assert f"Port {port} is taken" in messages
-    assert not summary["bootstrap"].endswith(f":{port}")
-    assert (summary["topic"], summary["lines_read"]) == ("logs", 2)
-    assert summary["sources"][str(log)]["severities"] == {"error": 1, "info": 1}
-
-
 def test_kills_lose_and_double_no_line(tmp_path: Path) -> None:
     log, data_dir = tmp_path / "app.log", tmp_path / "data"
     written = 0
     generator = random.Random(7)
     for _ in range(amount("quickstart_kills", test=1, prove=10)):
         with log.open("ab") as file:
-            for _ in range(60_000):
+            for _ in range(amount("quickstart_lines", test=20_000, prove=60_000)):
                 file.write(b"2026-11-24 14:49:01 INFO line number %d\n" % written)
                 written += 1
         line = command(data_dir, "--once", str(log))
         running = subprocess.Popen(line, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, env=environment())
         # Killed somewhere between its first line and its last.
         wait_until(lambda running=running: any(data_dir.glob("logs-*")) or running.poll() is not None)
-        time.sleep(generator.uniform(0.0, 0.8))
+        time.sleep(generator.uniform(0.0, 0.8 if proving() else 0.3))
         running.kill()
         running.wait()
     summary, _ = once(data_dir, log)

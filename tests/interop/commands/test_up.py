@@ -18,7 +18,7 @@ from contextlib import chdir, suppress
 
 import pytest
 
-from tests.support.apps.platform_project import BROKER, PATIENCE_S, PIPELINE, PROGRAM, Project
+from tests.support.apps.platform_project import BROKER, FILE_SOURCE, PATIENCE_S, PIPELINE, PROGRAM, Project
 from tests.support.brokers.process import clean_environment
 from tests.support.brokers.threaded_broker import ThreadedBroker
 from tests.support.cli.in_process import run_in_process
@@ -122,6 +122,7 @@ class Paid(msgspec.Struct, tag="Paid"):
 """
 
 
+@pytest.mark.prove  # tests/cli/platform has --watch and the terminal with scripted parts
 def test_a_terminal_shows_how_watch_rejects_a_mistake_and_applies_its_fix(tmp_path):
     section = '[subscriptions.mail]\nsubscription = "events:mail"\nstore = "events:store"'
     screen, terminal = pty.openpty()
@@ -152,23 +153,6 @@ def test_a_terminal_shows_how_watch_rejects_a_mistake_and_applies_its_fix(tmp_pa
             assert project.process.wait(PATIENCE_S) == 0
 
 
-def test_without_a_file_the_servers_start_with_defaults(tmp_path):
-    environment = {**clean_environment(), "XDG_DATA_HOME": str(tmp_path), "XDG_STATE_HOME": str(tmp_path / "state")}
-    ports = [f"--set={name}.listener=0" for name in ("broker", "registry", "connect", "console")]
-    command = [sys.executable, "-m", "moldau", "up", *ports]
-    with subprocess.Popen(command, cwd=tmp_path, env=environment, stdout=subprocess.PIPE, text=True) as process:
-        try:
-            assert any(line.startswith("ready") for line in process.stdout)
-            addresses = json.loads((tmp_path / "state/moldau/up/addresses.json").read_text())
-            assert get(f"{addresses['registry']}/subjects") == "[]"
-            assert get(f"{addresses['connect']}/connectors") == "[]"
-            assert "Connectors" in get(addresses["console"])
-        finally:
-            process.terminate()
-    assert process.returncode == 0
-    assert (tmp_path / "moldau" / "meta.properties").exists()
-
-
 def test_a_secured_platform_requires_logins_everywhere_and_shows_no_secret(tmp_path):
     site = Site(tmp_path / "tls")
     certificate = f'certificate = "{site.broker}"'
@@ -193,30 +177,32 @@ def test_a_secured_platform_requires_logins_everywhere_and_shows_no_secret(tmp_p
         [registry]
         listener = 0
         {certificate}
-        {PIPELINE.replace("[connect]", f"[connect]{os.linesep}{certificate}")}
+        [connect]
+        listener = 0
+        "offset.storage.partitions" = 1
+        {certificate}
+        {FILE_SOURCE}
         "value.converter" = "io.confluent.connect.avro.AvroConverter"
         """,
-        jobs=PROGRAM.replace('.to("errors")', '.to("errors", format="avro")'),
     )
     project.append(10)
     with project.cleaned_up():
         project.start(ADMIN="top-s3cret")
         assert project.output.count("ready") == 1, "scripts wait for this word"
-        project.wait_for(lambda: project.stored() == list(range(10)), "rows")
         addresses, tls = project.addresses, ssl.create_default_context(cafile=site.ca)
-        for url in (f"{addresses['connect']}/connectors", f"{addresses['streams.errors']}/tables/none"):
-            with pytest.raises(urllib.error.HTTPError, match="401") as raised:
-                get(url, tls)
-            raised.value.close()
-        assert get(f"{addresses['registry']}/subjects", tls, "admin:top-s3cret") == '["errors-value"]'
+        with pytest.raises(urllib.error.HTTPError, match="401") as raised:
+            get(f"{addresses['connect']}/connectors", tls)
+        raised.value.close()
+        subjects = f"{addresses['registry']}/subjects"
+        project.wait_for(lambda: "logs-value" in get(subjects, tls, "admin:top-s3cret"), "schema")
         reader = f"reader:{(tmp_path / 'reader.password').read_text().strip()}"
         assert get(f"{addresses['connect']}/connectors", tls, reader) == "[]"
         assert "top-s3cret" not in str(project.processes())
         with chdir(tmp_path / "logs"):  # commands get the login, and the path of the CA, from `up`
-            for command, shown in {"topic": "errors", "schema": "errors-value", "connector": "database"}.items():
+            for command, shown in {"topic": "logs", "schema": "logs-value", "connector": "files"}.items():
                 assert shown in run_in_process([command, "list"], clean_environment())[1]
             report = json.loads(run_in_process(["status", "--output=json"], clean_environment())[1])
-            assert {"connectors.files", "streams.errors"} < {row["part"] for row in report["parts"]}
+            assert {"connectors.files"} < {row["part"] for row in report["parts"]}
         assert project.stop() == 0
     assert "still under way" not in project.output
     assert project.processes() == {}

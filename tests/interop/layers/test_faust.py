@@ -1,15 +1,18 @@
 """An unmodified Faust app under `moldau up`, with TLS and a login, and its tables read by one of our programs."""
 
 import json
-import subprocess
-import sys
+import urllib.error
 import urllib.request
 from contextlib import closing
 
 import msgspec
+import pytest
 
 from moldau.cli.platform.resources import topic_sizes
+from moldau.cli.services.faust_apps import check_faust
 from moldau.client.config import Connection
+from moldau.client.net.http_client import basic_authorization
+from moldau.core.base.errors import ConfigError
 from moldau.streams import App
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
@@ -63,12 +66,14 @@ def test_a_faust_app_runs_with_our_settings_and_its_tables_are_ours_too(tmp_path
     platform = f"""bootstrap = "{broker.bootstrap}"
     [client]\n{toml(login)}
     [topics.orders]\n[topics.copies]\n[topics.shop-accounts-changelog]\n[topics.shop-hourly-changelog]
-    [streams.shop]\napp = "shop:app"\nlogin = false
+    [streams.shop]\napp = "shop:app"
     """
     project, connection = Project(tmp_path, platform, shop=FAUST_APP), Connection.build(broker.bootstrap, "", "", login)
 
-    def status():
-        with urllib.request.urlopen(f"{project.addresses['streams.shop']}/status", timeout=30) as response:
+    def status(password="s3cret"):
+        headers = {"Authorization": basic_authorization("ann", password)}
+        request = urllib.request.Request(f"{project.addresses['streams.shop']}/status", headers=headers)
+        with urllib.request.urlopen(request, timeout=30) as response:
             return json.load(response)
 
     with broker, project.cleaned_up():
@@ -81,6 +86,9 @@ def test_a_faust_app_runs_with_our_settings_and_its_tables_are_ours_too(tmp_path
         project.wait_for(lambda: topic_sizes(connection, changelogs) == dict.fromkeys(changelogs, 3), "changelogs")
         assert (status()["state"], status()["records_in"]["orders"]) == ("running", 3)
         assert [step["text"] for step in status()["steps"]] == ["read orders", "agent shop.add"]
+        with pytest.raises(urllib.error.HTTPError, match="401") as raised:
+            status("wrong")
+        raised.value.close()
         assert project.stop() == 0, project.output
 
         ours = App("ours")
@@ -99,12 +107,9 @@ def test_a_faust_app_runs_with_our_settings_and_its_tables_are_ours_too(tmp_path
             wait_until(is_complete)
 
 
-def test_a_faust_app_rejects_settings_other_than_security(tmp_path):
-    (tmp_path / "shop.py").write_text(FAUST_APP)
-    command = [sys.executable, "-m", "moldau", "streams", "run", "shop:app", "-b", "127.0.0.1:1", "-X", "linger.ms=5"]
-    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
-    assert done.returncode == 2
-    assert done.stderr.startswith("error: linger.ms: a Faust app takes only security settings")
+def test_a_faust_app_rejects_settings_other_than_security():
+    with pytest.raises(ConfigError, match=r"^linger\.ms: a Faust app takes only security settings"):
+        check_faust("shop:app", {"sasl.username": "ann", "linger.ms": "5"}, once=False)
 
 
 def toml(settings):

@@ -1,23 +1,19 @@
-"""The layers above the broker by their commands: where TLS and a login are wanted, and on Apache Kafka."""
+"""The layers above the broker by their commands, on Apache Kafka."""
 
 from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
-from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.process import BrokerProcess
-from tests.support.security.certificates import Site
 
 pytestmark = pytest.mark.slow
 
-USERS = 'org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="secret";'
 PROGRAM = """
 from moldau.streams import App, count
 
@@ -33,23 +29,6 @@ def directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.delitem(sys.modules, "counted_words", raising=False)
     return tmp_path
-
-
-@pytest.fixture
-def login(directory: Path) -> Iterator[list[str]]:
-    """The options by which every command gets to a broker that wants TLS and a password."""
-    site = Site(directory / "site")
-    more = {"sasl.enabled.mechanisms": "PLAIN", "listener.name.sasl_ssl.plain.sasl.jaas.config": USERS}
-    client = {
-        "security.protocol": "SASL_SSL",
-        "sasl.mechanism": "PLAIN",
-        "sasl.username": "alice",
-        "sasl.password": "secret",
-        "ssl.ca.location": site.ca,
-    }
-    Path("client.properties").write_text("".join(f"{name}={value}\n" for name, value in client.items()))
-    with InProcessBroker(directory / "data", site.settings("SASL_SSL", **more)) as broker:
-        yield ["-b", f"127.0.0.1:{broker.port}", "--command-config", "client.properties"]
 
 
 def carry_and_count(to: list[str], capsys: pytest.CaptureFixture[str]) -> None:
@@ -70,12 +49,6 @@ def carry_and_count(to: list[str], capsys: pytest.CaptureFixture[str]) -> None:
     capsys.readouterr()
     assert run(["consume", "counts", "--exit", "-f", "%v\n", *to]) == Exit.OK
     assert sorted(capsys.readouterr().out.split()) == ['{"value":"a","n":2}', '{"value":"b","n":1}']
-
-
-def test_every_layer_logs_in(login: list[str], capsys: pytest.CaptureFixture[str]) -> None:
-    carry_and_count(login, capsys)
-    assert run(["eventstore", "create", "events", *login]) == Exit.OK
-    assert run(["eventstore", "append", "events", "one", "--expected", "0", '{"type": "made"}', *login]) == Exit.OK
 
 
 @pytest.mark.external

@@ -16,6 +16,7 @@ from dataclasses import replace
 from functools import partial
 from http.client import HTTPConnection
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from confluent_kafka import KafkaException
@@ -341,7 +342,9 @@ def console(connection: Connection, _directory: Path) -> Iterator[Check]:
         yield check
 
 
-@pytest.mark.parametrize("running", [produce_and_consume, registry, connectors, stream_program, event_store, console])
+@pytest.mark.parametrize(
+    "running", [produce_and_consume, registry, connectors, stream_program, event_store, *only_in_prove(console)]
+)
 def test_a_program_outlives_a_new_ca_and_a_new_client_certificate(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, running: Callable[..., AbstractContextManager[Check]]
 ) -> None:
@@ -448,7 +451,8 @@ app.stream("lines", value=str).to("copied")
 """
 
 
-@pytest.mark.parametrize("waiting", [*only_in_prove("first"), "child"])
+@pytest.mark.prove  # the next test has the rule without processes
+@pytest.mark.parametrize("waiting", ["first", "child"])
 def test_a_stream_process_that_is_still_starting_waits_for_its_ca(tmp_path: Path, waiting: str) -> None:
     """The first process waits for its input, or the child for its import. The settings have worked by then."""
     port = free_port()
@@ -481,7 +485,8 @@ def test_a_stream_process_that_is_still_starting_waits_for_its_ca(tmp_path: Path
         wait_while_running(processes, lambda: members() == 2)
 
 
-def test_a_stream_program_that_never_trusted_its_broker_stops(tmp_path: Path) -> None:
+@pytest.mark.parametrize("is_child", [False, True])
+def test_an_untrusted_broker_stops_a_new_stream_program_but_not_its_child(tmp_path: Path, is_child: bool) -> None:
     port = free_port()
     issue(tmp_path, by="new", trusted=["old"])
     app = App("copy")
@@ -490,7 +495,11 @@ def test_a_stream_program_that_never_trusted_its_broker_stops(tmp_path: Path) ->
     connection = replace(connection, settings={**connection.settings, "state.dir": str(tmp_path / "state")})
     stopping = ShutdownFlag()
     worker = StreamWorker(app.plan(), connection, stopping)
-    stopping.wait = lambda _: pytest.fail("it tries again")
+    worker.is_child = is_child
+    stopping.wait = Mock(side_effect=TimeoutError("it tries again"))
+    expected = (
+        pytest.raises(TimeoutError, match="tries again") if is_child else pytest.raises(TlsFailed, match="TLS with")
+    )
     broker = {"listeners": f"SSL://127.0.0.1:{port}", **broker_tls(tmp_path)}
-    with InProcessBroker(tmp_path / "data", broker), pytest.raises(TlsFailed, match="TLS with"):
+    with InProcessBroker(tmp_path / "data", broker), expected:
         worker.run()

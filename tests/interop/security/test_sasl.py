@@ -1,16 +1,12 @@
-"""Users made by an admin client; three clients by SCRAM-SHA-256, and who is refused. Other ways in: test_logins.py."""
+"""Users that an admin client creates, and logins that are rejected. test_logins.py has the successful ones."""
 
 from __future__ import annotations
 
-import asyncio
-import uuid
 from collections.abc import Iterator
 from typing import Any
 
-import kafka
 import pytest
-from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
-from confluent_kafka import Consumer, KafkaException, Producer
+from confluent_kafka import KafkaException
 from confluent_kafka.admin import (
     AdminClient,
     ScramCredentialInfo,
@@ -19,6 +15,7 @@ from confluent_kafka.admin import (
 )
 
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.scale import only_in_prove
 from tests.support.waiting import wait_until
 
 USERS = 'org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="secret";'
@@ -28,8 +25,7 @@ SETTINGS = {
     "listener.name.sasl_plaintext.plain.sasl.jaas.config": USERS,
 }
 PATIENCE_S = 30.0
-SCRAM = "SCRAM-SHA-256"
-MECHANISMS = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"]
+MECHANISMS = ["PLAIN", "SCRAM-SHA-256", *only_in_prove("SCRAM-SHA-512")]
 pytestmark = pytest.mark.slow
 
 
@@ -40,16 +36,6 @@ def of_librdkafka(broker: InProcessBroker, mechanism: str, password: str = "secr
         "sasl.mechanism": mechanism,
         "sasl.username": "alice",
         "sasl.password": password,
-    }
-
-
-def of_python(broker: InProcessBroker, mechanism: str, password: str = "secret") -> dict[str, Any]:
-    return {
-        "bootstrap_servers": f"127.0.0.1:{broker.port}",
-        "security_protocol": "SASL_PLAINTEXT",
-        "sasl_mechanism": mechanism,
-        "sasl_plain_username": "alice",
-        "sasl_plain_password": password,
     }
 
 
@@ -65,51 +51,6 @@ def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InProcessBroke
         found = admin.describe_user_scram_credentials(["alice"])["alice"].result(PATIENCE_S)
         assert [info.iterations for info in found.scram_credential_infos] == [4096, 4096]
         yield broker
-
-
-def test_confluent_kafka_produces_and_consumes_with_scram(secured: InProcessBroker) -> None:
-    topic = f"t-{uuid.uuid4().hex[:12]}"
-    settings = of_librdkafka(secured, SCRAM)
-    producer = Producer(settings)
-    producer.produce(topic, b"v")
-    assert producer.flush(PATIENCE_S) == 0
-    consumer = Consumer({**settings, "group.id": topic, "auto.offset.reset": "earliest"})
-    consumer.subscribe([topic])
-    message = consumer.poll(PATIENCE_S)
-    assert message is not None
-    assert message.value() == b"v"
-    consumer.close()
-
-
-def test_kafka_python_produces_and_consumes_with_scram(secured: InProcessBroker) -> None:
-    topic = f"t-{uuid.uuid4().hex[:12]}"
-    producer = kafka.KafkaProducer(**of_python(secured, SCRAM))
-    producer.send(topic, b"v").get(PATIENCE_S)
-    producer.close()
-    consumer = kafka.KafkaConsumer(
-        auto_offset_reset="earliest", consumer_timeout_ms=int(PATIENCE_S * 1000), **of_python(secured, SCRAM)
-    )
-    consumer.assign([kafka.TopicPartition(topic, 0)])  # a subscription without a group can miss its partitions
-    assert next(consumer).value == b"v"
-    consumer.close()
-
-
-def test_aiokafka_produces_and_consumes_with_scram(secured: InProcessBroker) -> None:
-    async def both_ways() -> bytes:
-        topic = f"t-{uuid.uuid4().hex[:12]}"
-        settings = of_python(secured, SCRAM)
-        producer = AIOKafkaProducer(**settings)
-        await producer.start()
-        await producer.send_and_wait(topic, b"v")
-        await producer.stop()
-        consumer = AIOKafkaConsumer(topic, auto_offset_reset="earliest", **settings)
-        await consumer.start()
-        message = await asyncio.wait_for(consumer.getone(), PATIENCE_S)
-        await consumer.stop()
-        value: bytes = message.value
-        return value
-
-    assert asyncio.run(both_ways()) == b"v"
 
 
 @pytest.mark.parametrize("mechanism", MECHANISMS)

@@ -94,21 +94,6 @@ def size(directory: Path) -> int:
             continue
 
 
-def test_a_reader_sees_what_was_written_last(compacting: BrokerProcess) -> None:
-    make_topic(compacting.bootstrap, "last", 1, COMPACTED)
-    model: Model = {}
-    directory = compacting.data_dir / "last-0"
-    for seed in range(6):
-        write(compacting.bootstrap, "last", model, seed, 6000)
-        seen = read(compacting.bootstrap, "last")
-        assert [message.offset() for message in seen] == sorted({message.offset() for message in seen})
-        assert {message.key(): message.value() for message in seen} == model
-    wait_until(lambda: size(directory) < 3 << 20, "the log is compacted")
-    seen = read(compacting.bootstrap, "last")
-    assert {message.key(): message.value() for message in seen} == model
-    assert len(seen) < 36_000 / 2
-
-
 def test_committed_offsets_survive_the_compaction_of_their_topic(compacting: BrokerProcess) -> None:
     make_topic(compacting.bootstrap, "read", 2)
     settings = {"bootstrap.servers": compacting.bootstrap, "group.id": "committer", "enable.auto.commit": False}

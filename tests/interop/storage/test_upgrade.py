@@ -60,7 +60,8 @@ def stable_orders(bootstrap: str, count: int) -> set[str]:
     return found
 
 
-def test_a_directory_of_an_older_release_opens_and_its_backup_can_go_back(tmp_path: Path) -> None:
+@pytest.mark.parametrize("goes_back", [False, pytest.param(True, marks=pytest.mark.external)])
+def test_a_directory_of_an_older_release_opens_and_its_backup_can_go_back(tmp_path: Path, goes_back: bool) -> None:
     """It was made by release 0.1, which was killed while a transaction was open. A backup comes first."""
     with tarfile.open(Path(__file__).with_name("directory_e63c651.tar.xz")) as archive:
         safely: dict[str, Any] = {"filter": "data"} if hasattr(tarfile, "data_filter") else {}
@@ -77,6 +78,8 @@ def test_a_directory_of_an_older_release_opens_and_its_backup_can_go_back(tmp_pa
         assert moldau("acl", "export") == b"allow User:alice read on topic orders\n"
         assert moldau.json("quota", "list")[0]["value"] == 1048576
         moldau("produce", "orders", stdin=b"new\n")
+    if not goes_back:
+        return
     broker.source = source_of(ONE_NODE, tmp_path)
     with broker:
         assert stable_orders(broker.bootstrap, len(ORDERS) + 1) == ORDERS | {"new"}
@@ -100,6 +103,7 @@ def wait_for_more(producer: IdempotentProducer) -> None:
     wait_until(lambda: any(each.offset is not None for each in producer.sends()[before:]), "producing goes on")
 
 
+@pytest.mark.external
 def test_a_cluster_changes_version_node_by_node_and_back(tmp_path: Path) -> None:
     old = source_of(CLUSTER, tmp_path)
     cluster = Cluster(tmp_path, {"min.insync.replicas": "2", "offsets.topic.num.partitions": "3"})
