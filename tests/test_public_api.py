@@ -1,6 +1,11 @@
-"""What a released commit offered is still there: Python names with their parameters, commands and flags."""
+"""What a released commit offered is still there: Python names with their parameters, commands and flags.
+
+`make test` reads a recording of the latest release's interface, and `make test-all` compares it with that release.
+After a release, `RECORD_INTERFACE=1 pytest tests/test_public_api.py -k recording` records it again.
+"""
 
 import json
+import lzma
 import os
 import subprocess
 import sys
@@ -12,7 +17,7 @@ from tests.support import public_surface
 from tests.support.brokers.earlier_releases import RELEASES, source_of
 from tests.support.scale import only_in_prove
 
-ROOT = Path(__file__).parent.parent
+RECORDING = Path(__file__).with_name("released_interface.json.xz")
 
 pytestmark = pytest.mark.slow
 
@@ -22,19 +27,33 @@ def surface(source):
     done = subprocess.run(script, env={**os.environ, "PYTHONPATH": str(source)}, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
     found = json.loads(done.stdout)
-    assert Path(found["file"]).is_relative_to(source)
+    assert Path(found.pop("file")).is_relative_to(source)
     return found
+
+
+def recorded():
+    return json.loads(lzma.decompress(RECORDING.read_bytes()))
 
 
 @pytest.fixture(scope="module")
 def today():
-    return surface(ROOT)
+    return public_surface.surface()
 
 
 # Each release has passed these tests, so the latest offers everything that the earlier ones did.
-@pytest.fixture(scope="module", params=[RELEASES[-1], *only_in_prove(*RELEASES[:-1])])
+@pytest.fixture(scope="module", params=["recorded", *only_in_prove(*RELEASES[:-1])])
 def released(request, tmp_path_factory):
+    if request.param == "recorded":
+        return recorded()
     return surface(source_of(request.param, tmp_path_factory.mktemp("released")))
+
+
+@pytest.mark.external
+def test_the_recording_is_that_of_the_latest_release(tmp_path):
+    latest = surface(source_of(RELEASES[-1], tmp_path))
+    if os.environ.get("RECORD_INTERFACE"):
+        RECORDING.write_bytes(lzma.compress(json.dumps(latest).encode()))
+    assert recorded() == latest, "record it with RECORD_INTERFACE=1"
 
 
 def test_commands_and_flags_are_kept(released, today):

@@ -45,7 +45,8 @@ def test_the_version_stands_in_one_place() -> None:
     places = [
         path
         for path in [*(ROOT / "moldau").rglob("*.py"), ROOT / "pyproject.toml"]
-        if re.search(rf"""(?<![=.\d])["']{re.escape(moldau.__version__)}["']""", path.read_text())
+        if moldau.__version__ in (text := path.read_text())
+        and re.search(rf"""(?<![=.\d])["']{re.escape(moldau.__version__)}["']""", text)
     ]
     assert places == [ROOT / "moldau" / "__init__.py"]
 

@@ -20,7 +20,8 @@ import pytest
 
 ROOT = Path(__file__).parent.parent
 
-MARKERS_OF_UNFINISHED_WORK = re.compile(r"\b(?:TO" r"DO|FIX" r"ME|XX" r"X|HA" r"CK)\b")
+MARKERS = ("TO" + "DO", "FIX" + "ME", "XX" + "X", "HA" + "CK")
+MARKERS_OF_UNFINISHED_WORK = re.compile(rf"\b(?:{'|'.join(MARKERS)})\b")
 CLASS_HEADER = re.compile(r"class (\w+)\(([^)]*)\)")
 CALL_AT_LINE_START = re.compile(r"\n *(?:\w+\.)*(\w+)\(")
 SOURCES = ("moldau", "bench", "tests", "tools", "examples")
@@ -123,7 +124,9 @@ def test_nothing_is_marked_as_unfinished() -> None:
     found = [
         f"{short(path)}:{number}"
         for path in files(".py", ".c", ".h", ".md", ".toml", ".sh")
-        for number, line in enumerate(path.read_text(encoding="utf-8").splitlines(), 1)
+        for text in [path.read_text(encoding="utf-8")]
+        if any(word in text for word in (*MARKERS, "NotImplemented" + "Error"))  # much faster than the pattern
+        for number, line in enumerate(text.splitlines(), 1)
         if MARKERS_OF_UNFINISHED_WORK.search(line) or (path.suffix == ".py" and "NotImplemented" + "Error" in line)
     ]
     assert found == []

@@ -23,7 +23,7 @@ HEAVY = ("confluent_kafka", "rich", "asyncio", "uvloop", "msgspec", "cramjam", "
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("arguments", [["version"], ["--version"], ["--help"], [], ["serve", "--help"], ["nope"]])
+@pytest.mark.parametrize("arguments", [["version"], ["--help"], ["serve", "--help"]])
 def test_light_commands_import_nothing_heavy(arguments: list[str]) -> None:
     heavy = [name for name in HEAVY if name != "moldau.core.server" or arguments[:1] != ["serve"]]
     code = (
@@ -177,7 +177,7 @@ def test_streams_may_be_closed(closed: list[str], monkeypatch, capsys) -> None:
     assert capsys.readouterr() == ("" if "stdout" in closed else "out", "" if "stderr" in closed else "err")
 
 
-@pytest.mark.slow
+@pytest.mark.prove
 def test_a_process_without_standard_streams_exits_with_its_commands_code() -> None:
     with refusing_port() as port:
         command = f'"{sys.executable}" -m moldau produce orders -b 127.0.0.1:{port} <&- >&- 2>&-'

@@ -23,7 +23,9 @@ HISTORY = [
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("partitions", [1, 3])
+@pytest.mark.parametrize(
+    ("backend", "partitions"), [("memory", 1), ("native", 3), pytest.param("kafka", 3, marks=pytest.mark.external)]
+)
 def test_a_history_keeps_its_times_ids_and_order(run, partitions):
     async def case(logs):
         async with Store("t", EVENTS, log=logs()) as store:

@@ -30,11 +30,10 @@ store = SyncStore(os.environ["TOPIC"], EVENTS, bootstrap_servers=os.environ["SER
 
 FORKS = """
 store.append("a", [Opened("Ann")])
-busy = sys.argv[1] == "busy"
-if busy:
-    events = store.subscribe()
-    next(events)
-for _ in range(2):
+for busy in (False, True):
+    if busy:
+        events = store.subscribe()
+        next(events)
     if os.fork() == 0:
         if busy:
             try:
@@ -49,10 +48,9 @@ for _ in range(2):
             store.handle(ACCOUNTS, "a", Deposit(1))
         sys.exit(0)  # with exit handlers and finalizers
     store.handle(ACCOUNTS, "a", Deposit(1))
-assert [os.wait()[1] for _ in range(2)] == [0, 0]
+    assert os.wait()[1] == 0
 store.handle(ACCOUNTS, "a", Deposit(1))
-if busy:
-    assert [next(events).version for _ in range(13)] == list(range(2, 15))
+assert [next(events).version for _ in range(13)] == list(range(2, 15))
 print(store.load(ACCOUNTS, "a")[0].balance)
 """
 
@@ -75,12 +73,11 @@ def python(broker: InProcessBroker, *arguments: str) -> Iterator[subprocess.Pope
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="missing: /proc")
-@pytest.mark.parametrize("parent", ["idle", "busy"])
 def test_parent_and_children_use_one_store(
-    store_broker: InProcessBroker, parent: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    store_broker: InProcessBroker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("KEYS", f"sqlite:///{tmp_path}/keys.db")
-    with python(store_broker, "-c", PRELUDE + FORKS, parent) as process:
+    with python(store_broker, "-c", PRELUDE + FORKS) as process:
         assert process.communicate(timeout=90) == ("13\n", "")
 
 
@@ -135,9 +132,9 @@ print(os.wait()[1], store.load(ACCOUNTS, "a")[1])
         assert process.communicate(timeout=60) == ("0 2\n", "")
 
 
-def test_a_store_that_predates_gevent_opens_again_once_it_is_idle(store_broker: InProcessBroker) -> None:
+def test_a_store_that_predates_gevent_opens_again_once_it_is_idle_and_cooperates(store_broker: InProcessBroker) -> None:
     program = """
-import asyncio
+import asyncio, gevent
 from gevent import monkey
 
 store.append("a", [Opened("Ann")])
@@ -148,6 +145,16 @@ with store.start(lambda _: asyncio.Event().wait()):
     except RuntimeError as error:
         print("patch_all" in str(error))
 print(store.load(ACCOUNTS, "a")[1])
+
+async def wait_for_greenlet(_):
+    while not greenlet.dead:
+        await asyncio.sleep(0.01)
+
+greenlet = gevent.spawn(gevent.sleep, 0.05)
+store.run(wait_for_greenlet)  # it ends only if the call lets other greenlets run
+greenlet = gevent.spawn(gevent.sleep, 0.05)
+store.start(wait_for_greenlet).wait()
+print("cooperated")
 """
     with python(store_broker, "-c", PRELUDE + program) as process:
-        assert process.communicate(timeout=60)[0] == "True\n1\n"
+        assert process.communicate(timeout=60)[0] == "True\n1\ncooperated\n"

@@ -19,7 +19,7 @@ import pytest
 
 from tests.support.brokers.in_process import InProcessBroker
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.prove
 
 ROOT = Path(__file__).parents[2]
 APP = "tests.support.apps.wsgi_accounts:app"
@@ -72,22 +72,17 @@ def serving(broker: InProcessBroker, directory: Path, kind: str, at_import: str)
     ("kind", "at_import"),
     [
         ("gevent-early", "busy"),
+        ("gevent-early", "unused"),
+        ("gevent-early", "used"),
+        ("gevent-late", "busy"),
+        ("gevent-late", "unused"),
+        ("gevent-late", "used"),
+        ("uwsgi", "unused"),
+        ("uwsgi", "used"),
+        ("uwsgi-hooks", "busy"),
+        ("uwsgi-lazy", "busy"),
+        ("uwsgi-no-master", "used"),
         ("uwsgi-threads", "used"),
-        *(
-            pytest.param(*case, marks=pytest.mark.prove)
-            for case in [
-                ("gevent-late", "unused"),
-                ("gevent-late", "used"),
-                ("gevent-late", "busy"),
-                ("gevent-early", "unused"),
-                ("gevent-early", "used"),
-                ("uwsgi", "unused"),
-                ("uwsgi", "used"),
-                ("uwsgi-no-master", "used"),
-                ("uwsgi-lazy", "busy"),
-                ("uwsgi-hooks", "busy"),
-            ]
-        ),
     ],
 )
 def test_workers_run_calls_and_background_jobs(

@@ -26,6 +26,7 @@ from moldau.eventstore.writing import transaction_runner
 from moldau.eventstore.writing.transaction_runner import TransactionRun
 from tests.conftest import Result
 from tests.support.apps import bank
+from tests.support.scale import only_in_prove, proving
 from tests.support.simulation.seeds import Seeds
 from tests.support.virtual_cluster.clients import Broken
 from tests.support.virtual_cluster.store_simulation import ACCOUNTS, ClientLoop, StoreWorld, opened, run
@@ -41,7 +42,7 @@ def test_transfers_are_serializable_and_happen_once(first: int, result: Result) 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("fate", ["killed", "frozen"])
+@pytest.mark.parametrize("fate", ["frozen", *only_in_prove("killed")])
 def test_a_client_that_stops_in_a_transaction_delays_others_by_5_s_at_most(fate: str) -> None:
     world, times, commit = StoreWorld(0), dict[str, float](), TransactionalProducer.commit
     world.partitions = 4
@@ -80,7 +81,7 @@ def test_transactions_that_hold_each_others_streams_all_commit() -> None:
 
     async def client(number: int, _: ClientLoop) -> None:
         store = await world.store(3)  # below the transaction timeout, which would end a deadlock
-        for _ in range(4):
+        for _ in range(4 if proving() else 1):
             await store.atomically(partial(crosswise, number))
         done.append(number)
 

@@ -29,11 +29,13 @@ def test_only_the_table_of_versions_has_commit_hashes():
     assert mentions("e63c651|e7dcdba|bfc2333|02a73a0") == {"docs/versions.md"}
 
 
+@pytest.mark.external
 def test_the_reference_is_current():
     outdated = [page.name for page in manual_pages() if regenerated(page.read_text()) != page.read_text()]
     assert outdated == [], "run: make reference"
 
 
+@pytest.mark.external
 def test_generated_text_is_replaced_and_not_counted(tmp_path):
     directive = "<!-- generated: text tools.manual.pages -->\n"
     page = tmp_path / "page.md"
@@ -48,7 +50,7 @@ def test_a_docstring_keeps_its_placeholders_and_hides_its_implementation():
     assert as_markdown(docstring) == "Read &lt;topic> or `<id>`.\n\n**Arguments:**\n\n- `n`: The count."
 
 
-@pytest.mark.slow
+@pytest.mark.external
 def test_the_reference_has_every_setting():
     reference = "".join(page.read_text() for page in (DOCS / "reference").rglob("*.md"))
     missing = set()

@@ -3,9 +3,11 @@
 It runs against earlier commits too, so it imports nothing private except the root of the command line.
 """
 
+import enum
 import importlib
 import inspect
 import json
+import sys
 
 import click
 
@@ -23,6 +25,8 @@ PACKAGES = (
 
 def parameters(function):
     """[name, position or None, required] of each parameter."""
+    if isinstance(function, enum.EnumMeta):  # its signature depends on the version of Python
+        return []
     try:
         found = inspect.signature(function).parameters.values()
     except (TypeError, ValueError):
@@ -41,6 +45,12 @@ def exported(module):
     return [name for name in own if not name.startswith("_")]
 
 
+def members(cls):
+    """Return the names of a class's members, except those that depend on the version of Python."""
+    bases = [base for base in cls.__mro__ if base.__module__.partition(".")[0] not in sys.stdlib_module_names]
+    return [name for name in dir(cls) if any(name in vars(base) for base in bases)]
+
+
 def python_names():
     names = {}
     for package in PACKAGES:
@@ -51,7 +61,7 @@ def python_names():
         for name in exported(module):
             value = getattr(module, name)
             names[f"{package}.{name}"] = parameters(value) if callable(value) else []
-            for member in dir(value) if inspect.isclass(value) else ():
+            for member in members(value) if inspect.isclass(value) else ():
                 if not member.startswith("_"):
                     inner = getattr(value, member, None)
                     names[f"{package}.{name}.{member}"] = parameters(inner) if inspect.isfunction(inner) else []
@@ -67,7 +77,11 @@ def commands(command, path):
     return found
 
 
-if __name__ == "__main__":
+def surface():
     main = importlib.import_module("moldau.cli.main")
     (root,) = (value for value in vars(main).values() if isinstance(value, click.Group))
-    print(json.dumps({"file": main.__file__, "names": python_names(), "commands": commands(root, "moldau")}))
+    return {"file": main.__file__, "names": python_names(), "commands": commands(root, "moldau")}
+
+
+if __name__ == "__main__":
+    print(json.dumps(surface()))

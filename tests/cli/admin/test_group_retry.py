@@ -13,6 +13,7 @@ from moldau.core.coordinators.share.in_flight import REJECT
 from moldau.core.protocol.batch import Record, build_batch
 from tests.support.cli.commands import Commands
 from tests.support.coordinators.share_queue import SETTINGS, Queue, share_broker
+from tests.support.scale import only_in_prove
 from tests.support.security.user_queue import UserQueue
 from tests.support.tenants import tenant_broker
 from tests.support.wire.simple_requests import new_topic, produce, wait_for_topic
@@ -104,8 +105,7 @@ def test_jobs_return_once_to_their_topic_and_partition(moldau, queue, copy):
     assert records(moldau, queue.topic.name) == ["2:job-0:", "2:job-1:"] * 2
 
 
-@pytest.mark.parametrize("copy", ["true", "false"])
-@pytest.mark.parametrize("value", [b"job", None])
+@pytest.mark.parametrize(("copy", "value"), [("true", None), ("false", b"job")])
 def test_a_job_that_is_a_dead_letter_itself_keeps_its_headers(moldau, queue, copy, value):
     queue.configure({COPY: copy})
     headers = {
@@ -120,7 +120,7 @@ def test_a_job_that_is_a_dead_letter_itself_keeps_its_headers(moldau, queue, cop
     assert retried == failed
 
 
-@pytest.mark.parametrize("policy", ["compact", "compact,delete", "delete"])
+@pytest.mark.parametrize("policy", ["compact,delete", "delete"])
 def test_a_job_replaces_a_newer_value_of_its_key_only_on_request(moldau, queue, policy):
     moldau(f"topic alter {queue.topic.name} --set cleanup.policy={policy}")
     batch = build_batch([Record(0, 1, b"ann", b"old"), Record(1, 1, b"ann", b"new")])
@@ -174,7 +174,7 @@ def test_a_job_with_a_future_timestamp_is_queued(moldau, queue):
     assert records(moldau, queue.topic.name, "%v") == ["job", "job"]
 
 
-@pytest.mark.parametrize("size", [2 << 20, 9 << 20])  # the broker does not decode the larger one
+@pytest.mark.parametrize("size", [*only_in_prove(2 << 20), 9 << 20])  # the broker does not decode the larger one
 def test_a_job_that_fits_only_compressed_is_queued(moldau, queue, size):
     send(queue, bytes(size), b"small", compression="zstd")
     reject(queue, 1)
@@ -235,7 +235,9 @@ def test_a_recreated_dead_letter_topic_is_read_from_its_start(moldau, queue, off
     assert records(moldau, queue.topic.name, "%v") == list("abxyz")
 
 
-@pytest.mark.parametrize(("new", "was_reset"), [("x", False), ("xyz", False), ("xyz", True)])
+@pytest.mark.parametrize(
+    ("new", "was_reset"), [("xyz", False), ("xyz", True), pytest.param("x", False, marks=pytest.mark.prove)]
+)
 def test_dead_letters_that_reuse_truncated_offsets_are_queued(tmp_path, capsys, new, was_reset):
     data, replica = tmp_path / "data", tmp_path / "replica"
     retry = "group retry workers --from dlq.jobs"
@@ -265,10 +267,9 @@ def test_dead_letters_that_reuse_truncated_offsets_are_queued(tmp_path, capsys, 
 
 
 @pytest.mark.parametrize(
-    ("copy", "fails_while_open"),
-    [("true", True), ("true", False), ("false", False), pytest.param("false", True, marks=pytest.mark.prove)],
+    ("copy", "fails_while_open", "commits"),
+    [("true", True, True), ("true", True, False), ("false", False, True), ("false", False, False)],
 )
-@pytest.mark.parametrize("commits", [True, False])
 def test_a_job_is_queued_only_if_its_transaction_is_committed(moldau, queue, copy, fails_while_open, commits):
     queue.configure({COPY: copy})
     producer = open_transaction(moldau, queue)

@@ -309,15 +309,11 @@ def test_a_pipe_that_is_not_read_takes_one_batch(moldau, queue):
     assert queue.member().fetch() == [(1, 19, 1)]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("option", ["--share-group", "--group"])
-def test_a_group_takes_no_records_if_the_output_is_closed(moldau, queue, option):
+def test_a_group_takes_no_records_if_the_output_is_closed(moldau, queue, option, monkeypatch):
     queue.produce(1)
-    arguments = f"consume {queue.topic.name} {option} {queue.group} -n 1 -b {moldau.bootstrap}"
-    command = f'exec "{sys.executable}" -m moldau {arguments} >&-'
-    done = subprocess.run(["sh", "-c", command], capture_output=True, text=True, timeout=60)
-    assert done.returncode == Exit.USAGE
-    assert "standard output is closed" in done.stderr
+    monkeypatch.setattr(sys, "__stdout__", None)  # as Python does if a process starts without it
+    assert "standard output is closed" in moldau(f"consume {queue.topic.name} {option} {queue.group} -n 1", Exit.USAGE)
     assert queue.member().fetch() == [(0, 0, 1)]
 
 

@@ -15,6 +15,7 @@ from contextlib import ExitStack
 import pytest
 
 from moldau.cli.common.signals import ShutdownGuard, check_pipe_open, deferred_interrupts, interrupted_by_signals
+from tests.support.scale import only_in_prove
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
@@ -121,7 +122,7 @@ def test_work_that_ends_within_the_grace_period_is_not_cut_short() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "command", [["consume", "t"], ["consume", "t", "-g", "g"], ["produce", "t"], ["bench", "produce"]]
+    "command", [["consume", "t", "-g", "g"], ["produce", "t"], ["bench", "produce"], *only_in_prove(["consume", "t"])]
 )
 def test_ctrl_c_ends_a_command_whose_broker_does_not_answer(command: list[str]) -> None:
     with ExitStack() as stack:

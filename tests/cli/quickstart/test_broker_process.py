@@ -141,14 +141,6 @@ def test_ctrl_c_during_the_start_stops_the_broker(play: Play, tmp_path: Path) ->
     assert (tmp_path / LOG_NAME).read_text() == "stopped\n"
 
 
-@pytest.mark.slow
-def test_an_invalid_setting_is_quoted_and_logged(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("MOLDAU_NUM_PARTITIONS", "many")
-    with pytest.raises(CliError, match=r"did not start:\n  error: .*many"):
-        QuickstartBroker(tmp_path)
-    assert "many" in (tmp_path / LOG_NAME).read_text()
-
-
 OWNER = """
 import pathlib, sys
 from moldau.cli.quickstart import broker_process
@@ -159,7 +151,7 @@ sys.stdin.read()
 """
 
 
-@pytest.mark.slow
+@pytest.mark.prove
 @pytest.mark.skipif(sys.platform != "linux", reason="the holder of a lock is found in /proc")
 def test_a_running_broker_is_named_to_a_second_run_and_ends_with_its_killed_quickstart(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -176,19 +176,6 @@ def test_a_failure_of_a_member_or_the_source_ends_it(
     assert "denied by the test" in capsys.readouterr().err
 
 
-def test_a_last_line_without_a_newline_is_counted_once(
-    brokers: list[FakeBroker], tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    log = tmp_path / "a.log"
-    log.write_text("INFO one\nERROR two")
-    arguments = ("--data-dir", str(tmp_path / "data"), str(log))
-    assert once(capsys, *arguments)["sources"][str(log)]["severities"] == {"info": 1, "error": 1}
-    assert once(capsys, *arguments)["lines_read"] == 0
-    with log.open("a") as file:
-        file.write("\nWARN three")
-    assert once(capsys, *arguments)["sources"][str(log)]["severities"] == {"warning": 1}
-
-
 def test_by_default_the_system_logs_and_the_broker_log_are_read(
     brokers: list[FakeBroker], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

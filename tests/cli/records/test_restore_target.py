@@ -109,7 +109,9 @@ def test_a_setting_that_is_fixed_at_creation_is_restored(moldau: Commands, resto
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("limit", "codec"), [(3_000_000, "none"), (1_000_000, "gzip")])
+@pytest.mark.parametrize(
+    ("limit", "codec"), [(1_000_000, "gzip"), pytest.param(3_000_000, "none", marks=pytest.mark.prove)]
+)
 def test_a_large_record_that_the_topic_accepted_is_restored(
     moldau: Commands, restore: Callable[..., str], limit: int, codec: str
 ) -> None:

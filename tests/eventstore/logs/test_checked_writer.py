@@ -191,7 +191,7 @@ def test_a_missing_right_is_named(tmp_path: Path) -> None:
         asyncio.run(case())
 
 
-@pytest.mark.slow
+@pytest.mark.external
 def test_an_earlier_broker_takes_commands_but_no_transactions(tmp_path: Path) -> None:
     idle: Decider[None, int] = Decider(int, lambda *_: [], BALANCE.evolve)
 

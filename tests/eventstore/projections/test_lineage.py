@@ -102,8 +102,7 @@ async def test_an_earlier_release_may_advance_the_checkpoint_even_past_a_deletio
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("knows", [(Paid,), (Paid, Sent)])
-@pytest.mark.parametrize("upcasts", [False, True])
+@pytest.mark.parametrize(("knows", "upcasts"), [((Paid,), True), ((Paid, Sent), False)])
 @in_loop
 async def test_skipped_events_are_caught_up_only_in_order(database: Engine, knows: Any, upcasts: bool) -> None:
     log = MemoryLog()

@@ -235,7 +235,16 @@ def test_unknown_events_are_skipped_unless_they_have_a_handler(tmp_path: Path) -
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("rebuild", [False, True])
+@pytest.mark.parametrize(
+    ("database", "rebuild"),
+    [
+        pytest.param("sqlite", False, marks=pytest.mark.prove),
+        pytest.param("sqlite", True, marks=pytest.mark.prove),
+        pytest.param("postgresql", False, marks=pytest.mark.external),
+        pytest.param("postgresql", True, marks=pytest.mark.external),
+    ],
+    indirect=["database"],
+)
 def test_a_second_process_may_run_before_any_statement(database: Engine, rebuild: bool) -> None:
     # The engines serve all rounds, because a new one compiles each statement again.
     is_sqlite = database.dialect.name == "sqlite"

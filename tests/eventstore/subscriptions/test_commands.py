@@ -192,7 +192,7 @@ def test_each_transfer_ends_once_although_one_of_two_processes_is_killed(shop: S
             process.wait()
 
 
-@pytest.mark.slow
+@pytest.mark.prove
 def test_up_runs_a_subscription_and_waits_for_it_at_the_end(shop: Shop, tmp_path: Path) -> None:
     section = f'[subscriptions.notes]\nsubscription = "{shop.topic}:notes"\nstore = "{shop.topic}:store"\n'
     Path("platform.toml").write_text(f'bootstrap = "{shop.server}"\nstate = "state"\n{section}')

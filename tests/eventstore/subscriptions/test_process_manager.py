@@ -145,7 +145,7 @@ class FailingLog(MemoryLog):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [0, 1, *only_in_prove(2, 3)])
+@pytest.mark.parametrize("seed", [0, *only_in_prove(1, 2, 3)])
 def test_racing_hosts_that_crash_anywhere_give_a_command_one_outcome(seed: int) -> None:
     """Money arrives at some moment, so a withdrawal may be rejected on one host and accepted on another."""
     random, outcomes = Random(seed), set()

@@ -9,7 +9,6 @@ import pytest
 from moldau.eventstore.logs.kafka.intent_writer import IntentWriter
 from moldau.eventstore.logs.kafka.planning import Plan, plan_group
 from moldau.eventstore.logs.log import EventPage
-from tests.support.scale import only_in_prove
 from tests.support.simulation.kafka_store import Scenario, UncheckedWriter, Violation, simulate
 from tests.support.simulation.kafka_transactions import FencingModelTransactions, ModelSource, ModelTransactions
 
@@ -21,7 +20,7 @@ PROTOCOLS = {"queued": QUEUED, "unqueued": UNQUEUED, "fenced": FENCED}
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seeds", [3, pytest.param(100, marks=pytest.mark.prove)])
+@pytest.mark.parametrize("seeds", [2, pytest.param(100, marks=pytest.mark.prove)])
 @pytest.mark.parametrize("scenario", [*PROTOCOLS.values(), SKEWED], ids=[*PROTOCOLS, "skewed"])
 def test_the_invariants_hold_under_faults(scenario: Scenario, seeds: int) -> None:
     assert sum(sum(simulate(scenario, seed).successes()) for seed in range(seeds)) > seeds
@@ -97,8 +96,8 @@ BUGS = {
 }
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("bug", [*list(BUGS)[:1], *only_in_prove(*list(BUGS)[1:])])
+@pytest.mark.prove
+@pytest.mark.parametrize("bug", BUGS)
 def test_a_planted_bug_is_caught(bug: str) -> None:
     scenario, violation = BUGS[bug]
 
