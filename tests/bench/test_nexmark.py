@@ -15,10 +15,10 @@ from bench.nexmark.queries import GRACE, LABELS, QUERIES, build
 from bench.nexmark.sql_queries import SQL_QUERIES
 from bench.nexmark.values import Label
 from moldau.streams import App, TestDriver
-from tests.support.scale import amount, only_in_prove, seed_range
+from tests.support.scale import amount, seed_range
 from tests.support.sql_views import assert_same_rows
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.prove
 
 EVENTS = amount("nexmark_events", test=1_000, prove=20_000)
 SEEDS = seed_range("nexmark_seeds", test=1, prove=4)
@@ -105,11 +105,6 @@ UPDATING = {"q4", "q6", "q9", "q15", "q16", "q17", "q18", "q19"}  # the last rec
 WINDOWED = {"q5", "q7", "q8", "q11"}
 
 
-def represented_by(*queries):
-    """Return all queries, with a mark that leaves all but these to `make prove`."""
-    return [*queries, *only_in_prove(*(query for query in QUERIES if query not in queries))]
-
-
 def run(app, query, topics, rng, **options):
     """Send the events in random batches. Returns the driver, and the clock at the arrival of each bid."""
     partitions = rng.randint(2, 3)
@@ -191,7 +186,7 @@ def seeded_run(app, query, seed):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-@pytest.mark.parametrize("query", represented_by("q5", "q11"))  # hopping windows, sessions
+@pytest.mark.parametrize("query", QUERIES)
 def test_a_query_equals_duckdb(query, seed):
     topics, driver, arrived = seeded_run(build(query), query, seed)
     wanted = Counter(map(comparable, expected(query, topics, arrived)))
@@ -201,7 +196,7 @@ def test_a_query_equals_duckdb(query, seed):
 
 
 @pytest.mark.parametrize("seed", SEEDS)
-@pytest.mark.parametrize("query", represented_by("q4", "q13"))  # a join with aggregates, a lookup
+@pytest.mark.parametrize("query", QUERIES)
 def test_a_query_in_sql_equals_duckdb(query, seed):
     app = App("nexmark")
     SQL_QUERIES[query](app)

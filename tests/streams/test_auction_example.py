@@ -66,7 +66,7 @@ def runs(bids, gap):
     return found
 
 
-@pytest.mark.slow
+@pytest.mark.prove
 def test_its_results_equal_plain_loops():
     rng = random.Random(1)
     times = sorted(BEGIN + 2_000 * rng.randrange(300) for _ in range(90))

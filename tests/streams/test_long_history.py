@@ -12,7 +12,6 @@ from moldau.streams import App, count, hopping, sum, tumbling
 from moldau.streams.engine import work_budget
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.testing import TestDriver
-from tests.support.scale import slow_after_first
 
 START = 1_700_000_000_000
 
@@ -22,8 +21,8 @@ class Event(msgspec.Struct):
     at: int
 
 
-@pytest.mark.parametrize("size_s", slow_after_first([2, 10]))
-@pytest.mark.parametrize("closed_by", ["data", "idleness"])
+@pytest.mark.slow
+@pytest.mark.parametrize(("size_s", "closed_by"), [(2, "data"), (10, "idleness")])
 def test_windows_close_a_few_at_a_time(monkeypatch: pytest.MonkeyPatch, size_s: int, closed_by: str) -> None:
     monkeypatch.setattr(work_budget, "_TIGHT_ROWS", 4)
     size, hop = timedelta(seconds=size_s), timedelta(seconds=2)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import subprocess
 import sys
 from collections.abc import Callable
@@ -9,10 +10,11 @@ from pathlib import Path
 
 import aiokafka  # noqa: F401
 import confluent_kafka.admin  # noqa: F401
+import kafka  # noqa: F401
 import pytest
 
 from moldau.core.server.dispatch import api_registry
-from moldau.testing import clients, threaded  # noqa: F401
+from moldau.testing import clients, plugin, threaded  # noqa: F401
 from tests.support.brokers.process import clean_environment
 
 pytest_plugins = ["pytester"]
@@ -32,14 +34,13 @@ def run(tmp_path: Path) -> Run:
     def run_it(
         text: str,
         *arguments: str,
-        ini: str = "",
         conftest: str = "",
         later: str = "",
     ) -> dict[str, int]:
         (tmp_path / "test_it.py").write_text(text)
         (tmp_path / "conftest.py").write_text(conftest)
         (tmp_path / "later.py").write_text(later)
-        (tmp_path / "pytest.ini").write_text(f"[pytest]\nfilterwarnings = error\n{ini}")
+        (tmp_path / "pytest.ini").write_text("[pytest]\nfilterwarnings = error\n")
         off = [part for name in ("randomly", "cacheprovider", "asyncio") for part in ("-p", f"no:{name}")]
         command = [sys.executable, "-m", "pytest", *off, "-q", *arguments]
         done = subprocess.run(
@@ -182,9 +183,10 @@ async def test_a_blocking_client_and_the_loop_of_the_test(moldau_topic, moldau_p
 
 
 @pytest.mark.slow
-def test_the_fixtures_work_with_the_pure_python_clients(run: Run) -> None:
-    ini = "    ignore:(read|open)_text is deprecated:DeprecationWarning\n"  # kafka-python at import
-    assert run(PYTHON_CLIENTS, ini=ini) == {"passed": 2}
+def test_the_fixtures_work_with_the_pure_python_clients(pytester: pytest.Pytester) -> None:
+    pytester.makeini("[pytest]\nfilterwarnings = error\n")
+    pytester.makepyfile(PYTHON_CLIENTS)
+    pytester.runpytest_inprocess("-p", "no:asyncio", "-p", "no:randomly").assert_outcomes(passed=2)
 
 
 @pytest.mark.slow
@@ -259,6 +261,24 @@ def test_an_invalid_marker_or_ini_option_is_reported(pytester: pytest.Pytester) 
     ini.stdout.fnmatch_lines("*expected KEY=VALUE, not 'nonsense'*")
 
 
+@pytest.mark.slow
+def test_the_plugin_imports_neither_the_broker_nor_a_client() -> None:
+    code = "import sys, moldau.testing.plugin; print(*sys.modules)"
+    modules = set(subprocess.check_output([sys.executable, "-c", code], text=True).split())
+    ours = {name for name in modules if name.split(".")[0] == "moldau"}
+    assert ours == {"moldau", "moldau.testing", "moldau.testing.plugin"}
+    assert not {"confluent_kafka", "aiokafka", "kafka", "uvloop"} & modules
+
+
+def test_assertion_rewriting_and_garbage_collection_pause_only_during_the_brokers_import() -> None:
+    finders = list(sys.meta_path)
+    others = [finder for finder in finders if type(finder).__name__ != "AssertionRewritingHook"]
+    assert others != finders
+    with plugin._quick_imports():
+        assert (sys.meta_path, gc.isenabled()) == (others, False)
+    assert (sys.meta_path, gc.isenabled()) == (finders, True)
+
+
 IMPORTS = """
 import gc, sys
 from importlib.machinery import SourceFileLoader
@@ -277,7 +297,7 @@ def test_with_a_broker(moldau_broker):
 """
 
 
-@pytest.mark.slow
+@pytest.mark.prove
 def test_the_broker_is_imported_only_for_a_fixture_and_without_rewriting(run: Run) -> None:
     conftest = "import pytest\npytest.register_assert_rewrite('later')\n"
     assert run(IMPORTS, conftest=conftest, later="x = 1\n") == {"passed": 2}

@@ -11,7 +11,7 @@ import pytest
 
 from moldau import streams as s
 from moldau.streams import App, TestDriver, col
-from tests.support.scale import seed_range
+from tests.support.scale import only_in_prove, seed_range
 
 MS = timedelta(milliseconds=1)
 
@@ -125,7 +125,7 @@ def plain(value):
 @pytest.mark.parametrize("seed", seed_range("aggregate_seeds", test=1, prove=30))
 @pytest.mark.slow
 @pytest.mark.parametrize("functions", [BOUNDED, BOUNDED | GROWING], ids=["partial", "stored"])
-@pytest.mark.parametrize("is_windowed", [False, True])
+@pytest.mark.parametrize("is_windowed", [False, *only_in_prove(True)])
 def test_aggregates_of_a_stream_equal_a_model(functions, is_windowed, seed):
     random_, app = random.Random(seed), App("app")
     bids = app.stream("bids", value=Bid, timestamp="at").filter(col("item") >= 0).group_by("item")
@@ -192,7 +192,7 @@ def test_a_chain_of_three_tables_equals_a_model(seed):
     assert table(driver, "third") == {str(size): {"pairs": size, "most": max(ns)} for size, ns in sizes.items()}
 
 
-@pytest.mark.parametrize("seed", seed_range("aggregate_seeds", test=2, prove=40))
+@pytest.mark.parametrize("seed", seed_range("aggregate_seeds", test=1, prove=40))
 @pytest.mark.slow
 def test_window_results_are_grouped_again_while_they_are_corrected(seed):
     random_, app = random.Random(seed), App("app")

@@ -89,7 +89,7 @@ def random_run(seed, extra):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(46, 46 + amount("engines_agree", test=3, prove=600)))
+@pytest.mark.parametrize("seed", range(46, 46 + amount("engines_agree", test=2, prove=600)))
 def test_an_unrelated_column_changes_nothing_else(seed):
     runs = random_run(seed, {}), random_run(seed, {"extra": s.count_distinct("large")})
     for partial, stored in zip(*runs, strict=True):

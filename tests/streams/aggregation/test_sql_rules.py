@@ -10,6 +10,7 @@ from moldau.streams import App, TestDriver, collect, count, count_distinct, hopp
 from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
 from moldau.streams.columnar.keys import group_key, group_keys, plain_key
 from moldau.streams.state.spilled_rows import group_order
+from tests.support.scale import only_in_prove
 
 pytestmark = pytest.mark.slow
 
@@ -42,7 +43,7 @@ def test_the_order_of_null_groups_on_disk_stays_the_same():
 
 
 @ENGINES
-@pytest.mark.parametrize("window", [None, hopping(2 * SECOND, SECOND), session(SECOND)], ids=repr)
+@pytest.mark.parametrize("window", [hopping(2 * SECOND, SECOND), session(SECOND), *only_in_prove(None)], ids=repr)
 def test_null_groups_are_restored_spilled_and_queried(window, extra):
     app = App("app")
     grouped = rows_of(app).group_by("name").with_nulls()

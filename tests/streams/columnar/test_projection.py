@@ -105,7 +105,7 @@ def changed(line: bytes, place: int, octet: int) -> bytes:
 
 
 @pytest.mark.slow
-@settings(max_examples=amount("projections", test=100, prove=10_000))
+@settings(max_examples=amount("projections", test=50, prove=10_000))
 @given(st.lists(LINES | st.builds(changed, LINES, st.integers(0, 200), st.integers(0, 255)), min_size=1, max_size=3))
 @example([GOOD, GOOD.replace(b"1,", b"01,")])
 @example([GOOD.replace(b"}", b',"at":2}')])

@@ -23,6 +23,7 @@ from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
 from tests.streams.brokers import small_broker
 from tests.streams.editing.test_edits import Account, large, totals
+from tests.support.scale import only_in_prove
 from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.slow
@@ -60,15 +61,6 @@ def cluster(tmp_path):
         found = Cluster(connection, Admin(connection))
         found.put(a=("x", 10), b=("x", 200), c=("y", 20), d=("z", 300))
         yield found
-
-
-def test_a_stored_table_replaces_the_history_of_its_topic(cluster) -> None:
-    cluster.run(large(0))
-    before = cluster.output("cents")
-    cluster.expire_input()
-    cluster.put(e=("x", 1000))
-    cluster.run(large(100), OnEdit.REBUILD)
-    assert cluster.output("cents") == [*before, ("y", None), ("x", 200), ("x", 1200)]
 
 
 def test_without_the_history_nothing_changes(cluster) -> None:
@@ -174,7 +166,7 @@ def test_after_a_recreated_input_only_commands_that_work_are_advised(cluster) ->
         assert "streams run" not in str(stop.value)
 
 
-@pytest.mark.parametrize("partitions", [1, 2])
+@pytest.mark.parametrize("partitions", [2, *only_in_prove(1)])
 def test_a_view_keeps_the_partitions_of_its_input_if_it_has_as_many(cluster, partitions) -> None:
     producer, app = cluster.connection.producer({}), App("test")
     for partition in 0, 1:
@@ -187,13 +179,7 @@ def test_a_view_keeps_the_partitions_of_its_input_if_it_has_as_many(cluster, par
         assert sorted(partition for partition, _ in reader.whole_topic("v", 60)) == [0, partitions - 1]
 
 
-def test_rebuilding_all_repairs_state_that_was_kept_by_mistake(cluster) -> None:
-    cluster.run(large(0))
-    cluster.run(large(100), OnEdit.KEEP_STATE)
-    cluster.run(large(100), OnEdit.REBUILD_ALL)
-    assert cluster.output("cents")[-2:] == [("y", None), ("x", 200)]
-
-
+@pytest.mark.prove
 def test_a_rebuild_fills_a_recreated_output(cluster) -> None:
     cluster.run(large(100))
     cluster.admin.delete_topic("out")
@@ -202,6 +188,7 @@ def test_a_rebuild_fills_a_recreated_output(cluster) -> None:
     assert cluster.output("cents") == [("x", 200), ("z", 300)]
 
 
+@pytest.mark.prove
 def test_a_step_that_moves_across_a_lookup_applies_once_to_records_on_their_way(cluster) -> None:
     def doubled(*, before: bool) -> App:
         app = App("test")

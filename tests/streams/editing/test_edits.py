@@ -20,6 +20,7 @@ from moldau.streams import (
     top,
     tumbling,
 )
+from moldau.streams.editing.editor import OnEdit
 from moldau.streams.editing.memory_storage import MemoryStorage
 from moldau.streams.editing.storage import TopicExtent
 
@@ -95,6 +96,14 @@ def test_keep_state_accepts_an_edit_for_good_but_no_other_layout() -> None:
     driver.restart(totals(100), keep_state=True)
     driver.restart(rebuild=True)
     assert written(driver, "n") == []
+
+
+def test_rebuilding_all_repairs_state_that_was_kept_by_mistake() -> None:
+    driver = started(large(0), partitions=1)
+    driver.restart(large(100), keep_state=True)
+    driver._edit(large(100).plan(), OnEdit.REBUILD_ALL)
+    driver.restart()
+    assert written(driver, "cents") == [("x", 200), ("y", None)]
 
 
 def test_a_renamed_table_gets_its_whole_totals_also_when_the_old_name_returns() -> None:

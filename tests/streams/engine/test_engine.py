@@ -72,7 +72,7 @@ ROWS = st.tuples(
 DEEDS = st.lists(st.one_of(ROWS, ROWS, ROWS, st.none(), st.sampled_from(["restart", "save"])), max_size=40)
 
 
-@pytest.mark.slow
+@pytest.mark.prove
 @pytest.mark.parametrize("by_key", [False, True])
 @settings(max_examples=examples(5), deadline=None)
 @given(deeds=DEEDS)

@@ -58,7 +58,7 @@ def as_of(versions, at):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seed_range("join_seeds", test=6, prove=300))
+@pytest.mark.parametrize("seed", seed_range("join_seeds", test=4, prove=300))
 def test_a_table_join_equals_a_lookup_in_all_row_versions(seed):
     random_, kind, is_field = random.Random(seed), ["copied", "in place", "global"][seed % 3], seed % 2
     app = pricing(kind, timestamp="since" if is_field else None)

@@ -76,7 +76,10 @@ def test_rows_are_retracted_by_their_own_metadata(table):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("table", "step"), [("topic", "group"), ("captured", "filter"), ("stored", "map_record")])
+@pytest.mark.parametrize(
+    ("table", "step"),
+    [("topic", "group"), ("captured", "filter"), pytest.param("stored", "map_record", marks=pytest.mark.prove)],
+)
 def test_a_lookup_sees_the_metadata(table, step):
     app = App("test")
     build, expected = STEPS[step]

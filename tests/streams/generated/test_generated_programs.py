@@ -20,7 +20,7 @@ from tests.streams.generated.scenarios import Scenario, random_scenario
 from tests.streams.generated.shrinking import shrink
 from tests.support.simulation.seeds import Seeds
 
-IN_DRIVER = Seeds("stream_program_seeds", test=5, prove=3000, piece=10)
+IN_DRIVER = Seeds("stream_program_seeds", test=1, prove=3000, piece=10)
 ON_BROKER = Seeds("stream_program_broker_seeds", test=1, prove=100, piece=1)
 
 
@@ -56,7 +56,7 @@ def test_outputs_equal_duckdb(first: int, tmp_path: Path) -> None:
     assert sum(stopped.values()) <= 2 + len(stopped) // 4, f"too many programs stopped: {stopped}"
 
 
-@pytest.mark.slow
+@pytest.mark.prove
 @pytest.mark.parametrize("first", ON_BROKER.pieces())
 def test_outputs_equal_duckdb_on_a_broker(first: int, tmp_path: Path) -> None:
     def play(seed: int) -> None:
@@ -71,7 +71,7 @@ def test_outputs_equal_duckdb_on_a_broker(first: int, tmp_path: Path) -> None:
     ON_BROKER.run(first, play)
 
 
-@pytest.mark.slow
+@pytest.mark.prove
 def test_every_operator_is_generated() -> None:
     used = Counter(step.operator for seed in range(100) for step in random_scenario(seed).program.used_steps)
     assert used.keys() == OPERATORS.keys()

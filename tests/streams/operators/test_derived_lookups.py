@@ -13,7 +13,7 @@ from moldau.streams import App, TestDriver, col, count
 from moldau.streams import max as highest
 from moldau.streams import sum as total
 from moldau.streams.engine.work_budget import WorkBudget
-from tests.support.scale import seed_range, slow_after_first
+from tests.support.scale import only_in_prove, seed_range, slow_after_first
 
 BEGIN = 1_600_000_000_000
 KEYS = range(4)
@@ -89,6 +89,8 @@ CHAINS = {
         lambda t: grouped_rows(joined_rows(t["A"], grouped_rows(t["s"]), "left").values()),
     ),
 }
+# Other chains have the same kinds of steps.
+VARIANTS = ("branch", "two foreign keys", "regrouped", "with a stream")
 
 
 def program(build, **options):
@@ -122,7 +124,9 @@ def tables_at(versions, stream, time):
 
 
 @pytest.mark.parametrize("seed", seed_range("derived_lookups", test=1, prove=12))
-@pytest.mark.parametrize("chain", slow_after_first(CHAINS))
+@pytest.mark.parametrize(
+    "chain", slow_after_first(chain for chain in CHAINS if chain not in VARIANTS) + only_in_prove(*VARIANTS)
+)
 def test_a_lookup_equals_the_steps_on_the_rows_of_its_time(chain, seed, monkeypatch):
     dice = random.Random(f"{chain}{seed}")
     build, model = CHAINS[chain]

@@ -26,7 +26,7 @@ from moldau.streams.aggregation.dynamic import fragments, numbered_parts, timeli
 from tests.support.scale import seed_range
 
 NOW = 1_700_000_000_000
-SEEDS = seed_range("dynamic_windows", test=2, prove=300)
+SEEDS = seed_range("dynamic_windows", test=2, prove=300)[1:]  # seed 0 has no idleness and no early results
 
 
 class Bid(msgspec.Struct):

@@ -17,11 +17,11 @@ from moldau.streams.errors import TaskFailed
 from moldau.streams.operators.joins import stored_values
 from moldau.streams.operators.joins.pairs import PairTest
 from moldau.streams.testing import TestDriver
+from tests.support.scale import only_in_prove
 
 START = 1_700_000_000_000
 SECOND = timedelta(seconds=1)
 HOUR = timedelta(hours=1)
-KINDS = ["inner", "left", "right", "outer", "semi", "anti"]
 NULLS = (None, None, None)
 SMALLER = col("n") <= col("r_n")
 
@@ -92,7 +92,7 @@ def send_streams(driver: TestDriver, seed: object) -> list[list[Row]]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("how", KINDS)
+@pytest.mark.parametrize("how", ["outer", "semi", "anti", *only_in_prove("inner", "left", "right")])
 def test_current_rows_follow_changes_on_both_sides(how: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stored_values, "BATCH_ROWS", 5)
     app = program(lambda left, right: left.join_current(right, "k", how=how, where=SMALLER, prefix="r_"), tables=True)
@@ -103,7 +103,7 @@ def test_current_rows_follow_changes_on_both_sides(how: str, monkeypatch: pytest
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("how", ["outer", "semi", "anti"])
+@pytest.mark.parametrize("how", ["outer", "semi", *only_in_prove("anti")])
 def test_a_condition_decides_which_records_of_streams_have_partners(how: str) -> None:
     app = program(lambda left, right: left.join(right, "k", how=how, where=SMALLER, prefix="r_", within=SECOND))
     driver = TestDriver(app, partitions=2)
@@ -112,7 +112,7 @@ def test_a_condition_decides_which_records_of_streams_have_partners(how: str) ->
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("how", ["semi", "anti"])
+@pytest.mark.parametrize("how", ["anti", *only_in_prove("semi")])
 def test_semi_and_anti_joins_of_streams_take_retractions(how: str) -> None:
     def join(left: Stream, right: Stream) -> Stream:
         return left.join(right.filter(col("n") >= 0), "k", how=how, where=SMALLER, prefix="r_", ttl=None)
@@ -134,7 +134,7 @@ def nearest(lefts: list[Row], rights: list[Row], by: str, comparison: str) -> Co
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("comparison", [">=", ">", "<=", "<"])
+@pytest.mark.parametrize("comparison", [">", "<=", *only_in_prove(">=", "<")])
 def test_the_nearest_row_follows_changes_on_both_sides(comparison: str) -> None:
     def join(left: Stream, right: Stream) -> Stream:
         return left.join_asof(right, "k", by="n", comparison=comparison, how="left", prefix="r_")

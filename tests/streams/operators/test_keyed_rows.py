@@ -8,6 +8,7 @@ import msgspec
 import pytest
 
 from moldau.streams import App, TestDriver, col, count, tumbling
+from tests.support.scale import only_in_prove
 
 
 class User(msgspec.Struct):
@@ -39,7 +40,7 @@ async def unchanged(user: User) -> User:
     [
         lambda users: users.with_key("desk"),
         lambda users: users.map_record(by_desk),
-        lambda users: users.with_key("site").map(unchanged).with_key("desk"),
+        *only_in_prove(lambda users: users.with_key("site").map(unchanged).with_key("desk")),
     ],
 )
 def test_keys_that_move_between_rows_end_right(rekey):

@@ -7,6 +7,7 @@ import msgspec
 import pytest
 
 from moldau.streams import App, StateMismatch, TestDriver, col, count, count_distinct, max, session, sum, tumbling
+from tests.support.scale import only_in_prove
 
 BEGIN = 1_700_000_000_000
 SECOND, MINUTE = timedelta(seconds=1), timedelta(minutes=1)
@@ -37,7 +38,7 @@ def rows(driver):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", ["table", "global_table"])
-@pytest.mark.parametrize("emit", ["close", "update"])
+@pytest.mark.parametrize("emit", ["update", *only_in_prove("close")])
 @pytest.mark.parametrize("shelves", [("old", "new"), (None, "new"), ("old", None)])
 def test_a_corrected_result_retracts_what_it_was_joined_with(kind, emit, shelves):
     app = App("shop")

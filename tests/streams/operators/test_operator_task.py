@@ -17,7 +17,7 @@ from moldau.streams.dsl.topology import OperatorInput, OperatorNode, add_operato
 from moldau.streams.operators.factory import OPERATORS
 from moldau.streams.operators.operator import GROUP_KEY, VALUE
 from moldau.streams.state.keyed_store import key_time, time_key
-from tests.support.scale import slow_after_first
+from tests.support.scale import prove_after_first
 
 
 class Event(msgspec.Struct):
@@ -76,7 +76,7 @@ def finish(driver, at):
     driver.run()
 
 
-@pytest.mark.parametrize("seed", slow_after_first(range(3)))
+@pytest.mark.parametrize("seed", prove_after_first(range(3)))
 def test_the_watermark_of_all_inputs_passes_through_to_a_window_across_restarts(seed):
     random_, app = random.Random(seed), App("app")
     counts = held(app).group_by_key().window(tumbling(timedelta(milliseconds=20))).aggregate("counts", n=count())

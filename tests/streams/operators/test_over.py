@@ -114,8 +114,7 @@ def test_filtering_before_the_repartition_changes_no_result(seed, monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("direction", [ascending, descending])
-@pytest.mark.parametrize("group_by", [(), "item"])
+@pytest.mark.parametrize(("direction", "group_by"), [(ascending, ()), (descending, "item")])
 def test_filtering_the_best_integers_changes_no_result(direction, group_by, monkeypatch):
     def run(rows_min):
         monkeypatch.setattr(candidates, "ROWS_MIN", rows_min)

@@ -10,7 +10,7 @@ import pytest
 from moldau.streams import App, TestDriver, col, count, count_distinct
 from moldau.streams import max as highest
 from moldau.streams import sum as total
-from tests.support.scale import seed_range, slow_after_first
+from tests.support.scale import only_in_prove, seed_range, slow_after_first
 
 BEGIN = 1_700_000_000_000
 PARTITIONS = 2
@@ -68,7 +68,9 @@ def joined(build, **options):
 
 
 @pytest.mark.parametrize("seed", seed_range("row_versions", test=1, prove=40))
-@pytest.mark.parametrize("kind", slow_after_first(TABLES))
+@pytest.mark.parametrize(
+    "kind", [*slow_after_first(["sum", "reduce", "regrouped"]), *only_in_prove("max", "distinct", "filtered")]
+)
 def test_a_replay_sees_the_row_of_each_time(kind, seed):
     dice = random.Random(f"{kind}{seed}")
     build, model = TABLES[kind]

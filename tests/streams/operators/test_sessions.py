@@ -46,7 +46,7 @@ def play(seed):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seed_range("long_sessions", test=2, prove=100))
+@pytest.mark.parametrize("seed", seed_range("long_sessions", test=1, prove=100))
 def test_long_sessions_give_the_results_of_short_ones_and_are_deleted(seed, monkeypatch):
     expected, values = play(seed)
     assert not values
@@ -85,7 +85,7 @@ def play_new_users(seed):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seed_range("deferred_sessions", test=3, prove=60))
+@pytest.mark.parametrize("seed", seed_range("deferred_sessions", test=2, prove=60))
 def test_deferring_the_timelines_of_new_keys_changes_neither_results_nor_state(seed, monkeypatch):
     results, changes = play_new_users(seed)
     assert results

@@ -20,7 +20,7 @@ from moldau.streams.columnar.batch import TIME
 from moldau.streams.state import sorted_rows
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.sorted_rows import CODE, SEQUENCE, ChunkCache, SortedRows, in_order
-from tests.support.scale import seed_range, slow_after_first
+from tests.support.scale import only_in_prove, seed_range, slow_after_first
 
 
 class Event(msgspec.Struct):
@@ -122,7 +122,7 @@ def test_a_stream_join_equals_a_nested_loop(seed, monkeypatch):
         assert {key for key, value in stored.items() if value is not None} == {b"checkpoint", b"ks"}
 
 
-@pytest.mark.slow
+@pytest.mark.prove
 @pytest.mark.parametrize("seed", seed_range("join_seeds", test=1, prove=100))
 def test_windowed_results_are_joined_with_their_corrections(seed):
     random_, app = random.Random(seed), App("app")
@@ -162,7 +162,7 @@ def test_a_table_without_windows_retracts_the_results_of_its_old_rows():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("how", slow_after_first(["inner", "outer"]))
+@pytest.mark.parametrize("how", ["inner", *only_in_prove("outer")])
 def test_a_window_after_a_self_join_sees_every_result_and_only_its_fields_are_stored(how):
     app, random_ = App("app"), random.Random(1)
     events = app.stream("a", value=Event, timestamp="at", idle=None)
@@ -303,7 +303,7 @@ def test_mistakes_are_found_when_the_program_is_built(arguments, message):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("keys", [3, 1 << 40])
+@pytest.mark.parametrize("keys", [1 << 40, *only_in_prove(3)])
 def test_a_lookup_in_many_chunks_reads_few_of_them(keys, monkeypatch):
     monkeypatch.setattr(sorted_rows, "CHUNK_BYTES", 24 * 40)
     monkeypatch.setattr(sorted_rows, "UNMERGED_CHUNKS", 8)

@@ -14,7 +14,7 @@ from moldau.streams.operators.operator import VALUE
 from moldau.streams.state.formats.shuffle_format import frame_from_bytes
 from tests.support.scale import seed_range
 
-SEEDS = seed_range("order_seeds", test=3, prove=300)
+SEEDS = seed_range("order_seeds", test=2, prove=300)
 END = 10_000
 TOPICS = ("a", "b")
 

@@ -99,6 +99,9 @@ def test_it_ends_although_stream_times_are_repeated_within_its_commit_interval(t
     app = App("test")
     words = app.stream("words", value=str).group_by("value")
     words.window(tumbling(timedelta(minutes=1))).aggregate("counts", n=count())
+    # These would never let the run end, if the clock alone moved them.
+    ticks = words.window(tumbling(timedelta(milliseconds=10)), time="processing").aggregate("ticks", n=count())
+    ticks.group_by("n").aggregate("sizes", windows=count())
     with small_broker(tmp_path) as broker:
         address = f"127.0.0.1:{broker.port}"
         make_topic(address, "words", 1)

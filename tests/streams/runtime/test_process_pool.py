@@ -7,9 +7,7 @@ import os
 import signal
 import subprocess
 import sys
-import urllib.error
 from collections.abc import Iterator
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -72,14 +70,12 @@ def last_child(directory: Path) -> int:
     return int((directory / "children").read_text().split()[-1])
 
 
+@pytest.mark.prove
 def test_two_processes_share_the_work_one_status_and_one_exit(address: str, tmp_path: Path) -> None:
     http, admin = f"127.0.0.1:{free_port()}", Admin(Connection.build(address, ""))
 
     def get(path: str) -> dict[str, Any]:
-        with suppress(urllib.error.URLError):
-            if isinstance(found := ask(f"http://{http}", path), dict):
-                return found
-        return {}
+        return found if isinstance(found := ask(f"http://{http}", path), dict) else {}
 
     def is_shared() -> bool:
         is_running = get("/status").get("state") == "running"

@@ -11,10 +11,12 @@ from unittest.mock import Mock
 
 import pytest
 
+from moldau.cli.services import stream_child
 from moldau.client.config import Connection
+from moldau.client.pipeline.model import NodeState
 from moldau.client.pipeline.reports import ProgramReport
 from moldau.streams.errors import ProcessFailed
-from moldau.streams.runtime import process_pool
+from moldau.streams.runtime import process_pool, status
 from moldau.streams.runtime.process_pool import ChildReport, ChildSpec, ParentLink, ProcessPool
 from moldau.worker.listener import ListenerSecurity
 from moldau.worker.shutdown import ShutdownFlag
@@ -54,3 +56,23 @@ def test_a_child_stops_when_its_parent_is_gone(monkeypatch: pytest.MonkeyPatch) 
         assert not stopping.is_requested
     wait_until(lambda: alarm.called)  # it ends a child whose function hangs
     assert stopping.is_requested
+
+
+def test_the_status_combines_the_reports_of_all_processes() -> None:
+    own = ProgramReport("words", state=NodeState.RUNNING, records_in={"lines": 3})
+    child = ProgramReport(state=NodeState.REBALANCING, records_in={"lines": 4}, dropped={"late": 1})
+    merged = status._merged(own, [child], 2)
+    assert (merged.name, merged.state, merged.processes) == ("words", NodeState.REBALANCING, 2)
+    assert (merged.records_in, merged.dropped) == ({"lines": 7}, {"late": 1})
+
+
+def test_the_error_of_a_child_becomes_the_error_of_the_program(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("signal.signal", Mock())
+    monkeypatch.setattr("moldau.cli.services.streams.load", Mock(side_effect=ValueError("a bad word")))
+    parent, child = multiprocessing.Pipe()
+    with parent, child:
+        parent.send(ChildSpec(Connection("", {}), "", ListenerSecurity(), False, {}))
+        assert stream_child.main("words:app", str(os.dup(child.fileno()))) == 1
+        monkeypatch.setattr(process_pool._WorkerSupervisor, "latest", parent.recv())
+    with pytest.raises(ProcessFailed, match="a bad word"):
+        run("exit 1").check()

@@ -26,7 +26,7 @@ from moldau.worker.shutdown import ShutdownFlag
 from tests.streams.brokers import small_broker
 from tests.support.brokers.threaded_broker import SMALL_INTERNAL_TOPICS, ThreadedBroker
 from tests.support.peer import ApacheKafka
-from tests.support.scale import proving
+from tests.support.scale import only_in_prove, proving
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic, wait_until_served
 
@@ -83,7 +83,7 @@ def produce(address: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("strategy", ["range", "cooperative-sticky"])
+@pytest.mark.parametrize("strategy", ["cooperative-sticky", *only_in_prove("range")])
 def test_tasks_that_stay_continue_even_if_a_commit_meets_a_new_generation(
     strategy: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

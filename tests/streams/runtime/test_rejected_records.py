@@ -25,6 +25,7 @@ from moldau.streams.runtime.transactional_writer import TransactionalWriter
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
 from tests.streams.brokers import small_broker
+from tests.support.scale import only_in_prove
 from tests.support.wire.topic_admin import make_topic
 
 
@@ -69,7 +70,7 @@ def test_rejected_writes_go_to_the_dead_letters(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("bad", [Row(50, size=2), Row(1 << 45)], ids=["by the client", "by the broker"])
+@pytest.mark.parametrize("bad", [*only_in_prove(Row(50, size=2)), Row(1 << 45)], ids=["by the client", "by the broker"])
 def test_the_records_around_a_rejected_one_in_a_bulk_write_are_written_once(tmp_path: Path, bad: Row) -> None:
     app = App("test")
     text = when(col("size") > 1).then("x" * 2_000_000).otherwise("x")

@@ -25,6 +25,7 @@ from moldau.worker.shutdown import ShutdownFlag
 from tests.streams.brokers import small_broker
 from tests.support.apps.connect_cluster import committed_values
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.scale import only_in_prove
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -99,7 +100,7 @@ def counting() -> App:
     return app
 
 
-@pytest.mark.parametrize("is_restarted", [False, True])
+@pytest.mark.parametrize("is_restarted", [True, *only_in_prove(False)])
 def test_a_running_program_drops_state_that_includes_lost_records(node: Node, is_restarted: bool) -> None:
     with ExitStack() as program:
         worker = program.enter_context(node.running(counting()))
@@ -156,7 +157,7 @@ def titles() -> App:
     return app
 
 
-@pytest.mark.parametrize("new_keys", [[b"a"], [b"a", b"b"]], ids=["to its offset", "past its offset"])
+@pytest.mark.parametrize("new_keys", [[b"a"], *only_in_prove([b"a", b"b"])], ids=["to its offset", "past its offset"])
 def test_a_global_table_drops_lost_rows_although_the_log_has_grown_again(node: Node, new_keys: list[bytes]) -> None:
     with node.running(titles()) as worker:
         node.visit(1)
@@ -181,6 +182,7 @@ def test_a_restart_of_the_node_keeps_a_global_table(node: Node, monkeypatch: pyt
         assert worker.session is first_session
 
 
+@pytest.mark.prove
 def test_a_global_table_drops_lost_rows(node: Node) -> None:
     node.back_up()
     produce_form.send(node.connection, "other", b"a", b'{"title": "lost"}', [])

@@ -38,6 +38,7 @@ from moldau.worker.shutdown import ShutdownFlag
 from moldau.worker.tracing import Tracer
 from tests.streams.brokers import small_broker
 from tests.support.brokers.ports import refusing_port
+from tests.support.scale import prove_after_first
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic, wait_until_served
 
@@ -241,7 +242,7 @@ def joining_in_place() -> App:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("build", "partitions"), [(joining, 2), (joining_in_place, 3)])
+@pytest.mark.parametrize(("build", "partitions"), prove_after_first([(joining_in_place, 3), (joining, 2)]))
 def test_a_join_waits_for_its_table_and_goes_on_after_a_restart(
     build: Callable[[], App], partitions: int, tmp_path: Path
 ) -> None:

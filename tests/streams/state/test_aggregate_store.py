@@ -21,7 +21,7 @@ from moldau.streams.state.aggregate_store import AggregateStore
 from moldau.streams.state.layered_frame import LayeredFrame
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.testing import DriverRecord
-from tests.support.scale import examples, seed_range
+from tests.support.scale import amount, examples, seed_range
 
 EMPTY = pl.DataFrame(schema={"k": pl.Int64, "v": pl.Int64})
 
@@ -132,7 +132,7 @@ def test_a_store_equals_a_dict(seed: int, limit: int, monkeypatch: pytest.Monkey
     def rows_of(counts: dict[tuple, int], window: int) -> list[tuple]:
         return sorted((*key, n) for key, n in counts.items() if key[-1] == window)
 
-    for _ in range(40):
+    for _ in range(amount("aggregate_store_steps", test=24, prove=40)):
         keys = [(*rng.choice(groups), rng.choice([-1, 255])) for _ in range(rng.choice([1, 30]))]
         parts = pl.DataFrame([(*key, 1) for key in keys], schema=aggregator.schema, orient="row")
         window, choice = keys[0][-1], rng.random()

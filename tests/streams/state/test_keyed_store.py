@@ -10,7 +10,7 @@ from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.snapshot_file import LoadedSnapshot
 from moldau.streams.state.sorted_keys import SortedKeys
-from tests.support.scale import seed_range
+from tests.support.scale import amount, seed_range
 
 
 @pytest.mark.slow
@@ -32,7 +32,7 @@ def test_a_store_equals_a_dict(seed, limit, monkeypatch, tmp_path):
         entries = model if entries is None else entries
         return sorted(each for each in entries.items() if start <= each[0] and (stop is None or each[0] < stop))
 
-    for now in range(2000):
+    for now in range(amount("store_steps", test=1000, prove=2000)):
         key, stop, choice = some_key(), rng.choice([None, some_key(), some_key()]), rng.random()
         if choice < 0.6:
             model[key] = rng.randbytes(rng.randrange(8 if is_plain else 26))

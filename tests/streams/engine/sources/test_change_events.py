@@ -16,6 +16,7 @@ from moldau.serialization.repeated_records import CARRIER
 from moldau.streams import App, StateMismatch, TaskFailed, mean
 from moldau.streams.state.formats import captured_format as stored
 from moldau.streams.testing import TestDriver
+from tests.support.scale import only_in_prove
 
 START = 1_700_000_000_000
 UNCHANGED = "__debezium_unavailable_value"
@@ -313,7 +314,7 @@ def history(random: Random) -> tuple[list[tuple[Any, ...]], dict[int, str]]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.prove) for seed in range(1, 15))])
-@pytest.mark.parametrize("use", ["output", "lookup", "global"])
+@pytest.mark.parametrize("use", ["output", "global", *only_in_prove("lookup")])
 def test_the_order_among_partitions_does_not_change_the_rows(use: str, seed: int) -> None:
     random, harbour = Random(seed), Harbour(use)
     events, rows = history(random)
