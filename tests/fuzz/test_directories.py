@@ -103,7 +103,7 @@ def start_and_read(files: MemoryFiles) -> str:
 
 @pytest.mark.slow
 def test_a_mutated_directory_is_served_rejected_or_reported_as_damaged(result: Result) -> None:
-    count = amount("directories", test=120, prove=100_000)
+    count = amount("directories", test=60, prove=100_000)
     seed = first_seed()
     original, outcomes = filled(), dict.fromkeys(("served", "refused", "detected"), 0)
     for number in range(count):

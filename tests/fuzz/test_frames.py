@@ -42,7 +42,7 @@ def topic_id(broker: BrokerProcess, topic: str) -> bytes:
 
 @pytest.mark.timeout(3600)
 def test_the_broker_survives_mutated_frames(tmp_path: Path, result: Result) -> None:
-    count = amount("frames", test=1_500, prove=1_000_000)
+    count = amount("frames", test=400, prove=1_000_000)
     seed = random.randrange(1 << 32)
     with MoldauBroker(tmp_path, CONFIGS) as broker:
         make_topic(broker.bootstrap, "fuzzed", 2)

@@ -40,7 +40,7 @@ CONFIGS = {
 
 @pytest.mark.timeout(3600)
 def test_nobody_gets_in_without_a_proof(tmp_path: Path, result: Result) -> None:
-    count = amount("logins", test=500, prove=100_000)
+    count = amount("logins", test=250, prove=100_000)
     seed = random.randrange(1 << 32)
     (tmp_path / "keys.json").write_bytes(key_set())
     broker = MoldauBroker(tmp_path)

@@ -45,7 +45,7 @@ def client(certificate: str = "", newest: ssl.TLSVersion = ssl.TLSVersion.TLSv1_
 
 @pytest.mark.timeout(3600)
 def test_nobody_gets_in_without_a_certificate(tmp_path: Path, result: Result) -> None:
-    count = amount("tls", test=200, prove=100_000)
+    count = amount("tls", test=100, prove=100_000)
     seed = random.randrange(1 << 32)
     dice = random.Random(seed)
     site = Site(tmp_path / "site")

@@ -227,4 +227,4 @@ class LogLife(RuleBasedStateMachine):
 
 
 TestLogLife = LogLife.TestCase
-TestLogLife.settings = settings(max_examples=examples(10), stateful_step_count=40, deadline=None)
+TestLogLife.settings = settings(max_examples=examples(5), stateful_step_count=40, deadline=None)

@@ -15,7 +15,7 @@ from tests.support.simulation.partition_simulation import Simulation
 from tests.support.simulation.seeds import Seeds
 
 TURNS = 60
-QUICK = 100
+QUICK = 35
 SEEDS = Seeds("partition_seeds", test=10, prove=20_000, piece=400)
 
 
@@ -37,7 +37,7 @@ def test_the_log_keeps_its_invariants_on_a_few_random_schedules() -> None:
     assert happened == {"append", "tick", "delete", "create_again", "cut", "begin_later", "move", "checkpoint"}
 
 
-@pytest.mark.slow
+@pytest.mark.prove
 @pytest.mark.parametrize("first", SEEDS.pieces())
 def test_the_log_keeps_its_invariants_on_many_random_schedules(first: int, result: Result) -> None:
     SEEDS.run(first, lambda seed: run(QUICK + seed), result)
@@ -48,4 +48,4 @@ def test_a_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """Workers that reach the files of partitions that went take the broker down, or mix their records with others."""
     monkeypatch.setattr(FencedFiles, "fence", lambda _self: None)
     with pytest.raises((AssertionError, OSError, MoldauError)):
-        test_the_log_keeps_its_invariants_on_a_few_random_schedules()
+        list(map(run, range(100)))

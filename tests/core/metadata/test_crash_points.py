@@ -19,6 +19,7 @@ from tests.support.faults.crash_points import CrashTrigger, Stop, points_to_try
 from tests.support.faults.memory_files import FaultyFiles, MemoryFiles
 from tests.support.metadata.disk_node import DiskNode
 from tests.support.metadata.images import Random
+from tests.support.scale import amount
 
 CONFIG = QuorumConfig(snapshot_bytes=400)
 
@@ -40,7 +41,7 @@ class Life:
     def live(self) -> None:
         for round in range(2):
             node = self.start()
-            for number in range(4):
+            for number in range(amount("topics_per_start", test=2, prove=4)):
                 self.create(node, f"t{round}-{number}")
             doomed = f"t{round}-0"
             self.maybe.add(doomed)
@@ -93,6 +94,7 @@ def test_metadata_recovers_from_a_crash_at_every_point(how: str) -> None:
         life.check()
 
 
+@pytest.mark.prove
 def test_a_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """Answers that do not wait for the disk are caught."""
     monkeypatch.setattr(MemoryFiles, "sync_data", lambda _self, _handle: None)

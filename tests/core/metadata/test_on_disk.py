@@ -17,6 +17,7 @@ from tests.support import peer
 from tests.support.faults.memory_files import MemoryFiles
 from tests.support.metadata.disk_node import DiskNode
 from tests.support.requirements import need_peer
+from tests.support.scale import seed_range
 
 AREAS = ("topics_by_name", "topics_by_id", "configs", "features", "next_producer_id", "similar_names")
 
@@ -72,7 +73,7 @@ def test_snapshots_keep_the_log_short(tmp_path: Path) -> None:
     again.stop()
 
 
-@pytest.mark.parametrize("seed", [None, *range(12)])
+@pytest.mark.parametrize("seed", [None, *seed_range("power_loss_seeds", test=3, prove=100)])
 def test_acknowledged_changes_survive_a_power_loss(seed: int | None) -> None:
     """Unsynced bytes are lost, or torn by the seed; a snapshot may be under way."""
     files = MemoryFiles()

@@ -17,6 +17,7 @@ from moldau.core.net.receive_buffers import MemoryBudget
 from moldau.core.net.tls_send_queue import PIECE_BYTES, TlsBuffers, TlsSendQueue
 from moldau.core.net.tls_transport import TlsTransport
 from tests.core.net.test_send_queue import Held, Piece
+from tests.support.scale import seed_range
 from tests.support.security.tls import client_context, server_context
 from tests.support.waiting import async_wait_until
 
@@ -109,7 +110,7 @@ def test_a_small_answer_leaves_at_once() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", seed_range("tls_queue_seeds", test=1, prove=50))
 def test_any_answers_arrive_as_they_were(content: tuple[int, bytes], seed: int) -> None:
     """More than the socket takes, in bytes and slices of all lengths, while the reader comes and goes."""
     handle, data = content

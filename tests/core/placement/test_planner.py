@@ -143,7 +143,7 @@ def random_cluster(seed):
     return nodes, partitions, racks
 
 
-@pytest.mark.parametrize("seed", seed_range("plans", test=60, prove=5000))
+@pytest.mark.parametrize("seed", seed_range("plans", test=20, prove=5000))
 def test_a_random_cluster_ends_safe_even_and_at_rest(seed):
     nodes, partitions, racks = random_cluster(seed)
     result = plan(nodes, partitions)

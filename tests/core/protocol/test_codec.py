@@ -17,25 +17,16 @@ from tests.support.wire.sample_message import Point, Sample, full
 
 
 @pytest.mark.parametrize("cls", [*message_values.ALL, Sample], ids=lambda cls: cls.__name__)
-def test_every_message_round_trips_in_every_version(cls: type[Any]) -> None:
-    for version, seed in product(message_values.versions_of(cls), seed_range("message_seeds", test=2, prove=60)):
+def test_every_message_round_trips_in_every_version_and_at_any_place_in_a_buffer(cls: type[Any]) -> None:
+    for version, seed in product(message_values.versions_of(cls), seed_range("message_seeds", test=1, prove=60)):
         made = message_values.arbitrary(cls, version, Random(seed))
         encoded = codec.encoder(cls, version)(made)
         assert b"".join(codec.chunk_encoder(cls, version)(made)) == encoded
         decode = codec.decoder(cls, version)
         assert decode(encoded, 0, len(encoded)) == (made, len(encoded))
-
-
-@pytest.mark.parametrize("cls", message_values.ALL, ids=lambda cls: cls.__name__)
-def test_decoding_starts_anywhere_in_any_buffer_and_leaves_what_is_behind(cls: type[Any]) -> None:
-    for version in message_values.versions_of(cls):
-        made = message_values.arbitrary(cls, version, Random(version))
-        encoded = codec.encoder(cls, version)(made)
-        around = b"before" + encoded + b"behind"
-        stop = 6 + len(encoded)
-        for buffer in (around, memoryview(around), memoryview(bytearray(around))):
-            for end in (stop, len(around)):
-                assert codec.decoder(cls, version)(buffer, 6, end) == (made, stop)
+        around, stop = b"before" + encoded + b"behind", 6 + len(encoded)
+        for buffer, end in product((around, memoryview(around), memoryview(bytearray(around))), (stop, len(around))):
+            assert decode(buffer, 6, end) == (made, stop)
 
 
 def test_every_kind_of_field_survives() -> None:

@@ -27,12 +27,14 @@ from moldau.core.protocol.messages.offset_fetch import OffsetFetchRequest
 from moldau.core.protocol.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from moldau.core.protocol.primitives import uvarint
 from moldau.core.protocol.schema import schema_of
-from tests.support.scale import seed_range
+from tests.support.scale import only_in_prove, seed_range
 from tests.support.wire import message_values
 from tests.support.wire.sample_message import Item, Sample, full
 
 # Lengths that claim far more than there is, in every form a length has.
 HUGE = (b"\xff\xff\xff\xff\x0f", b"\xff\xff\xff\xff\x07", b"\x7f\xff\xff\xff", b"\x7f\xff", b"\xff\xff\xff\x7f")
+# One generator writes all decoders. Sample has every kind of field.
+MUTATED = (Sample, ProduceRequest, FetchRequest, FetchResponse, MetadataRequest, OffsetFetchRequest)
 
 
 def survives(decode: Callable[..., Any], frame: bytes) -> bool:
@@ -66,9 +68,13 @@ def mutate(frame: bytes, random: Random) -> bytes:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("cls", [*message_values.ALL, Sample], ids=lambda cls: cls.__name__)
+@pytest.mark.parametrize(
+    "cls",
+    [*MUTATED, *only_in_prove(*(cls for cls in message_values.ALL if cls not in MUTATED))],
+    ids=lambda cls: cls.__name__,
+)
 def test_mutated_frames_and_noise_decode_or_are_corrupt(cls: type[Any]) -> None:
-    for version, seed in product(message_values.versions_of(cls), seed_range("mutated_frames", test=2, prove=100)):
+    for version, seed in product(message_values.versions_of(cls), seed_range("mutated_frames", test=10, prove=100)):
         random = Random(f"{cls.__name__} {version} {seed}")
         decode = codec.decoder(cls, version)
         frame = codec.encoder(cls, version)(message_values.arbitrary(cls, version, random))

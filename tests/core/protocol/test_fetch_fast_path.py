@@ -70,7 +70,7 @@ def test_one_partition_is_read_and_written_as_the_codec_does_it(
 @pytest.mark.slow
 @pytest.mark.parametrize("version", range(SINCE, 19))
 @given(seed=st.integers(0, 1 << 32))
-@settings(max_examples=examples(150), deadline=None)
+@settings(max_examples=examples(50), deadline=None)
 def test_malformed_bytes_mean_what_they_mean_to_the_codec(version: int, seed: int) -> None:
     random = Random(seed)
     data = bytearray(codec.encoder(FetchRequest, version)(request_of(FetchPartition(3, fetch_offset=9))))

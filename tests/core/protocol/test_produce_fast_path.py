@@ -69,7 +69,7 @@ def test_one_batch_is_read_as_the_codec_reads_it(version: int, name: str, size: 
 
 @pytest.mark.parametrize("version", slow_after_first(FLEXIBLE))
 @given(seed=st.integers(0, 1 << 32))
-@settings(max_examples=examples(150), deadline=None)
+@settings(max_examples=examples(50), deadline=None)
 def test_malformed_bytes_mean_what_they_mean_to_the_codec(version: int, seed: int) -> None:
     random = Random(seed)
     data = bytearray(codec.encoder(ProduceRequest, version)(request_of(version, "orders", random.randbytes(90))))

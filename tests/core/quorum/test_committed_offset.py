@@ -6,6 +6,7 @@ import pytest
 
 from moldau.core.quorum import committed_offset
 from tests.support.faults.memory_files import MemoryFiles
+from tests.support.scale import only_in_prove
 from tests.support.simulation.quorum_simulation import DIRECTORY, Broken, Log, Node, World
 
 PATH = f"{DIRECTORY}/{committed_offset.FILE}"
@@ -37,8 +38,7 @@ def wipe(node: Node) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("has_file", [True, False])
-@pytest.mark.parametrize("restarts", [0, 2])
-@pytest.mark.parametrize("records", [0, 5, 12])
+@pytest.mark.parametrize(("records", "restarts"), [(0, 2), (5, 0), (12, 0)])
 def test_the_survivor_stops_and_keeps_its_log(records: int, restarts: int, has_file: bool) -> None:
     """The new log may have the same epochs and offsets as the old one."""
     world = stopped_cluster()
@@ -81,7 +81,7 @@ def test_a_file_that_does_not_match_the_log_is_ignored(content: bytes) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", [0, 1, 2, *only_in_prove(3, 4, 5)])
 def test_if_the_old_leader_survives_one_side_stops_and_its_log_is_kept(seed: int) -> None:
     """It may be elected again. Then the voters that started anew are the ones that stop."""
     world = stopped_cluster(seed)

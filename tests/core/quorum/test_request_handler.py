@@ -24,6 +24,7 @@ from moldau.core.quorum.raft import LogEnd, RaftRequest, RaftRequestType
 from moldau.core.quorum.request_handler import SNAPSHOT_READER_TIMEOUT_MS
 from moldau.core.quorum.voters import ReplicaKey, Voter
 from tests.core.quorum.test_fetcher import cluster, leader_of
+from tests.support.scale import amount
 from tests.support.simulation.quorum_simulation import CLUSTER, DIRECTORY, FIRST, Node, World
 from tests.support.wire import message_values
 
@@ -313,7 +314,7 @@ def test_every_random_request_gets_a_response(cls: type[Any], monkeypatch: pytes
     random = Random(cls.__name__)
     world = cluster(3, logged=2)
     monkeypatch.setattr(world, "leads", lambda *_: None)  # what is asked here may name anybody
-    for _ in range(200):
+    for _ in range(amount("quorum_requests", test=100, prove=2000)):
         version = random.choice(message_values.versions_of(cls))
         request = message_values.arbitrary(cls, version, random)
         request.cluster_id = random.choice((None, CLUSTER))

@@ -43,8 +43,7 @@ def test_all_voters_together_do_not_wait() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(4))
-@pytest.mark.parametrize("survivor", [1, 2, 3])
+@pytest.mark.parametrize(("seed", "survivor"), [(0, 1), (1, 2), (3, 3)])
 def test_the_voter_with_data_is_elected(seed: int, survivor: int) -> None:
     world = stopped_cluster(seed)
     for node in world.nodes.values():

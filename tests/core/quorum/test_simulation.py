@@ -19,8 +19,8 @@ from tests.conftest import Result
 from tests.support.simulation.quorum_simulation import Broken, RealDisk, run
 from tests.support.simulation.seeds import Seeds
 
-SEEDS = Seeds("quorum_seeds", test=70, prove=200_000, piece=100)
-DISK_SEEDS = Seeds("quorum_disk_seeds", test=15, prove=50_000, piece=25)
+SEEDS = Seeds("quorum_seeds", test=20, prove=200_000, piece=100)
+DISK_SEEDS = Seeds("quorum_disk_seeds", test=5, prove=50_000, piece=25)
 
 # Each bug shows within this many seeds, most of them much sooner. The tests begin where they were seen to.
 BUG_SEEDS = 600

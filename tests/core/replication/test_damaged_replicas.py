@@ -8,11 +8,11 @@ import pytest
 
 from moldau.core.metadata.partitions import log_comparison
 from moldau.core.metadata.partitions.log_comparison import Comparison
-from tests.support.scale import slow_after_first
+from tests.support.scale import only_in_prove, slow_after_first
 from tests.support.simulation.damage_simulation import WAIT_MS, DamageSimulation
 from tests.support.simulation.seeds import Seeds
 
-SEEDS = Seeds("damaged_replicas", test=6, prove=5000, piece=10)
+SEEDS = Seeds("damaged_replicas", test=2, prove=5000, piece=10)
 
 
 def simulate(seed: int) -> DamageSimulation:
@@ -27,7 +27,7 @@ def test_nothing_acknowledged_is_lost(first: int, result: Callable[..., None]) -
     SEEDS.run(first, simulate, result)
 
 
-@pytest.mark.slow
+@pytest.mark.prove
 def test_schedules_damage_disks_and_acknowledge_records() -> None:
     simulations = [simulate(seed) for seed in (1, 3, 5, 7)]
     assert sum(simulation.damaged for simulation in simulations) >= 4
@@ -75,7 +75,7 @@ FIELDS = {
 }
 
 
-@pytest.mark.parametrize("batch", slow_after_first([0, -3, -1]), ids=["first", "recent", "last"])
+@pytest.mark.parametrize("batch", [*slow_after_first([0, -3]), *only_in_prove(-1)], ids=["first", "recent", "last"])
 @pytest.mark.parametrize("field", FIELDS)
 def test_one_flipped_bit_on_the_preferred_leader_loses_nothing(field: str, batch: int) -> None:
     simulation = written(14)
@@ -148,7 +148,7 @@ def test_a_damaged_follower_with_a_longer_log_does_not_take_over() -> None:
     assert [leader for leader, _ in leaders if leader >= 0] == [2]
 
 
-@pytest.mark.slow
+@pytest.mark.prove
 def test_a_loss_is_found_if_the_first_eligible_replica_leads(monkeypatch: pytest.MonkeyPatch) -> None:
     def first_to_report(_image, partition, ends) -> Comparison:
         return Comparison(next((replica for replica in partition.eligible if replica in ends), -1))

@@ -37,7 +37,7 @@ def simulate_all(seeds: Iterable[int]) -> int:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("first", slow_after_first(range(0, amount("replica_seeds", test=20, prove=2000), 10)))
+@pytest.mark.parametrize("first", slow_after_first(range(0, amount("replica_seeds", test=10, prove=2000), 10)))
 def test_nothing_acknowledged_is_lost(first: int) -> None:
     assert simulate_all(range(first, first + 10)) > 50
 
@@ -133,7 +133,7 @@ class Racks(Simulation):
 @pytest.mark.slow
 def test_consumers_read_all_that_is_committed_and_nothing_else_in_their_rack() -> None:
     follower_reads = 0
-    for seed in seed_range("rack_seeds", test=6, prove=300):
+    for seed in seed_range("rack_seeds", test=2, prove=300):
         racks = Racks(seed)
         racks.run(STEPS, fault_rate=0.01)
         racks.check()
@@ -180,9 +180,13 @@ def lose_leaders(seed: int) -> None:
 
 
 @pytest.mark.slow
-def test_records_are_on_the_disks_of_all_replicas_in_sync(monkeypatch: pytest.MonkeyPatch) -> None:
-    for seed in seed_range("lost_leader_seeds", test=20, prove=1000):
+def test_records_are_on_the_disks_of_all_replicas_in_sync() -> None:
+    for seed in seed_range("lost_leader_seeds", test=12, prove=1000):
         lose_leaders(seed)
+
+
+@pytest.mark.prove
+def test_a_loss_is_found_if_followers_report_unsynced_records(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Follower, "settled", property(count_unsynced))
     monkeypatch.setattr(
         "moldau.core.replication.replica_manager.is_successor", lambda *_: False

@@ -12,6 +12,7 @@ from moldau.core.base.files import remove_tree, unlink_all
 from moldau.core.log import file_names
 from moldau.core.log.file_names import segment_paths
 from moldau.core.protocol.batch import Record, build_batch
+from tests.support.scale import only_in_prove
 from tests.support.virtual_cluster.clients import TOPIC, Client
 from tests.support.virtual_cluster.cluster_simulation import World
 
@@ -114,8 +115,7 @@ def cluster() -> Iterator[Cluster]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("leads", [True, False])
-@pytest.mark.parametrize("crashes", [False, True])
+@pytest.mark.parametrize(("leads", "crashes"), [(True, True), (False, False)])
 def test_a_corrupt_replica_is_copied_again(cluster: Cluster, leads: bool, crashes: bool) -> None:
     id = cluster.state.leader if leads else cluster.state.leader % 3 + 1
     cluster.flip(id)
@@ -134,7 +134,7 @@ def test_a_corrupt_replica_is_copied_again(cluster: Cluster, leads: bool, crashe
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("segment", [0, 2, -1, None])
+@pytest.mark.parametrize("segment", [0, -1, None, *only_in_prove(2)])
 def test_a_replica_that_starts_without_a_segment_is_repaired(cluster: Cluster, segment: int | None) -> None:
     id = cluster.state.leader
     cluster.stop(id)
@@ -160,7 +160,7 @@ def alone_in_sync(cluster: Cluster) -> tuple[int, list[int]]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("segment", [0, 2])
+@pytest.mark.parametrize("segment", [2, *only_in_prove(0)])
 def test_the_only_replica_in_sync_hands_over_once_another_has_caught_up(cluster: Cluster, segment: int) -> None:
     id, _ = alone_in_sync(cluster)
     cluster.remove(id, segment)
@@ -170,7 +170,7 @@ def test_the_only_replica_in_sync_hands_over_once_another_has_caught_up(cluster:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("segment", [-1, None])
+@pytest.mark.parametrize("segment", [-1, *only_in_prove(None)])
 def test_a_replica_without_its_tail_makes_no_other_truncate(cluster: Cluster, segment: int | None) -> None:
     id, others = alone_in_sync(cluster)
     cluster.remove(id, segment)

@@ -13,10 +13,10 @@ CHANGES = (
 
 
 def points_to_try(count: int, how: str) -> range:
-    """Return all `count` points for a power cut. Other kinds of stop get a fifth each, and all in `make prove`."""
+    """Return all `count` points for a power cut. Other kinds of stop get a sample, and more in `make prove`."""
     if how == "power":
         return range(count)
-    stride = amount("crash_stride", test=5, prove=1)  # odd, because the tests tear the write at every second point
+    stride = amount("crash_stride", test=11, prove=1)  # odd, because the tests tear the write at every second point
     return range({"torn": 1, "torn otherwise": 2}.get(how, 0) % stride, count, stride)
 
 

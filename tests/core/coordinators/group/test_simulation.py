@@ -15,11 +15,11 @@ from tests.conftest import Result
 from tests.support.simulation.group_simulation import Simulation
 from tests.support.simulation.seeds import Seeds
 
-SEEDS = Seeds("group_seeds", test=15, prove=2000, piece=25)
+SEEDS = Seeds("group_seeds", test=5, prove=2000, piece=25)
 PLANTED_SEEDS = 25
 STEPS = 250
 # Many short worlds find other things than a few long ones: whatever hangs on how it all begins.
-SHORT_SEEDS = Seeds("short_group_seeds", test=100, prove=100_000, piece=200)
+SHORT_SEEDS = Seeds("short_group_seeds", test=40, prove=100_000, piece=200)
 SHORT_STEPS = 60
 
 
@@ -103,6 +103,7 @@ PLANTED = [
 ]
 
 
+@pytest.mark.prove
 @pytest.mark.parametrize("plant", PLANTED)
 def test_planted_bugs_are_found(plant: Callable[[pytest.MonkeyPatch], None], monkeypatch: pytest.MonkeyPatch) -> None:
     plant(monkeypatch)

@@ -8,6 +8,7 @@ from moldau.core.coordinators.share.in_flight import ACCEPT, REJECT, RELEASE, RE
 from moldau.core.coordinators.share.state import ACKNOWLEDGED, ACQUIRED, ARCHIVED, AVAILABLE, OffsetRange, merge
 from moldau.core.metadata.configs.resource_configs import GroupSettings
 from moldau.core.protocol.messages.share_fetch import AcknowledgementBatch
+from tests.support.scale import seed_range
 
 
 def acquire(records, log, demand, now_ms=0):
@@ -23,7 +24,7 @@ def acquire(records, log, demand, now_ms=0):
     return {offset: got.delivery_count for got in acquired for offset in range(got.first_offset, got.last_offset + 1)}
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", seed_range("in_flight_seeds", test=15, prove=1000))
 def test_every_record_is_accepted_or_fails_exactly_once(seed):
     dice = random.Random(seed)
     log = [LogBatch(0, 0)]
@@ -77,7 +78,7 @@ def test_every_record_is_accepted_or_fails_exactly_once(seed):
     assert (records.start_offset, stored) == (log[-1].last + 1, [])
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", seed_range("in_flight_seeds", test=15, prove=1000))
 def test_the_fast_paths_equal_the_general_ones(seed):
     dice, log = random.Random(seed), [LogBatch(0, 0)]
     for _ in range(60):

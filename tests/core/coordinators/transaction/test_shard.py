@@ -272,7 +272,7 @@ def test_verify_accepts_only_the_partitions_of_the_listed_transaction() -> None:
     assert list(listed) == ["pay"]
 
 
-@pytest.mark.parametrize("seed", seed_range("marker_seeds", test=50, prove=2000))
+@pytest.mark.parametrize("seed", seed_range("marker_seeds", test=20, prove=2000))
 def test_markers_match_the_decision_under_random_faults(seed: int) -> None:
     """Requests doubled and late, crashes, lost appends, markers twice: what was decided is what is written."""
     dice = Random(seed)

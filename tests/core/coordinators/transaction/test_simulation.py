@@ -19,13 +19,13 @@ from moldau.core.replication.partition import Partition
 from moldau.core.server.transactions import marker_writer
 from moldau.core.server.transactions.marker_writer import TxnMarkerWriter
 from tests.conftest import Result
-from tests.support.scale import prove_after_first, seed_range
+from tests.support.scale import seed_range
 from tests.support.simulation.seeds import Seeds
 from tests.support.simulation.transaction_simulation import Simulation
 
 pytestmark = pytest.mark.usefixtures("quiet")
 
-SEEDS = Seeds("transaction_seeds", test=60, prove=100_000, piece=100)
+SEEDS = Seeds("transaction_seeds", test=25, prove=100_000, piece=100)
 STEPS = 150
 PLANTED_SEEDS = 400
 
@@ -40,7 +40,7 @@ def test_transaction_invariants_hold_on_random_schedules(first: int, result: Res
 @pytest.mark.slow
 def test_transaction_invariants_hold_when_epochs_run_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(state_machine, "LAST_EPOCH", 3)  # 32766 otherwise: no world lasts that long
-    for seed in seed_range("last_epoch_seeds", test=30, prove=10_000):
+    for seed in seed_range("last_epoch_seeds", test=12, prove=10_000):
         run(seed)
 
 
@@ -146,24 +146,22 @@ def readers_are_let_ahead(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Partition, "last_stable_offset", property(lambda self: self.high_watermark))
 
 
-@pytest.mark.slow
+@pytest.mark.prove
 @pytest.mark.parametrize(
     ("plant", "found"),
-    prove_after_first(
-        [
-            (the_epoch_stays, "torn|told otherwise|nobody asked for it|the group is elsewhere"),
-            (nobody_is_fenced, "two producers are the same"),
-            (a_partition_gets_no_marker, "stays open"),
-            (every_marker_commits, "nobody asked for it"),
-            (answers_leave_at_append, "told otherwise|nobody asked for it|two producers are the same"),
-            (what_was_decided_is_forgotten, "stays open"),
-            (time_never_ends, "stays open"),
-            (positions_count_at_once, "the group is elsewhere"),
-            (a_record_leaves_something_out, "the log says otherwise of transactions"),
-            (retries_are_stored, "stands twice"),
-            (readers_are_let_ahead, "a reader saw something else"),
-        ]
-    ),
+    [
+        (the_epoch_stays, "torn|told otherwise|nobody asked for it|the group is elsewhere"),
+        (nobody_is_fenced, "two producers are the same"),
+        (a_partition_gets_no_marker, "stays open"),
+        (every_marker_commits, "nobody asked for it"),
+        (answers_leave_at_append, "told otherwise|nobody asked for it|two producers are the same"),
+        (what_was_decided_is_forgotten, "stays open"),
+        (time_never_ends, "stays open"),
+        (positions_count_at_once, "the group is elsewhere"),
+        (a_record_leaves_something_out, "the log says otherwise of transactions"),
+        (retries_are_stored, "stands twice"),
+        (readers_are_let_ahead, "a reader saw something else"),
+    ],
 )
 def test_planted_bugs_are_found(
     plant: Callable[[pytest.MonkeyPatch], None], found: str, monkeypatch: pytest.MonkeyPatch

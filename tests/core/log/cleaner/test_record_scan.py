@@ -60,7 +60,7 @@ def test_empty_data_has_no_records() -> None:
 
 
 @pytest.mark.slow
-@settings(max_examples=examples(100))
+@settings(max_examples=examples(50))
 @given(RECORDS, st.data())
 def test_damaged_records_raise_only_corrupt_data(
     rows: list[tuple[int, int, bytes | None, bytes | None, list[tuple[str, bytes | None]]]], data: st.DataObject

@@ -15,6 +15,7 @@ from moldau.core.log.conditional_append.run_file import DamagedIndex, Run, RunSc
 from moldau.core.log.conditional_append.run_writer import RunWriter, Task
 from moldau.core.log.conditional_append.version_index import VersionIndex
 from tests.support.faults.memory_files import MemoryFiles
+from tests.support.scale import seed_range
 
 TOPIC_ID = bytes(range(16))
 SCOPE = RunScope(TOPIC_ID, 0, 3, 0, 77, {7: 2})
@@ -48,7 +49,7 @@ def opened(files: MemoryFiles, path: str) -> Run:
     return Run(files, OpenFile(files, files.open_read(path)), path, IndexMemory(1))  # one page at a time
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", seed_range("run_file_seeds", test=1, prove=30))
 def test_merged_runs_find_what_a_list_finds(seed: int) -> None:
     dice, files = random.Random(seed), disk()
     names = [dice.randbytes(16) for _ in range(1500)]

@@ -12,7 +12,6 @@ from tests.support.simulation.seeds import Seeds
 
 TURNS = 120
 LIVES = 4
-QUICK = 12
 SEEDS = Seeds("directory_seeds", test=5, prove=8_000, piece=100)
 
 
@@ -23,12 +22,6 @@ def run(seed: int) -> None:
 
 
 @pytest.mark.slow
-def test_directories_keep_their_invariants_on_a_few_random_runs() -> None:
-    for seed in range(QUICK):
-        run(seed)
-
-
-@pytest.mark.slow
 @pytest.mark.parametrize("first", SEEDS.pieces())
-def test_directories_keep_their_invariants_on_many_random_runs(first: int, result: Result) -> None:
-    SEEDS.run(first, lambda seed: run(QUICK + seed), result)
+def test_directories_keep_their_invariants_on_random_runs(first: int, result: Result) -> None:
+    SEEDS.run(first, run, result)

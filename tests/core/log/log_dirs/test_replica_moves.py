@@ -405,6 +405,7 @@ def test_a_move_recovers_from_a_crash_at_every_point(how: str, durability: str) 
         life.check(power=how != "kill")
 
 
+@pytest.mark.prove
 def test_a_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """Names that change before the copy is on the disk lose records when the power fails."""
     monkeypatch.setattr("moldau.core.log.file_fencing.FencedFiles.sync_data", lambda _files, _handle: None)

@@ -20,7 +20,7 @@ from moldau.core.protocol.batch import HEADER_SIZE, RecordBatch
 from tests.support.faults.crash_points import CrashTrigger, Stop, points_to_try
 from tests.support.log.log_batches import Sender, make_batch
 from tests.support.log.log_rig import ROOT, LogRig
-from tests.support.scale import seed_range
+from tests.support.scale import only_in_prove, seed_range
 
 TRANSACTIONAL = 0x10
 
@@ -191,7 +191,7 @@ def by_the_batches(log: PartitionLog) -> tuple[list[tuple[int, int, int]], dict[
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("how", ["kill", "power", "torn", "torn otherwise"])
+@pytest.mark.parametrize("how", ["kill", "power", "torn", *only_in_prove("torn otherwise")])
 def test_aborted_transactions_are_known_after_a_crash_at_any_point(how: str) -> None:
     whole = LogRig(CONFIG)
     points = CrashTrigger(whole.files, None)
@@ -309,7 +309,7 @@ def random_life(seed: int) -> None:
 
 @pytest.mark.slow
 def test_aborted_transactions_are_known_on_random_runs() -> None:
-    for seed in seed_range("aborted_index_seeds", test=40, prove=2000):
+    for seed in seed_range("aborted_index_seeds", test=10, prove=2000):
         random_life(seed)
 
 

@@ -145,10 +145,15 @@ STOPS: dict[str, Callable[[LogRig], object]] = {
     "torn": lambda rig: rig.crash(3),
     "torn otherwise": lambda rig: rig.crash(11),
 }
+CASES = [
+    *((preallocation_policy.APPENDS_FIRST, how) for how in ("kill", "power", "torn")),
+    *((1, how) for how in ("kill", "torn", "torn otherwise")),
+    pytest.param(1, "power", marks=pytest.mark.prove),
+]
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("how", STOPS)
+@pytest.mark.parametrize(("room_ahead", "how"), CASES, indirect=["room_ahead"])
 def test_the_log_recovers_from_a_crash_at_every_point(how: str) -> None:
     points = count_points()
     assert points > 100
@@ -168,7 +173,7 @@ def test_the_log_recovers_from_a_crash_at_every_point(how: str) -> None:
 def test_the_log_recovers_from_a_second_crash_during_recovery() -> None:
     """A start writes too: it may be stopped at any of its own points, and the next one finds the same."""
     points = count_points()
-    for at in range(3, points, amount("second_crash_stride", test=14, prove=1)):
+    for at in range(3, points, amount("second_crash_stride", test=41, prove=1)):
         life = Life(LogRig(CONFIG))
         CrashTrigger(life.rig.files, at)
         try:
@@ -187,6 +192,7 @@ def test_the_log_recovers_from_a_second_crash_during_recovery() -> None:
         check(life, power=True)
 
 
+@pytest.mark.prove
 def test_a_planted_bug_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """A directory that vouches for what it has not synced loses promised records, and the check says so."""
     monkeypatch.setattr("tests.support.faults.memory_files.MemoryFiles.sync_data", lambda _self, _handle: None)

@@ -107,7 +107,7 @@ def test_a_batch_with_a_raised_offset_is_not_served_after_the_damage_was_found()
 
 
 @pytest.mark.slow
-@settings(max_examples=examples(100))
+@settings(max_examples=examples(40))
 @given(position=st.integers(0, 20 * BATCH), bit=st.integers(0, 7), start=st.integers(0, 39), size=st.integers(1, 3000))
 def test_whatever_bit_is_flipped_no_wrong_record_is_served(position: int, bit: int, start: int, size: int) -> None:
     rig = reopened()

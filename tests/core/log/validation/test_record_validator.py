@@ -220,7 +220,7 @@ def test_undecodable_data_and_compression_bombs_are_rejected() -> None:
 
 
 @pytest.mark.slow
-@settings(max_examples=examples(150), deadline=None)
+@settings(max_examples=examples(60), deadline=None)
 @given(st.data())
 def test_a_mutated_batch_is_accepted_whole_or_rejected(data: st.DataObject) -> None:
     batch = bytearray(build_batch([record(n, value=b"v" * n) for n in range(4)]))

@@ -45,10 +45,11 @@ def test_a_partition_that_is_taken_over_is_loaded_in_slices(monkeypatch: pytest.
 
 @pytest.mark.slow
 def test_the_index_is_a_function_of_the_log_after_every_step() -> None:
-    for seed in seed_range("conditional_log_seeds", test=15, prove=300):
+    for seed in seed_range("conditional_log_seeds", test=10, prove=300):
         Life(seed).run(STEPS)
 
 
+@pytest.mark.prove
 @pytest.mark.parametrize("variant", WRONG)
 def test_planted_bugs_are_caught(variant: type[VersionIndex]) -> None:
     def is_caught(seed: int) -> bool:

@@ -125,7 +125,7 @@ def entries(log: PartitionLog) -> dict[bytes, tuple[int, int]]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", slow_after_first(seed_range("standby_seeds", test=4, prove=120)))
+@pytest.mark.parametrize("seed", slow_after_first(seed_range("standby_seeds", test=2, prove=120)))
 def test_leaders_and_followers_agree_whatever_happens(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(index_store, "FLUSH_ENTRIES", 5)
     writers = Writers(seed)

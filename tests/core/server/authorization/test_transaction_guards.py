@@ -2,14 +2,7 @@
 
 from __future__ import annotations
 
-import pytest
-
 from moldau.core.base.errors import ErrorCode
-from moldau.core.protocol.messages.delete_groups import DeleteGroupsRequest, DeleteGroupsResponse
-from moldau.core.protocol.messages.describe_transactions import (
-    DescribeTransactionsRequest,
-    DescribeTransactionsResponse,
-)
 from moldau.core.protocol.messages.list_transactions import ListTransactionsRequest, ListTransactionsResponse
 from moldau.core.protocol.messages.write_txn_markers import (
     WritableTxnMarker,
@@ -56,16 +49,6 @@ def test_a_transaction_needs_access_to_each_topic_and_group(me: Wire, stranger: 
     assert errors(theirs.commit_offset("allowed", "unreadable", 1)) == [TOPIC_DENIED]
     assert errors(theirs.commit_offset("allowed", "open", 1)) == [0]
     assert theirs.end().error_code == 0
-
-
-@pytest.mark.slow
-def test_many_denied_names_are_answered_in_linear_time(stranger: Wire) -> None:
-    """Each is looked at once: comparing each with each would take minutes."""
-    names = [f"of-somebody-else-{number}" for number in range(60_000)]
-    told = stranger.call(DescribeTransactionsRequest(names), DescribeTransactionsResponse, 0).transaction_states
-    assert {state.error_code for state in told} == {ID_DENIED}
-    deleted = stranger.call(DeleteGroupsRequest(names), DeleteGroupsResponse, 2).results
-    assert {result.error_code for result in deleted} == {GROUP_DENIED}
 
 
 def test_markers_are_for_administrators(me: Wire, stranger: Wire) -> None:

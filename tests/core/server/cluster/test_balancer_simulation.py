@@ -16,14 +16,13 @@ from moldau.core.protocol.stored.metadata import ReplicaDeparture
 from moldau.core.server.balancer.moves import Moves
 from moldau.core.server.balancer.survey import Survey
 from tests.conftest import Result
-from tests.support.scale import prove_after_first
 from tests.support.simulation.seeds import Seeds
 from tests.support.virtual_cluster.balancer_simulation import run
 from tests.support.virtual_cluster.clients import Broken
 
 pytestmark = pytest.mark.slow
 
-SEEDS = Seeds("balancer_seeds", test=3, prove=5_000, piece=25)
+SEEDS = Seeds("balancer_seeds", test=1, prove=5_000, piece=25)
 BUG_SEEDS = 60  # each bug shows within this many
 EVENTS = {
     *("grown", "shrunk", "filled", "killed", "split", "maintained", "reassigned", "controller lost during moves"),
@@ -79,18 +78,17 @@ def _count_new_replicas_for_min_isr(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(PartitionImage, "min_isr_cap", property(lambda self: len(self.replicas)))
 
 
+@pytest.mark.prove
 @pytest.mark.parametrize(
     ("plant", "rule"),
-    prove_after_first(
-        [
-            (_never_pause, "started during"),
-            (_ignore_the_limits, "too many moves"),
-            (_remember_only_the_latest_move, "moves back"),
-            (_ignore_bytes, "the bytes are uneven"),
-            (_ignore_full_disks, "a disk is above the limit"),
-            (_count_new_replicas_for_min_isr, "single replica .* was rejected"),
-        ]
-    ),
+    [
+        (_never_pause, "started during"),
+        (_ignore_the_limits, "too many moves"),
+        (_remember_only_the_latest_move, "moves back"),
+        (_ignore_bytes, "the bytes are uneven"),
+        (_ignore_full_disks, "a disk is above the limit"),
+        (_count_new_replicas_for_min_isr, "single replica .* was rejected"),
+    ],
 )
 def test_a_planted_bug_breaks_its_rule(
     plant: Callable[[pytest.MonkeyPatch], None], rule: str, monkeypatch: pytest.MonkeyPatch

@@ -25,9 +25,9 @@ from tests.support.simulation.seeds import Seeds
 from tests.support.virtual_cluster.clients import Broken
 from tests.support.virtual_cluster.cluster_simulation import run, run_power_cut
 
-SHORT_SEEDS = Seeds("short_cluster_seeds", test=4, prove=2_000, piece=24)
-SEEDS = Seeds("cluster_seeds", test=16, prove=20_000, piece=50)
-POWER_CUT_SEEDS = Seeds("power_cut_seeds", test=2, prove=3_000, piece=12)
+SHORT_SEEDS = Seeds("short_cluster_seeds", test=1, prove=2_000, piece=24)
+SEEDS = Seeds("cluster_seeds", test=4, prove=20_000, piece=50)
+POWER_CUT_SEEDS = Seeds("power_cut_seeds", test=1, prove=3_000, piece=12)
 
 # Each bug shows within this many seeds. The tests begin where they were seen to.
 BUG_SEEDS = 80
@@ -66,7 +66,7 @@ def test_a_power_cut_loses_records_if_no_logs_are_compared(monkeypatch: pytest.M
     assert any(re.search("is lost|is gone|is another batch now", problem) for problem in problems)
 
 
-@pytest.mark.slow
+@pytest.mark.prove
 def test_a_seed_gives_the_same_schedule_again() -> None:
     first, again = run(3, steps=1), run(3, steps=1)
     assert first.timeline.events == again.timeline.events

@@ -21,7 +21,7 @@ from tests.support.virtual_cluster.cluster_simulation import World
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("minimum", "lost"), [(1, 1), *prove_after_first([(2, None), (1, None), (2, 1), (1, 2), (2, 2), (1, 3), (2, 3)])]
+    ("minimum", "lost"), prove_after_first([(1, 1), (2, None), (1, None), (2, 1), (1, 2), (2, 2), (1, 3), (2, 3)])
 )
 def test_after_a_power_cut_preferred_replicas_soon_lead_again(minimum: int, lost: int | None) -> None:
     world = World(2)

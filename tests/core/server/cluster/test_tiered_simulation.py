@@ -14,14 +14,14 @@ from moldau.core.log.remote import planning, upload
 from moldau.core.log.remote.jobs import LoadProducers
 from moldau.core.log.remote.remote_log import RemoteLog
 from tests.conftest import Result
-from tests.support.scale import amount, prove_after_first
+from tests.support.scale import amount
 from tests.support.simulation.seeds import Seeds
 from tests.support.virtual_cluster import tiered_crash_points as points
 from tests.support.virtual_cluster.clients import Broken
 from tests.support.virtual_cluster.object_store import FAULTS, MemoryStore, VirtualJobs
 from tests.support.virtual_cluster.tiered_simulation import run
 
-SEEDS = Seeds("tiered_seeds", test=4, prove=5_000, piece=25)
+SEEDS = Seeds("tiered_seeds", test=1, prove=5_000, piece=25)
 BUG_SEEDS = 60  # each bug shows within this many
 EVENTS = {
     *("crash", "crashed at a step", "crash_all", "power cut in page-cache mode", "stop_cleanly", "freeze", "isolate"),
@@ -29,8 +29,9 @@ EVENTS = {
     *("relocate", "outrun_manifest", "outdated manifest"),
     *("UploadSegment", "DownloadChunk", "LoadProducers", "DeleteTopic"),
 }
-# `make prove` crashes at every step, and `make test` at every so many-th.
+# The full size of `make prove` crashes at every step.
 STRIDE = amount("tiered_crash_stride", test=17, prove=1)
+SCENARIOS = [points.upload, points.expiry, points.follower_start, points.topic_deletion]
 
 
 @pytest.fixture(autouse=True)
@@ -57,10 +58,14 @@ def test_the_schedules_contain_every_disturbance_and_every_job() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "power", [pytest.param(True, id="power cut"), pytest.param(False, id="kill", marks=pytest.mark.prove)]
-)
-@pytest.mark.parametrize("scenario", [points.upload, points.expiry, points.follower_start, points.topic_deletion])
+@pytest.mark.parametrize("scenario", SCENARIOS)
+def test_a_power_cut_during_an_operation_loses_no_record_and_leaves_no_object(scenario: points.Scenario) -> None:
+    assert points.crash_at(scenario, 25, power=True)
+
+
+@pytest.mark.prove
+@pytest.mark.parametrize("power", [True, False], ids=["power cut", "kill"])
+@pytest.mark.parametrize("scenario", SCENARIOS)
 def test_a_crash_at_any_step_loses_no_record_and_leaves_no_object(scenario: points.Scenario, power: bool) -> None:
     for step in itertools.count(STRIDE // 2 * power, STRIDE):
         try:
@@ -111,20 +116,18 @@ def _write_manifests_unconditionally(patch: pytest.MonkeyPatch) -> None:
 FIRST_SEEDS = {_start_replicas_without_producers: 4, _write_manifests_unconditionally: 27}
 
 
-@pytest.mark.slow
+@pytest.mark.prove
 @pytest.mark.parametrize(
     ("plant", "rule"),
-    prove_after_first(
-        [
-            (_delete_before_the_upload, "which are not in the manifest"),
-            (_expire_a_segment_too_early, "may be deleted"),
-            (_ignore_markers_in_later_segments, "an aborted record is visible"),
-            (_start_replicas_without_producers, "does not recognise the retry"),
-            (_search_only_local_times, "the search for time"),
-            (_never_sweep, "unlisted objects"),
-            (_write_manifests_unconditionally, "manifest"),
-        ]
-    ),
+    [
+        (_delete_before_the_upload, "which are not in the manifest"),
+        (_expire_a_segment_too_early, "may be deleted"),
+        (_ignore_markers_in_later_segments, "an aborted record is visible"),
+        (_start_replicas_without_producers, "does not recognise the retry"),
+        (_search_only_local_times, "the search for time"),
+        (_never_sweep, "unlisted objects"),
+        (_write_manifests_unconditionally, "manifest"),
+    ],
 )
 def test_a_planted_bug_breaks_its_rule(
     plant: Callable[[pytest.MonkeyPatch], None], rule: str, monkeypatch: pytest.MonkeyPatch

@@ -13,6 +13,7 @@ from moldau.core.protocol.messages.offset_fetch import (
     OffsetFetchRequestTopics,
     OffsetFetchResponse,
 )
+from tests.support.scale import only_in_prove
 from tests.support.wire.connection import Wire
 from tests.support.wire.simple_requests import new_name, new_topic
 from tests.support.wire.transactional_producer import Producer, errors
@@ -27,7 +28,7 @@ def position(wire: Wire, group: str, topic: str, *, stable: bool = False) -> tup
 
 
 @pytest.mark.parametrize("commit", [True, False])
-@pytest.mark.parametrize("version", range(6))
+@pytest.mark.parametrize("version", [0, 3, 5, *only_in_prove(1, 2, 4)])
 def test_positions_wait_for_the_marker(wire: Wire, version: int, *, commit: bool) -> None:
     topic, group, me = new_topic(wire).name, new_name(), Producer(wire.call, new_name())
     me.begin()

@@ -106,7 +106,7 @@ def test_only_a_lagging_replica_of_this_broker_counts_as_out_of_sync(partition: 
     assert out_of_sync_replica(MetadataImage(topics_by_name={"orders": topic(partition)}), 1) == behind
 
 
-@pytest.mark.slow
+@pytest.mark.prove
 def test_a_restarted_broker_is_ready_only_after_catching_up(tmp_path: Path) -> None:
     cluster, leaders_port = ThreadedCluster(tmp_path), free_port()
     cluster.nodes[1].configs["moldau.metrics.listener"] = f"127.0.0.1:{leaders_port}"

@@ -16,7 +16,7 @@ from moldau.core.server.monitoring import http_server
 from moldau.core.server.monitoring.http_server import MonitoringHttpServer, MonitoringResponse
 from moldau.core.server.process.runner import loop_factory
 from tests.support.deploy.metrics_scrape import ask, parse, talk
-from tests.support.scale import examples
+from tests.support.scale import examples, only_in_prove
 from tests.support.waiting import async_wait_until
 
 LINES = 50_000
@@ -96,7 +96,7 @@ class Running:
         return answer.status, answer.body
 
 
-@pytest.fixture(scope="module", params=["asyncio", "uvloop"])
+@pytest.fixture(scope="module", params=["uvloop", *only_in_prove("asyncio")])
 def running(request: pytest.FixtureRequest) -> Iterator[Running]:
     loop = loop_factory(request.param)()
     thread = threading.Thread(target=loop.run_forever)

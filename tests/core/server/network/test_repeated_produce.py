@@ -116,7 +116,7 @@ def responses_and_logs(directory: Path, seed: int) -> list[bytes]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seed_range("repeated_produce_seeds", test=2, prove=100))
+@pytest.mark.parametrize("seed", seed_range("repeated_produce_seeds", test=1, prove=100))
 def test_responses_and_logs_equal_those_of_the_general_path(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, taken: list[bool], seed: int
 ) -> None:

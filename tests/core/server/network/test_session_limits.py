@@ -18,6 +18,7 @@ from moldau.core.protocol.primitives import MAX_ITEMS
 from moldau.core.server.network.session import ClientSession
 from tests.support.brokers.session_server import IDLE_MS, STALL_MS, SessionServer, answers, api_versions, server_on
 from tests.support.log.log_batches import make_batch
+from tests.support.scale import only_in_prove
 from tests.support.wire.connection import Closed, Wire, frame
 from tests.support.wire.simple_requests import Topic, fetch_request, new_topic, produce, produce_request
 
@@ -27,6 +28,11 @@ SMALL = struct.pack(">hhih", 18, 0, 0, -1)  # ApiVersions v0, correlation id 0
 
 
 # -- slow readers
+
+
+@pytest.fixture(scope="module", params=["uvloop", *only_in_prove("asyncio")])
+def shared_server(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[SessionServer]:
+    yield from server_on(tmp_path_factory.mktemp("broker"), request.param)
 
 
 @pytest.fixture(scope="module")

@@ -23,6 +23,7 @@ from moldau.core.server.process import runner as module
 from moldau.core.server.process.runner import loop_factory
 from tests.core.server.cluster.test_stored_metadata import store_metadata
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.ports import free_port
 from tests.support.security.certificates import Site
 from tests.support.waiting import wait_until
@@ -76,19 +77,6 @@ def processes() -> Iterator[list[Process]]:
 
 
 @pytest.mark.slow
-def test_ctrl_c_stops_the_broker_cleanly(tmp_path: Path, processes: list[Process]) -> None:
-    broker = Process(tmp_path)
-    processes.append(broker)
-    broker.ready()
-    assert f"moldau is ready: PLAINTEXT://127.0.0.1:{broker.port}\n" in broker.said
-    with Wire("127.0.0.1", broker.port):
-        assert broker.end(signal.SIGINT) == 0
-    assert (tmp_path / ".kafka_cleanshutdown").exists()
-    assert "Traceback" not in broker.said
-    assert "stopping" in broker.said
-
-
-@pytest.mark.slow
 def test_sighup_reloads_certificates_and_does_not_stop_the_broker(tmp_path: Path, processes: list[Process]) -> None:
     site = Site(tmp_path / "site")
     listeners = f"SSL://127.0.0.1:{free_port()}"
@@ -101,7 +89,7 @@ def test_sighup_reloads_certificates_and_does_not_stop_the_broker(tmp_path: Path
     assert running.end(signal.SIGTERM) == 0
 
 
-@pytest.mark.slow
+@pytest.mark.prove
 def test_a_second_broker_on_the_same_directory_is_rejected(tmp_path: Path, processes: list[Process]) -> None:
     with InProcessBroker(tmp_path) as first:
         second = Process(tmp_path)
@@ -166,11 +154,14 @@ def test_a_missing_sibling_broker_is_named_with_the_flag_to_start_it(
 
 
 @pytest.mark.slow
-def test_the_json_log_format_writes_one_object_per_line(tmp_path: Path, processes: list[Process]) -> None:
+def test_ctrl_c_stops_the_broker_cleanly_and_each_log_line_is_json(tmp_path: Path, processes: list[Process]) -> None:
     broker = Process(tmp_path, moldau_log_format="json", moldau_log_level="INFO")
     processes.append(broker)
     broker.ready()
-    assert broker.end(signal.SIGTERM) == 0
+    with Wire("127.0.0.1", broker.port):
+        assert broker.end(signal.SIGINT) == 0
+    assert (tmp_path / ".kafka_cleanshutdown").exists()
+    assert "Traceback" not in broker.said
     lines = [json.loads(line) for line in broker.said.splitlines()]
     said = [line["message"] for line in lines]
     assert f"moldau is ready: PLAINTEXT://127.0.0.1:{broker.port}" in said
@@ -219,22 +210,21 @@ def test_first_reports_which_of_two_awaitables_finished() -> None:
 
 
 @pytest.mark.slow
-def test_a_start_that_waits_for_other_nodes_can_be_stopped(tmp_path: Path, processes: list[Process]) -> None:
+def test_a_start_that_waits_for_other_nodes_can_be_stopped(tmp_path: Path) -> None:
     metrics = free_port()
-    waiting = Process(
+    waiting = MoldauBroker(
         tmp_path,
-        **{
+        {
             "process.roles": "broker",
-            "listeners": "PLAINTEXT://127.0.0.1:0",
             "controller.listener.names": "CONTROLLER",
             "controller.quorum.bootstrap.servers": f"127.0.0.1:{free_port()}",
             "moldau.cluster.id": "MkU3OEVBNTcwNTJENDM2Qk",
             "moldau.metrics.listener": f"127.0.0.1:{metrics}",
         },
     )
-    processes.append(waiting)
+    waiting.launch()
     wait_until(lambda: _answers(metrics), "it waits")
-    assert waiting.end(signal.SIGTERM) == 0
+    assert waiting.stop() == 0
 
 
 def _answers(port: int) -> bool:

@@ -17,6 +17,7 @@ from moldau.core.log.cleaner.job import CleanerReport, GroupDone, RoundDone, Rou
 from moldau.core.server.process.runner import loop_factory
 from moldau.core.server.subprocesses.cleaner_process import CleanerProcess
 from tests.support.log.cleaning_rig import CleaningRig, batch_of
+from tests.support.scale import only_in_prove
 from tests.support.waiting import async_wait_until
 
 SLEEPER = (sys.executable, "-c", "import sys; sys.stdin.readline(); sys.stdin.readline()")
@@ -41,7 +42,7 @@ def run(kind: str, main: Callable[[], object]) -> None:
         runner.run(main())  # type: ignore[arg-type]
 
 
-@pytest.fixture(params=["asyncio", "uvloop"])
+@pytest.fixture(params=["asyncio", *only_in_prove("uvloop")])
 def kind(request: pytest.FixtureRequest) -> str:
     return str(request.param)
 

@@ -15,6 +15,7 @@ from moldau.core.log.remote.manifest import Manifest
 from moldau.core.log.remote.object_store import RemoteError
 from moldau.core.server.subprocesses.child_pipes import ChildPipes
 from moldau.core.server.subprocesses.remote_processes import RemoteProcesses
+from tests.support.scale import only_in_prove
 
 pytestmark = pytest.mark.slow
 
@@ -52,7 +53,7 @@ class Rig:
         return pid
 
 
-@pytest.fixture(params=[asyncio, uvloop], ids=["asyncio", "uvloop"])
+@pytest.fixture(params=[uvloop, *only_in_prove(asyncio)], ids=["uvloop", "asyncio"])
 def rig(request, tmp_path, monkeypatch):
     rig, send = Rig(request.param.new_event_loop(), tmp_path), ChildPipes.send
     monkeypatch.setattr(ChildPipes, "send", lambda pipes, line: (rig.sent.append(pipes), send(pipes, line)))

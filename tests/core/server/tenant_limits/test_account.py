@@ -18,6 +18,7 @@ from moldau.core.server.tenant_limits.limiter import TenantLimiter
 from moldau.security.tenants.tenant import Tenant, TenantLimits
 from tests.support.manual_clock import ManualClock
 from tests.support.metadata.images import with_brokers
+from tests.support.scale import seed_range
 from tests.support.wire import batches
 
 CONFIG = TenantLimitsConfig()
@@ -72,7 +73,7 @@ class Cluster:
         return admitted
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", seed_range("storage_limit_seeds", test=6, prove=200))
 def test_storage_is_usable_up_to_the_limit_and_overshot_by_at_most_the_stated_amount(seed: int) -> None:
     rng, limit, largest = random.Random(seed), 1_000_000, 2000
     cluster = Cluster(TenantLimits(storage_bytes=limit))

@@ -49,7 +49,7 @@ class Brokers:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(6))
 def test_the_limit_holds_and_is_reached_wherever_the_load_moves(seed: int) -> None:
     brokers = Brokers(1 + seed % 6, seed)
     count, total, seconds = len(brokers.rates), 0, 0

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
 import sys
 from pathlib import Path
 
@@ -24,6 +23,13 @@ from tests.support.waiting import wait_until
 AUTHORIZER = "authorizer.class.name"
 SECURED = {AUTHORIZER: STANDARD_AUTHORIZER, "super.users": "User:ANONYMOUS"}
 NO_AUTHORIZER = "the cluster has tenants (red), but this node has no authorizer"
+
+
+class BareNode(MoldauBroker):
+    """A node that gets its listeners and its directory from its settings alone."""
+
+    def command(self) -> list[str]:
+        return [sys.executable, "-m", "moldau", "serve", *(f"-X{key}={value}" for key, value in self.configs.items())]
 
 
 def test_a_single_node_does_not_restart_without_its_authorizer(tmp_path: Path) -> None:
@@ -88,10 +94,9 @@ def test_a_new_node_without_an_authorizer_exits(tmp_path: Path, role: str) -> No
             settings["controller.quorum.auto.join.enable"] = "true"
             del settings["controller.quorum.voters"]
         settings["listeners"] = f"{listener}://127.0.0.1:{free_port()}"
-        flags = [f"-X{key}={value}" for key, value in settings.items()]
-        command = [sys.executable, "-m", "moldau", "serve", *flags]
-        second = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
-        assert second.returncode != 0
-        assert NO_AUTHORIZER in second.stderr
+        second = BareNode(tmp_path / "process", settings)
+        second.launch()
+        assert second.wait(120) != 0
+        assert NO_AUTHORIZER in second.log_tail()
         assert [broker.id for broker in Admin(root).description().brokers] == [1]
         assert first.broker.controller.quorum.voters.ids == (1,)

@@ -54,7 +54,7 @@ def check(subscribers: dict[str, AssignorMember], topics: dict[bytes, int], assi
 
 
 @pytest.mark.slow
-@settings(max_examples=examples(100))
+@settings(max_examples=examples(40))
 @given(mixed, mixed, counts, counts)
 def test_assignments_are_complete_balanced_and_stable_after_any_change(
     before: dict[str, frozenset[bytes]],
@@ -80,7 +80,7 @@ def test_a_chain_of_overlapping_subscriptions_is_balanced_over_several_rounds() 
 
 
 @pytest.mark.slow
-@settings(max_examples=examples(60))
+@settings(max_examples=examples(25))
 @given(alike, alike, counts)
 def test_equal_subscriptions_move_as_few_partitions_as_possible(
     before: dict[str, frozenset[bytes]], after: dict[str, frozenset[bytes]], topics: dict[bytes, int]

@@ -17,10 +17,10 @@ from tests.support.scale import prove_after_first
 from tests.support.simulation.consumer_group_simulation import simulate
 from tests.support.simulation.seeds import Seeds
 
-SEEDS = Seeds("consumer_seeds", test=24, prove=5_000, piece=50)
+SEEDS = Seeds("consumer_seeds", test=8, prove=5_000, piece=50)
 PLANTED_SEEDS = 60
 # Many short worlds find other things than a few long ones: whatever hangs on how it all begins.
-SHORT_SEEDS = Seeds("short_consumer_seeds", test=60, prove=100_000, piece=200)
+SHORT_SEEDS = Seeds("short_consumer_seeds", test=20, prove=100_000, piece=200)
 SHORT_STEPS = 40
 
 

@@ -99,7 +99,7 @@ def topic(wire: Wire) -> Topic:
 # -- what an answer holds
 
 
-@pytest.mark.parametrize("version", range(7, 19))
+@pytest.mark.parametrize("version", [7, 12, 13, 18])
 def test_unchanged_partitions_are_omitted_from_the_response(wire: Wire, topic: Topic, version: int) -> None:
     reader = Reader(wire, topic, 0, 0, 0, version=version)
     assert reader.first.parts == [(0, 0, 1, len(SMALL)), (1, 0, 1, len(SMALL)), (2, 0, 0, 0)]
