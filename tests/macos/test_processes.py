@@ -99,6 +99,7 @@ def test_records_survive_a_kill_and_a_backup_of_the_running_broker(tmp_path: Pat
     assert "Traceback" not in broker.log_path.read_text()
 
 
+@pytest.mark.prove  # tests/testing/test_plugin.py tests the fixtures, and the test above the broker's fallbacks
 def test_the_fixtures_serve_a_users_test(tmp_path: Path) -> None:
     (tmp_path / "test_user.py").write_text(USERS_TEST)
     assert "2 passed" in python("-m", "pytest", tmp_path / "test_user.py")
@@ -123,7 +124,9 @@ def test_a_killed_platform_leaves_no_process_and_continues_without_loss(tmp_path
     assert project.stored() == list(range(60))
 
 
+@pytest.mark.external  # without /proc, `moldau up` runs ps
 def test_ctrl_c_stops_several_brokers_and_waits_for_the_children_of_a_service(tmp_path: Path) -> None:
+    need("ps")
     project = Project(tmp_path, BROKER + "brokers = 2" + WRAPPED_SERVICE, child=SLOW_TO_STOP)
     with project.cleaned_up():
         project.start()

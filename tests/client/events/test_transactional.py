@@ -13,6 +13,7 @@ from moldau.client.events.transactional import ProducerFenced, TransactionalProd
 from moldau.core.protocol.messages.api_versions import ApiVersionsResponse
 from tests.support.apps.event_store_connections import connection_to
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.brokers.ports import free_port
 from tests.support.log.log_batches import make_batch
 from tests.support.wire.topic_admin import make_topic
 
@@ -74,5 +75,23 @@ def test_only_committed_transactions_are_read(broker: InProcessBroker, kind: typ
         assert (await committed(topic, 1, end))[-1] == b"d"
         for each in (first, second, hasty, topic):
             each.close()
+
+    asyncio.run(case())
+
+
+def test_an_unreachable_coordinator_is_looked_up_again(broker: InProcessBroker) -> None:
+    connection = connection_to(broker.port)
+    make_topic(f"127.0.0.1:{broker.port}", "moved", 1, {})
+
+    async def case() -> None:
+        topic = AsyncTopic(connection, "moved")
+        await topic.open()
+        producer = TransactionalProducer(connection, topic, "moved", 60_000)
+        end = await producer.append(0, make_batch([b"a"]))
+        producer._coordinator = "127.0.0.1", free_port()  # as if its broker had been killed
+        await producer.commit()
+        assert await committed(topic, 0, end) == [b"a"]
+        producer.close()
+        topic.close()
 
     asyncio.run(case())

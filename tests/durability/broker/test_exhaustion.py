@@ -150,8 +150,7 @@ def test_running_out_of_descriptors_loses_no_acknowledged_record(tmp_path: Path,
             assert [produce(wire, Place(topic, index), BATCH).error_code for index in taken[:20]] == [0] * 20
             assert fetch_one(wire, topic).high_watermark == 2
         broker.kill()
-        broker.descriptors = 4 * partitions
-        broker.start()
+    with MoldauBroker(tmp_path) as broker:
         with Wire(broker.host, broker.port) as wire:
             offsets = [produce(wire, Place(topic, index), BATCH).base_offset for index in range(partitions)]
         wanted = [2 if index in taken[:20] else 1 if index in set(taken) else 0 for index in range(partitions)]
@@ -163,6 +162,7 @@ def test_running_out_of_descriptors_loses_no_acknowledged_record(tmp_path: Path,
 # -- connections
 
 
+@pytest.mark.prove  # the next test also opens hundreds of connections
 def test_many_clients_that_reconnect_at_once_are_served_in_time(tmp_path: Path, result: Result) -> None:
     """Each asks what a client asks first: versions, then the metadata of its topics."""
     count = scale.amount("reconnecting_clients", test=300, prove=2000)

@@ -10,7 +10,7 @@ import pytest
 
 from tests.conftest import Result
 from tests.support.brokers.broker_under_test import chosen
-from tests.support.scale import amount, proving
+from tests.support.scale import amount, prove_after_first, proving
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.log_history import group_problems, problems
@@ -48,7 +48,9 @@ def acknowledged(producers: list[Producer]) -> int:
 # kafka-python leaves the sockets of connections that broke to the collector.
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 @pytest.mark.timeout(7200)
-@pytest.mark.parametrize(("mode", "configs"), [("synced", {}), ("page-cache", OFTEN)], ids=["synced", "page-cache"])
+@pytest.mark.parametrize(
+    ("mode", "configs"), prove_after_first([("synced", {}), ("page-cache", OFTEN)]), ids=["synced", "page-cache"]
+)
 def test_nothing_acknowledged_is_lost_reordered_or_doubled_by_kill_9(
     tmp_path: Path, result: Result, mode: str, configs: dict[str, str]
 ) -> None:

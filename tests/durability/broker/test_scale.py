@@ -13,7 +13,7 @@ from moldau.core.protocol.messages.produce import ProduceResponse
 from tests.conftest import Result
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.log.log_batches import make_batch
-from tests.support.scale import alone_in_prove, amount
+from tests.support.scale import alone_in_prove, amount, proving
 from tests.support.wire.connection import Wire
 from tests.support.wire.simple_requests import new_topic
 from tests.support.wire.topic_admin import make_topic
@@ -52,6 +52,9 @@ def test_many_sparsely_used_partitions_take_little_memory_each(tmp_path: Path, r
                 answer = wire.call(request, ProduceResponse, 9)
                 times.append(time.monotonic() - begun)
                 assert answer.responses[0].partition_responses[0].error_code == 0
+        assert each <= 4 * KIB
+        if not proving():
+            return  # the rest only measures
         descriptors = descriptors_of(broker)
         broker.stop()
         begun = time.monotonic()
@@ -69,7 +72,6 @@ def test_many_sparsely_used_partitions_take_little_memory_each(tmp_path: Path, r
             start_s=round(started, 2),
             start_after_kill_s=round(recovered, 2),
         )
-        assert each <= 4 * KIB
 
 
 def test_a_broker_with_a_long_topic_stays_within_its_memory_bound(tmp_path: Path, result: Result) -> None:

@@ -153,6 +153,7 @@ def test_when_syncs_fail_nothing_is_acknowledged_and_the_node_stops(broker: Faul
 
 
 @pytest.mark.parametrize("broker", [*only_in_prove(TracedBroker), FaultyBroker], ids=["strace", "files"], indirect=True)
+@pytest.mark.prove  # the same failure as in test_when_syncs_fail_nothing_is_acknowledged_and_the_node_stops
 def test_no_acknowledged_record_is_lost_when_syncs_fail_under_load(broker: Faulty, result: Result) -> None:
     idempotent = IdempotentProducer(broker, TOPIC, 2, "idempotent")
     raw = [RawProducer(broker, TOPIC, 0, f"raw-{number}") for number in range(3)]

@@ -67,6 +67,7 @@ def consume(bootstrap: str, count: int) -> list[int]:
     return found
 
 
+@pytest.mark.prove  # test_inter_node_login.py checks the rules, and test_quorum_recovery.py starts such a cluster
 def test_nodes_log_in_to_each_other(tmp_path: Path) -> None:
     site = Site(tmp_path / "site")
     with Cluster(tmp_path, {**LOGINS, **site.keys()}) as cluster:

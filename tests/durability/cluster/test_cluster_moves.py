@@ -23,7 +23,7 @@ from tests.support.waiting import wait_until
 from tests.support.wire.connection import Wire
 from tests.support.workloads.producer_load import PAUSE_S
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.prove  # test_balancer.py also moves partitions under load
 
 TOPIC = "parcels"
 PARTITIONS = range(3)

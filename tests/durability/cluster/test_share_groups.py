@@ -84,7 +84,7 @@ def kill_nodes(cluster, number, workers, jobs):
         cluster.wait_in_sync(*place)
 
 
-@pytest.mark.slow
+@pytest.mark.prove  # tests/tenants/test_share_cluster.py and test_mixed_share_groups.py also use several nodes
 @pytest.mark.timeout(300 + 60 * ROUNDS)
 def test_every_record_is_accepted_or_a_dead_letter_and_a_confirmation_is_final(tmp_path):
     with Cluster(tmp_path, {**SETTINGS, **SHORT_SESSIONS, "min.insync.replicas": "2"}) as cluster:

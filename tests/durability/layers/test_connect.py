@@ -20,11 +20,11 @@ from moldau.client.model import EARLIEST, LATEST
 from tests.conftest import Result
 from tests.support.apps.connectors import written
 from tests.support.brokers.broker_under_test import chosen
-from tests.support.scale import amount, only_in_prove
+from tests.support.scale import amount
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.prove  # test_up_kill.py and test_connect_cluster.py also kill a worker and its broker
 
 ROOT = Path(__file__).parents[3]
 PARTITIONS = 3
@@ -35,7 +35,7 @@ SOURCES = {"one by one": "tests.support.apps.connectors:Lines", "in bulk": "File
 
 
 @pytest.mark.timeout(7200)
-@pytest.mark.parametrize("source", [*only_in_prove("one by one"), "in bulk"])
+@pytest.mark.parametrize("source", SOURCES)
 def test_no_line_is_lost_or_doubled(tmp_path: Path, result: Result, source: str) -> None:
     rounds = amount("connect_kills", test=2, prove=100)
     seed = random.randrange(1 << 32)

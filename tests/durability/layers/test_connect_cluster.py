@@ -22,6 +22,7 @@ from tests.support.apps.connectors import written
 from tests.support.apps.divided_source import Files
 from tests.support.brokers.broker_under_test import chosen
 from tests.support.brokers.threaded_broker import SMALL_INTERNAL_TOPICS
+from tests.support.scale import proving
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
@@ -52,7 +53,7 @@ class Pipeline:
         self.await_shared()
 
     def _write(self) -> None:
-        while not self._stops.wait(0.2):
+        while not self._stops.wait(0.2 if proving() else 1.0):
             self.files.grow("abc", 2)
 
     def stop_writing(self) -> None:

@@ -27,6 +27,8 @@ from tests.support.scale import amount, proving
 from tests.support.waiting import wait_until
 from tests.support.workloads.transfer_writers import TOPIC, until_known
 
+pytestmark = pytest.mark.prove  # tests/eventstore/test_transaction_simulation.py has the same faults
+
 ROOT = Path(__file__).parents[3]
 PROCESSES, WRITERS, ACCOUNTS = (4, 8, 8) if proving() else (2, 3, 4)
 FAULTS = ("kill leader", "kill client", "freeze client", "freeze leader")
@@ -94,22 +96,12 @@ def inflict(fault: str, cluster: Nodes[Any], clients: Clients, partition: int, d
 
 
 @pytest.mark.timeout(7200)
-@pytest.mark.parametrize(
-    ("brokers", "partitions", "rounds"),
-    [
-        pytest.param("moldau", 3, 2, marks=pytest.mark.slow),
-        pytest.param("moldau", 3, None, marks=pytest.mark.prove),
-        pytest.param("moldau", 1, None, marks=pytest.mark.prove),
-        pytest.param("kafka", 3, None, marks=pytest.mark.prove),
-    ],
-)
-def test_transfers_survive_faults(
-    brokers: str, partitions: int, rounds: int | None, tmp_path: Path, result: Result
-) -> None:
+@pytest.mark.parametrize(("brokers", "partitions"), [("moldau", 3), ("moldau", 1), ("kafka", 3)])
+def test_transfers_survive_faults(brokers: str, partitions: int, tmp_path: Path, result: Result) -> None:
     if brokers == "kafka":
         requirements.need_peer()
-    transfers = 0 if rounds or brokers == "kafka" else amount("transfers", test=0, prove=100_000)
-    rounds = rounds or amount("transfer_faults", test=4, prove=40)
+    transfers = 0 if brokers == "kafka" else amount("transfers", test=0, prove=100_000)
+    rounds = amount("transfer_faults", test=4, prove=40)
     seed = random.randrange(1 << 32)
     dice = random.Random(seed)
     cluster = KafkaCluster(tmp_path, SETTINGS | KAFKA_SETTINGS) if brokers == "kafka" else Cluster(tmp_path, SETTINGS)

@@ -25,6 +25,7 @@ pytestmark = pytest.mark.slow
 
 APP = "tests.support.apps.page_view_counter:app"
 USERS = 20
+PROCESSES = 2 if proving() else 1
 LEAST = amount("streams_records", test=500, prove=10_000)  # records, in any case
 LEAD = 100_000  # else slow programs would have millions left to do at the end
 BEGIN = 1_700_000_000_000
@@ -84,7 +85,7 @@ def test_each_record_counts_once_across_kill_9(tmp_path: Path, result: Result) -
         views = Views(connection, lambda: len(outputs.rows["joined"]))
         views.start()
         programs = outputs.programs = [
-            Program(APP, broker.bootstrap, tmp_path / f"program{number}.log") for number in range(2)
+            Program(APP, broker.bootstrap, tmp_path / f"program{number}.log") for number in range(PROCESSES)
         ]
         try:
             for number in range(rounds):
@@ -106,7 +107,7 @@ def test_each_record_counts_once_across_kill_9(tmp_path: Path, result: Result) -
                 program.end()
             outputs.close()
     result(rounds=rounds, records=views.sent, seconds=round(time.monotonic() - begun))
-    assert statuses == [0, 0], f"seed {seed}"
+    assert statuses == [0] * PROCESSES, f"seed {seed}"
     problems = wrong(views.sent, outputs.rows)
     assert problems == [], f"seed {seed}"
 

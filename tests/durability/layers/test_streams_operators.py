@@ -22,7 +22,8 @@ from tests.support.scale import amount, proving
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.producer_load import PATIENCE_S, Worker
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(7200)]
+# tests/streams/operators restarts each operator, and test_streams_kill.py kills a program.
+pytestmark = [pytest.mark.prove, pytest.mark.timeout(7200)]
 
 APP = "tests.support.apps.click_bursts:app"
 SLOW_APP = "tests.support.apps.slow_calls:app"
@@ -57,9 +58,7 @@ class Clicks(Worker):
 
 
 @pytest.mark.parametrize(
-    "kind",
-    [MoldauBroker, pytest.param(ApacheKafka, marks=[pytest.mark.external, pytest.mark.prove])],
-    ids=lambda k: k.name,
+    "kind", [MoldauBroker, pytest.param(ApacheKafka, marks=pytest.mark.external)], ids=lambda k: k.name
 )
 def test_each_result_is_written_once(kind: type[MoldauBroker | ApacheKafka], tmp_path: Path, result: Result) -> None:
     rounds = amount("operator_kills", test=1, prove=30)
@@ -126,7 +125,6 @@ def expected_results(sent: int) -> dict[str, Counter[tuple[int, ...]]]:
     }
 
 
-@pytest.mark.prove
 def test_a_backlog_and_hung_calls_time_out_no_transaction(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     numbers, topics = range(30_000), ("slow", "fetched")
     with MoldauBroker(tmp_path / "broker", BROKER) as broker:

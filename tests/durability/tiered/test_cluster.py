@@ -5,17 +5,15 @@ import pytest
 from moldau.client.config import Connection
 from moldau.client.reassignment.reassignments import list_reassignments, reassign
 from tests.support.brokers.cluster import Cluster, segments
-from tests.support.brokers.threaded_broker import ThreadedCluster
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.tiered_topic import TIERED, TieredTopic, tiered_settings
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.prove  # test_tiered_simulation.py starts replicas from the bucket too
 
 
-@pytest.mark.parametrize("cluster_class", [ThreadedCluster, pytest.param(Cluster, marks=pytest.mark.prove)])
-def test_a_new_replica_copies_only_the_local_part_and_then_leads(tmp_path, cluster_class):
-    with cluster_class(tmp_path, tiered_settings(tmp_path / "archive")) as cluster:
+def test_a_new_replica_copies_only_the_local_part_and_then_leads(tmp_path):
+    with Cluster(tmp_path, tiered_settings(tmp_path / "archive")) as cluster:
         make_topic(cluster.bootstrap, "logs", configs={**TIERED, "local.retention.bytes": "9000"}, replicas=[(1, 2)])
         topic, connection = TieredTopic(cluster.bootstrap), Connection.build(cluster.bootstrap, "", timeout_s=60)
         early, late = (topic.producer(**{"enable.idempotence": True}) for _ in range(2))
@@ -28,7 +26,7 @@ def test_a_new_replica_copies_only_the_local_part_and_then_leads(tmp_path, clust
         third = cluster.nodes[3]
         assert "after its remote records" in third.log_tail(200)
         assert list(third.data_dir.glob("logs-0/*.snapshot"))
-        third.kill()  # on threads, this is an orderly stop
+        third.kill()
         third.start()
         topic.write(range(600, 900), early)
         topic.wait_remote(700)

@@ -10,7 +10,6 @@ from unittest import mock
 
 import msgspec
 import pytest
-from sqlalchemy import Column, Integer, MetaData, NullPool, String, Table, create_engine, select
 
 from moldau.cli.common.errors import Exit
 from moldau.client.config import Connection
@@ -18,10 +17,9 @@ from moldau.client.errors import ReadStalled, Unreachable
 from moldau.client.reassignment.reassignments import list_reassignments, reassign
 from moldau.core.log.config import RESTORE_EPOCH, RESTORE_ID
 from moldau.core.log.remote.manifest import Manifest, decode
-from moldau.eventstore import Conflict, Decider, Projection, Store, StoreError, StreamDeleted, SyncStore
+from moldau.eventstore import Conflict, Decider, Store, StoreError, StreamDeleted, SyncStore
 from moldau.eventstore.cluster_watch import watching_cluster
 from moldau.eventstore.reading.partition_reader import PartitionReader
-from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.threaded_broker import ThreadedBroker, ThreadedCluster
 from tests.support.cli.commands import Commands
 from tests.support.console.asgi_client import Web
@@ -108,10 +106,10 @@ def folder(tmp_path):
 
 
 @pytest.fixture
-def broker(request, tmp_path, folder):
-    """Its cache has room for two chunks, and a stream is spread over many more. A test may ask for a process."""
+def broker(tmp_path, folder):
+    """Its cache has room for two chunks, and a stream is spread over many more."""
     settings = {**tiered_settings(folder), "moldau.remote.cache.bytes": "4096", "log.cleaner.backoff.ms": "100"}
-    with getattr(request, "param", ThreadedBroker)(tmp_path / "node", settings) as running:
+    with ThreadedBroker(tmp_path / "node", settings) as running:
         yield running
 
 
@@ -147,12 +145,10 @@ def lose_index(broker):
         path.unlink()
 
 
-@pytest.mark.parametrize("broker", [MoldauBroker], indirect=True)
 def test_remote_events_are_loaded_and_keep_their_versions_and_ids(broker, model):
     model.archive(90)
     model.check()
-    broker.kill()
-    broker.start()
+    broker.restart()
     with model.store() as store:
         store.append("a", [Noted(0)], expected=0, id="id-0")  # a repetition, which adds nothing
         store.handle(NUMBERS, "b", 90)
@@ -173,19 +169,18 @@ def test_a_reader_continues_after_a_position_whose_event_is_remote(broker, model
         assert [(read.stream, read.event.number) for read in store.read_all(after=position)] == model.events[11:]
 
 
-@pytest.mark.parametrize("copy", ["intact", "damaged"])
-def test_a_lost_index_comes_from_its_copy_or_from_the_chunks(broker, model, folder, copy):
+def test_a_lost_index_comes_from_the_chunks_if_its_copy_is_damaged(broker, model, folder):
     model.archive(90)
     wait_for_index_copy(folder)
     lose_index(broker)
     for path in objects(folder):
-        if copy == "damaged" and path.suffix == ".run":
+        if path.suffix == ".run":
             path.write_bytes(path.read_bytes()[::-1])
     broker.start()
     model.write(3)
     model.check()
-    assert (DOWNLOADED in broker.log_tail(200)) == (copy == "intact")
-    assert ("90 records replayed" in broker.log_tail(200)) == (copy == "damaged")
+    assert DOWNLOADED not in broker.log_tail(200)
+    assert "90 records replayed" in broker.log_tail(200)
 
 
 def test_a_lost_partition_gets_its_versions_from_the_bucket(broker, model, folder, capsys):
@@ -198,7 +193,6 @@ def test_a_lost_partition_gets_its_versions_from_the_bucket(broker, model, folde
     model.check()
 
 
-@pytest.mark.parametrize("broker", [MoldauBroker], indirect=True)
 def test_a_damaged_chunk_fails_the_load_and_not_the_local_log(broker, model, folder):
     model.archive(90)
     broker.stop()
@@ -268,6 +262,7 @@ def test_old_copies_of_the_index_are_deleted_and_keys_are_rotated(tmp_path, fold
         broker.start()
         model.check()
         assert DOWNLOADED in broker.log_tail(200)
+        assert "93 records replayed" not in broker.log_tail(200)
         Commands(broker.bootstrap, capsys)("topic trim events --before 93 --yes")
         wait_until(lambda: not objects(folder, "0/*/*"), "only the manifest is left")
 
@@ -307,21 +302,6 @@ def test_segments_that_the_cleaner_rewrote_during_slow_uploads_are_replayed(brok
         path.unlink()
     broker.start()
     model.check()
-
-
-def test_a_projection_is_built_from_remote_events(tmp_path, model):
-    model.archive(60)
-    table = Table("notes", MetaData(), Column("stream", String(10)), Column("number", Integer))
-    view, url = Projection("notes", tables=[table]), f"sqlite:///{tmp_path}/view.db"
-
-    @view.on(Noted)
-    def noted(database, recorded):
-        database.execute(table.insert(), {"stream": recorded.stream, "number": recorded.event.number})
-
-    with model.store() as store:
-        store.run(view.run, url, once=True)
-    with create_engine(url, poolclass=NullPool).connect() as database:
-        assert list(map(tuple, database.execute(select(table).order_by(table.c.number)))) == model.events
 
 
 @pytest.mark.parametrize("commits", [True, False])

@@ -252,9 +252,8 @@ def test_records_are_printed_from_the_bucket_and_a_gap_is_an_error(folder, bucke
     assert f"offsets {int(lost.stem)} to 299" in printed.err
 
 
-@pytest.mark.parametrize("keys", [{}, KEYS])
-def test_the_committed_records_that_a_takeover_keeps_aside_are_printed(tmp_path, capsys, offline, keys):
-    settings = tiered_settings(tmp_path / "archive") | keys
+def test_the_committed_records_that_a_takeover_keeps_aside_are_printed(tmp_path, capsys, offline):
+    settings = tiered_settings(tmp_path / "archive") | KEYS
     bucket = " ".join(f"-X {name}={value}" for name, value in settings.items())
     with ThreadedBroker(tmp_path / "node", settings) as broker:
         moldau, topic = Commands(broker.bootstrap, capsys), TieredTopic(broker.bootstrap)

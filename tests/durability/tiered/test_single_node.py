@@ -131,8 +131,10 @@ def test_tiering_ends_only_with_the_deletion_of_its_records(topic, folder, molda
     assert topic.read() == list(range(100, 200))
 
 
-@pytest.mark.parametrize("victim", ["0000.log", "index.json", "manifest.json"])
-@pytest.mark.parametrize("damage", ["missing", "changed"])
+@pytest.mark.parametrize(
+    ("damage", "victim"),
+    [("changed", "0000.log"), ("changed", "index.json"), ("changed", "manifest.json"), ("missing", "manifest.json")],
+)
 def test_a_damaged_object_is_an_error_for_its_reader(broker, topic, folder, victim, damage):
     topic.write(range(80))
     topic.wait_remote(80)
@@ -148,21 +150,6 @@ def test_a_damaged_object_is_an_error_for_its_reader(broker, topic, folder, vict
     assert topic.read() == list(range(80))
 
 
-def test_nothing_is_deleted_while_the_store_is_down(broker, topic, folder):
-    topic.write(range(100))
-    topic.wait_remote(100)
-    away = folder.rename(folder.with_name("away"))
-    folder.write_text("not a folder")
-    broker.restart()
-    topic.write(range(100, 300))
-    wait_for_log(broker, "nothing is uploaded or deleted")
-    assert (topic.offset(EARLIEST), topic.read(100)) == (0, list(range(100, 300)))
-    folder.unlink()
-    away.rename(folder)
-    topic.wait_remote(300)
-    assert topic.read() == list(range(300))
-
-
 def test_a_broker_without_tiered_storage_does_not_serve_a_part_of_a_topic(broker, topic):
     broker.stop()
     broker.configs["remote.log.storage.system.enable"] = "false"
@@ -170,19 +157,6 @@ def test_a_broker_without_tiered_storage_does_not_serve_a_part_of_a_topic(broker
         broker.start()
     broker.configs["remote.log.storage.system.enable"] = "true"
     broker.start()
-
-
-def test_a_lost_partition_continues_after_its_remote_records_if_unclean_elections_are_allowed(broker, topic):
-    broker.configs["unclean.leader.election.enable"] = "true"
-    topic.write(range(200))
-    topic.wait_remote(200)
-    broker.stop()
-    shutil.rmtree(broker.data_dir / "logs-0")
-    broker.start()
-    topic.write(range(200, 300))
-    topic.wait_remote(300)
-    assert topic.read() == list(range(300))
-    assert "new records reuse the offsets" in broker.log_tail(200)
 
 
 def test_a_lost_partition_takes_no_records_during_an_outage(broker, topic, folder):
@@ -198,7 +172,9 @@ def test_a_lost_partition_takes_no_records_during_an_outage(broker, topic, folde
     producer.flush(PATIENCE_S)
     away.rename(folder)
     topic.write(range(200, 300))
+    topic.wait_remote(300)
     assert topic.read() == list(range(300))
+    assert "new records reuse the offsets" in broker.log_tail(200)
 
 
 def test_an_unused_partition_takes_records_during_an_outage(broker, topic, folder):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from datetime import timedelta
+
 import msgspec
 
 from moldau.streams import App, col, count
@@ -30,3 +32,14 @@ def test_a_plan_lists_its_topics_and_describes_its_steps() -> None:
         "      aggregate by-key: n=count() by key",
         "        (state in pages-by-key-changelog)",
     ]
+
+
+def test_a_plan_describes_deduplication_and_async_calls() -> None:
+    async def fetched(view: View) -> View:
+        return view
+
+    app = App("pages")
+    app.stream("views", value=View).deduplicate("page", within=timedelta(seconds=1)).map(fetched).to("out")
+    description = app.plan().describe()
+    assert "within 1000 ms" in description
+    assert "fetched: async" in description
