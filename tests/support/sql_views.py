@@ -22,7 +22,8 @@ COLUMNS = {
 }
 KEYS = {"items": "id", "sellers": "name"}
 _TIMED = " WITH (timestamp = 'placed', grace = '10 seconds')"
-TABLES = "".join(f"CREATE TABLE {name} ({each}){'' if name in KEYS else _TIMED};\n" for name, each in COLUMNS.items())
+_DECLARED = {name: f"CREATE TABLE {name} ({each}){'' if name in KEYS else _TIMED};" for name, each in COLUMNS.items()}
+TABLES = "".join(f"{declaration}\n" for declaration in _DECLARED.values())
 
 _ITEMS, _SELLERS = ["a", "b", "c", "d", "null", "É"], ["ann", "bob", "cy", ""]
 
@@ -54,11 +55,17 @@ def changes(seed, count, prices=(-7, -1, 0, 1, 2, 5, 5, 10, 25)):
         yield table, key, None if table in KEYS and rng.random() < 0.2 else row, now
 
 
+def _named_tables(text):
+    return [name for name in COLUMNS if name in text.lower()]
+
+
 def view_app(query, setup=""):
-    """The program that writes `query` to the topic `v`."""
+    """Return the program that writes `query` to the topic `v`. The query starts in line 5 of its script."""
+    named = _named_tables(f"{setup};{query}")  # declaring all tables takes longer than compiling most queries
+    tables = "".join(f"{_DECLARED[name]}\n" if name in named else "\n" for name in COLUMNS)
     zone, views = (setup, "") if setup.startswith("SET") else ("", setup)
     app = App("shop")
-    app.sql(f"{zone};{TABLES}{views};CREATE MATERIALIZED VIEW v AS {query}")
+    app.sql(f"{zone};{tables}{views};CREATE MATERIALIZED VIEW v AS {query}")
     return app
 
 
@@ -119,11 +126,14 @@ def reference_connection():
     return _reference().cursor().execute("SET TimeZone = 'UTC'")
 
 
-def database(events, setup=""):
-    """DuckDB with the final rows. `tumbled('bids', size)` and `hopped('bids', slide, size)` add window bounds."""
+def database(events, query, setup=""):
+    """Return DuckDB with the final rows of the tables that `query` or `setup` names.
+
+    `tumbled('bids', size)` and `hopped('bids', slide, size)` add window bounds.
+    """
     db = reference_connection()
-    for name, columns in COLUMNS.items():
-        db.execute(f"CREATE TEMP TABLE {name} ({columns.replace(' PRIMARY KEY', '')})")
+    for name in _named_tables(f"{setup};{query}"):
+        db.execute(f"CREATE TEMP TABLE {name} ({COLUMNS[name].replace(' PRIMARY KEY', '')})")
         own = [(key, row) for table, key, row, _ in events if table == name]
         rows = filter(None, dict(own).values()) if name in KEYS else [row for _, row in own]
         typed(db, db.table(name), map(json.dumps, rows)).insert_into(name)
@@ -166,5 +176,5 @@ def check_query(query, expected=None, *, setup="", seed=1, count=60, partitions=
     """Return the number of rows. `expected` is DuckDB's query if it differs; `setup` has views, or SET TimeZone."""
     events = list(changes(seed, count))
     rows = view_rows(view_app(query, setup), events, partitions=partitions, commit_every=commit_every)
-    with database(events, setup) as db:
+    with database(events, query, setup) as db:
         return assert_same_rows(db, expected or query, rows)

@@ -9,6 +9,7 @@ from confluent_kafka import Producer
 from moldau.client.config import Connection
 from moldau.sql import Database, Limits, QueryError
 from tests.streams.brokers import small_broker
+from tests.support.scale import only_in_prove
 from tests.support.sql_views import TABLES, assert_same_rows, changes, reference_connection, view_app, view_rows
 from tests.support.wire.topic_admin import make_topics
 
@@ -76,7 +77,6 @@ def doubled(number: int) -> int:
     [
         "SELECT *, b._timestamp AS time, i._key AS k FROM bids b LEFT JOIN items i ON item = id",
         "SELECT item, window_start, count(*) n FROM hop(bids, placed, '20 seconds', INTERVAL 50 SECONDS) GROUP BY ALL",
-        "SELECT bids.* FROM tumble(bids, _timestamp, INTERVAL '7 seconds')",
         "SELECT window_end, max(n) n FROM tumble((SELECT window_start, count(*) n FROM tumble(asks, placed, '10s') "
         "GROUP BY 1), window_start, '1 minute') GROUP BY 1",
         f"SELECT price > 2 AS big, window_start, window_end e, count(*) n FROM {SESSIONS} WHERE fee > 0 GROUP BY ALL",
@@ -85,8 +85,11 @@ def doubled(number: int) -> int:
         "FROM bids ASOF LEFT JOIN i ON item = k AND placed >= t",
         "FROM bids ASOF JOIN (SELECT * EXCLUDE (stock), _timestamp t FROM items) ON item = id AND placed >= t",
         "SELECT window_end, first(placed) a, list(placed) b FROM tumble(bids, placed, '20 seconds') GROUP BY ALL",
-        f"SELECT * FROM bids ASOF {AS_OF}",
-        f"SELECT seq, i.*, i._timestamp AS since FROM bids ASOF LEFT {AS_OF}",
+        f"SELECT *, i._timestamp AS since FROM bids ASOF LEFT {AS_OF}",
+        *only_in_prove(
+            "SELECT bids.* FROM tumble(bids, _timestamp, INTERVAL '7 seconds')",
+            f"SELECT seq, i.*, i._timestamp AS since FROM bids ASOF LEFT {AS_OF}",
+        ),
     ],
 )
 def test_a_view_has_the_rows_of_its_continuous_query(database, query):
@@ -166,7 +169,7 @@ def test_a_locked_database_has_windows_over_topics_but_no_declarations(connectio
             assert rows(locked, query) == [("2024-03-31 00:00:00+00",)]
 
 
-@pytest.mark.parametrize("kind", ["VIEW", "MATERIALIZED VIEW"])
+@pytest.mark.parametrize("kind", ["MATERIALIZED VIEW", *only_in_prove("VIEW")])
 def test_asof_sees_versions_through_a_view(database, kind):
     rows(database, f"CREATE {kind} stocks (id, stock, _timestamp) AS SELECT id, stock, _timestamp FROM items")
     query = f"SELECT seq, stock FROM bids ASOF {AS_OF} ORDER BY seq"

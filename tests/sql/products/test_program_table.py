@@ -21,6 +21,7 @@ from moldau.worker.access import anyone
 from moldau.worker.rest import route
 from moldau.worker.rest_server import RestServer
 from tests.streams.brokers import small_broker
+from tests.support.scale import only_in_prove
 
 pytestmark = pytest.mark.slow
 
@@ -76,7 +77,16 @@ def database(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Database]:
 
 
 @pytest.mark.parametrize(
-    "table", ["latest", "per-size", "pairs", "fixed", "sessions", "last", "by_town", "by_both", "keyless", "windowed"]
+    "table",
+    [
+        "latest",
+        "pairs",
+        "fixed",
+        "sessions",
+        "by_both",
+        "keyless",
+        *only_in_prove("per-size", "last", "by_town", "windowed"),
+    ],
 )
 def test_small_pages_give_the_same_rows_as_one(database: Database, table: str, monkeypatch: pytest.MonkeyPatch) -> None:
     text = f"FROM program_table('harbour', '{table}') ORDER BY ALL"

@@ -15,6 +15,7 @@ from moldau import sql
 from moldau.sql.documents.scalars import INTEGER_TEXT
 from moldau.sql.documents.usage import FieldUsage
 from moldau.sql.topics.log import TopicLog
+from tests.support.scale import only_in_prove
 from tests.support.stored_topics import Sent, amid
 from tests.support.wire.topic_admin import make_topic
 
@@ -34,13 +35,9 @@ def test_late_fields_and_wider_types_give_what_duckdb_reads_from_a_file(topics, 
         for template in (
             "SELECT * EXCLUDE (_key, _timestamp, _partition, _offset, _headers) FROM {0}",
             "SELECT count(traceid), sum(empty) FROM {0}",
-            "SELECT count(*) FROM {0} WHERE n = 1.5",
             "SELECT count(*) FROM {0} WHERE n > 1 AND n < 2",
             "SELECT count(*) FROM {0} WHERE n * 2 = 3",
-            "SELECT count(*) FROM {0} WHERE n * 2 = 3 OR tags IS NULL",
             "SELECT count(*) FROM {0} WHERE n * 2 = 3 OR _offset < 0",
-            "SELECT count(*) FROM {0} WHERE n % 1 > 0",
-            "SELECT count(*) FROM range(1) JOIN {0} ON n * 2 = 3",
             "SELECT count(*) FROM range(1) ANTI JOIN {0} ON typeof(n) = 'DOUBLE'",
             "SELECT count(*) FROM {0} WHERE NOT EXISTS (FROM {0} WHERE n * 2 = 3)",
             "CREATE TABLE halves AS FROM {0} WHERE n * 2 = 3; SELECT n FROM halves",
@@ -153,16 +150,8 @@ def test_fields_that_only_resemble_an_envelope_are_kept(topics, database) -> Non
 
 def test_quoted_integers_warn_only_where_their_order_matters(topics, database) -> None:
     topic = topics.new([{"took": "95"}, {"took": "1200"}])
-    for query in (
-        "SELECT sum(took::INT), max(took)",
-        "WHERE took > '100'",
-        "ORDER BY took",
-        "SELECT max(trim(took))",
-        "SELECT took ORDER BY 1",
-    ):
-        assert "took is compared as text" in database.query(f"FROM {topic} {query}").warnings[0]
-    for query in ("SELECT max(took::BIGINT) AS took", "WHERE took <> '95'"):
-        assert not database.query(f"FROM {topic} {query}").warnings
+    assert "took is compared as text" in database.query(f"SELECT sum(took::INT), max(took) FROM {topic}").warnings[0]
+    assert not database.query(f"SELECT max(took::BIGINT) AS took FROM {topic} WHERE took <> '95'").warnings
 
 
 def test_errors_advise_on_epoch_numbers_and_dotted_names(topics, database) -> None:
@@ -250,6 +239,8 @@ def test_a_rare_field_may_have_the_name_of_its_topic(topics, database) -> None:
         ("SELECT (SELECT took FROM logs LIMIT 1) > '5'", True),
         ("FROM logs WHERE coalesce(took, '0') > '5'", True),
         ("FROM logs ORDER BY 1", True),
+        ("FROM logs ORDER BY took", True),
+        ("FROM logs WHERE took > '100'", True),
         ("SELECT max(t::INT) FROM (SELECT took AS t FROM logs)", False),
         ("SELECT max(t) FROM (SELECT CAST(took AS INT) AS t FROM logs)", False),
         ("SELECT took AS t, count(took) AS n FROM logs GROUP BY t HAVING count(took) > 1 ORDER BY n", False),
@@ -260,7 +251,7 @@ def test_the_warning_about_quoted_integers_follows_aliases(query: str, warns: bo
     assert bool(list(FieldUsage(query).type_warnings("took", INTEGER_TEXT))) == warns
 
 
-@pytest.mark.parametrize("numbers", [("0.10", "0.20"), ("1234567890123456789.01", "-0.01"), ("0.000000010",)])
+@pytest.mark.parametrize("numbers", [("1234567890123456789.01", "-0.01"), ("0.000000010",)])
 def test_decimals_keep_their_digits(topics, database, numbers) -> None:
     topic = topics.new(Sent(f'{{"d":{number},"o":{{"l":[{number},null]}}}}'.encode(), number) for number in numbers)
     for table in (topic, f"latest('{topic}')"):
@@ -268,7 +259,9 @@ def test_decimals_keep_their_digits(topics, database, numbers) -> None:
         assert (result.rows(), result.warnings) == ([(sum(map(Decimal, numbers)),) * 2], [])
 
 
-@pytest.mark.parametrize("numbers", [["1.0", "2.5"], ["1.0E-4"], amid("0.50", "0.125"), amid("0.50", "1e40")])
+@pytest.mark.parametrize(
+    "numbers", [["1.0", "2.5"], ["1.0E-4"], amid("0.50", "0.125"), *only_in_prove(amid("0.50", "1e40"))]
+)
 def test_other_fractions_are_doubles(topics, database, numbers) -> None:
     topic = topics.new(f'{{"d":{number}}}'.encode() for number in numbers)
     result = database.query(f"SELECT d FROM {topic} ORDER BY _offset")

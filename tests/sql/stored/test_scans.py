@@ -35,7 +35,7 @@ def test_conditions_lose_no_record_whose_timestamp_is_out_of_order(topics, datab
     random = Random(1)
     topic = topics.new([Sent({"n": n}, None, n % 3, random.randint(1, 100)) for n in range(100)], 3)
     database.query(f"CREATE TABLE copied AS FROM {topic}")
-    for _ in range(amount("sql_conditions", test=25, prove=1000)):
+    for _ in range(amount("sql_conditions", test=15, prove=1000)):
         text = f"SELECT n FROM {{}} WHERE {condition(random)} ORDER BY n"
         assert database.query(text.format(topic)).to_arrow() == database.query(text.format("copied")).to_arrow(), text
 

@@ -1,5 +1,7 @@
 """GROUP BY and the aggregate functions give DuckDB's results, over streams and over changing tables."""
 
+from itertools import product
+
 import msgspec
 import pytest
 
@@ -7,6 +9,7 @@ from moldau.streams import TestDriver
 from moldau.streams.errors import TaskFailed
 from moldau.streams.sql.steps.grouping.comoments import Comoment
 from moldau.streams.sql.syntax.errors import SqlError
+from tests.support.scale import prove_after_first
 from tests.support.sql_views import check_query, current_rows, view_app
 
 pytestmark = pytest.mark.slow
@@ -29,8 +32,14 @@ CALLS = {
 }
 
 
-@pytest.mark.parametrize("source", SOURCES)
-@pytest.mark.parametrize("calls", CALLS)
+@pytest.mark.parametrize(
+    ("calls", "source"),
+    [
+        *product(["totals", "picks"], SOURCES),
+        *prove_after_first([("lists", "table"), ("lists", "stream")]),
+        *prove_after_first([("statistics", "table"), ("statistics", "stream")]),
+    ],
+)
 def test_functions_equal_duckdb(calls, source):
     columns = ", ".join(f"{call} AS c{number}" for number, call in enumerate(CALLS[calls].split(";")))
     assert check_query(f"SELECT g, {columns} FROM ({SOURCES[source]}) GROUP BY g", partitions=1)

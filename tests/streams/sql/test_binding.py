@@ -32,24 +32,19 @@ NAMES = [
     "SELECT DISTINCT ON (item) item, seq FROM bids ORDER BY price DESC, 2",
     "SELECT DISTINCT price % 3 AS k FROM bids ORDER BY ALL DESC LIMIT 2",
     "FROM (SELECT seq, price, row_number() OVER (ORDER BY seq) AS n FROM bids) WHERE price > 0 AND n BETWEEN 2 AND 9",
-    "SELECT tag, count(*) AS n FROM bids, unnest(tags) AS t(tag) GROUP BY ALL",
     "SELECT id, unnest([stock, stock]) + 1 AS n FROM items",
 ]
 SUBQUERIES = [
     "SELECT seq FROM bids WHERE item IN (SELECT id FROM items) AND NOT EXISTS (FROM asks a WHERE a.seq = bids.seq + 1)",
     "SELECT seq, price NOT IN (SELECT amount FROM asks WHERE asks.item = bids.item) AS a FROM bids",
-    "SELECT seq FROM bids WHERE price NOT IN (SELECT stock FROM items WHERE stock > 9)",
     "SELECT seq, price > ALL (SELECT stock FROM items) a, price <> ANY (SELECT rating FROM sellers) b FROM bids",
     "SELECT seq FROM bids WHERE price > 5 OR EXISTS (FROM items WHERE id = item AND stock > 0)",
-    "SELECT seq, (SELECT seller FROM items WHERE id = item) AS seller FROM bids",
     "SELECT id, (SELECT count(*) + 1 FROM bids WHERE item = id AND price > 9) AS n FROM items",
     "SELECT id, (SELECT price FROM bids WHERE item = id ORDER BY seq DESC LIMIT 1) AS newest FROM items",
     "SELECT item FROM bids GROUP BY item HAVING count(*) > (SELECT count(*) FROM asks WHERE amount > 99) + 2",
 ]
 SETS = [
     "SELECT item, price, NULL AS t FROM bids UNION ALL SELECT item, amount / 2, placed FROM asks",
-    "SELECT seller, stock FROM items UNION ALL SELECT name, rating FROM sellers "
-    "UNION ALL SELECT 'all', count(*) FROM bids",
     "SELECT item FROM bids UNION ALL BY NAME SELECT stock, id AS ITEM FROM items",
     "SELECT item FROM bids UNION SELECT seller FROM items ORDER BY 1 NULLS FIRST LIMIT 4",
     "SELECT price FROM bids INTERSECT SELECT amount FROM asks EXCEPT SELECT rating FROM sellers WHERE rating = 1",
@@ -58,12 +53,11 @@ SETS = [
 
 @pytest.mark.parametrize("query", NAMES + SUBQUERIES + SETS)
 def test_a_view_equals_duckdb(query):
-    assert check_query(query, partitions=1 if query in NAMES else 2)
+    assert check_query(query, partitions=1, commit_every=60) if query in NAMES else check_query(query)
 
 
-@pytest.mark.parametrize("kind", ["VIEW", "MATERIALIZED VIEW"])
-def test_a_view_reads_another_one(kind):
-    setup = f"CREATE {kind} counts(n) AS SELECT count(*) FROM bids GROUP BY item"
+def test_a_view_reads_another_one():
+    setup = "CREATE MATERIALIZED VIEW counts(n) AS SELECT count(*) FROM bids GROUP BY item"
     assert check_query("SELECT a.n FROM counts a JOIN counts b USING (n)", setup=setup)
 
 

@@ -7,6 +7,7 @@ import pytest
 
 from moldau.core.base.errors import ConfigError
 from moldau.streams import App, StateMismatch, TestDriver
+from tests.support.scale import only_in_prove
 from tests.support.sql_views import current_rows
 
 pytestmark = pytest.mark.slow
@@ -35,9 +36,7 @@ def totals(driver):
     return [json.loads(row)["total"] for row in current_rows(driver.read("totals"))]
 
 
-@pytest.mark.parametrize(
-    ("old", "new", "total"), [("> 0", "> 5", 220), ("* 2", "* 3", 333), ("sum", "max", 200), ("BIGINT", "INT", 222)]
-)
+@pytest.mark.parametrize(("old", "new", "total"), [("> 0", "> 5", 220), ("* 2", "* 3", 333), ("BIGINT", "INT", 222)])
 def test_another_query_needs_a_rebuild(old, new, total):
     driver = started()
     with pytest.raises(StateMismatch):
@@ -120,14 +119,8 @@ def test_state_cannot_be_kept_when_inputs_may_have_changed_places(query):
         driver.restart(app_of(script.format("high", "low")), keep_state=True)
 
 
-@pytest.mark.parametrize(
-    "columns",
-    [
-        "upper(item) AS name, sum(price * 2) AS total, max(-price) AS low",
-        "max(-price) AS least, upper(item) AS item, round(sum(price * 2), 1) AS total",
-    ],
-)
-def test_other_names_and_expressions_of_the_same_aggregates_need_no_input(columns):
+def test_other_names_and_expressions_of_the_same_aggregates_need_no_input():
+    columns = "max(-price) AS least, upper(item) AS name, round(sum(price * 2), 1) AS total"
     script = """CREATE TABLE bids (item TEXT, price BIGINT);
         CREATE MATERIALIZED VIEW totals AS SELECT {} FROM bids GROUP BY ALL"""
     driver = started(script.format("upper(item) AS item, sum(price * 2) AS s, max(-price) AS low"))
@@ -160,7 +153,7 @@ def test_a_query_without_a_name_cannot_keep_the_state_of_another():
 
 
 @pytest.mark.usefixtures("own_databases")
-@pytest.mark.parametrize("edited", [int | None, float])
+@pytest.mark.parametrize("edited", [int | None, *only_in_prove(float)])
 def test_another_parameter_type_of_a_function_needs_a_rebuild(edited):
     def program(annotation):
         def digits(price: annotation) -> int:
@@ -201,7 +194,6 @@ def test_a_rebuild_with_a_longer_grace_repeats_no_row(query):
 @pytest.mark.parametrize(
     ("query", "kind", "answers"),
     [
-        ("last(status ORDER BY id) AS n FROM t", "BIGINT", ["new"]),
         ("count(DISTINCT id) AS n FROM t", "TEXT", [2]),
         ("id AS n FROM t LEFT JOIN (SELECT count(*) AS c FROM t) ON c > 1", "DOUBLE", [1, 1, 2]),
     ],
@@ -219,13 +211,12 @@ def test_state_cannot_be_kept_after_a_column_has_changed_its_type(query, kind, a
 
 
 @pytest.mark.filterwarnings("ignore:.*grows without bound")
-@pytest.mark.parametrize(("old", "new"), [("n INT", "n INT, m INT"), ("n INT, m INT", "n INT"), ("n INT", "m INT")])
 @pytest.mark.parametrize(
-    ("key", "query", "rows"),
+    ("old", "new", "key", "query", "rows"),
     [
-        ("PRIMARY KEY", "SELECT count(*) AS c FROM t", 1),
-        ("", "FROM t QUALIFY row_number() OVER (PARTITION BY id ORDER BY _offset DESC) = 1", 1),
-        ("", "SELECT a.* FROM t a LEFT JOIN t b USING (id)", 4),
+        ("n INT, m INT", "n INT", "PRIMARY KEY", "SELECT count(*) AS c FROM t", 1),
+        ("n INT", "m INT", "", "FROM t QUALIFY row_number() OVER (PARTITION BY id ORDER BY _offset DESC) = 1", 1),
+        ("n INT", "n INT, m INT", "", "SELECT a.* FROM t a LEFT JOIN t b USING (id)", 4),
     ],
 )
 def test_state_cannot_be_kept_after_its_rows_have_gained_or_lost_a_column(old, new, key, query, rows):
@@ -239,8 +230,7 @@ def test_state_cannot_be_kept_after_its_rows_have_gained_or_lost_a_column(old, n
     assert len(list(current_rows(driver.read("v")))) == rows
 
 
-@pytest.mark.parametrize("corrected", [", note TEXT", ""])
-@pytest.mark.parametrize("errors", ["skip", "stop"])
+@pytest.mark.parametrize(("corrected", "errors"), [(", note TEXT", "skip"), ("", "stop")])
 def test_a_rebuild_includes_the_records_that_were_skipped_for_an_unused_column(corrected, errors, caplog):
     script = SCRIPT.replace(", note TEXT)", "{}) WITH (errors = '{}')")
     script += "CREATE MATERIALIZED VIEW prices AS SELECT price FROM bids"

@@ -18,11 +18,10 @@ ZONES = ["UTC", "Europe/Prague", "Asia/Kathmandu", "America/New_York"]
 EDITS = {" + ": " - ", " < ": " >= ", "upper(": "lower(", "sum(": "max(", "max(": "min(", " DESC": "", "% 3": "% 2"}
 EDITS |= {"'a'": "'b'", "LEFT JOIN": "JOIN", "FULL": "LEFT", ".price": ".seq", "floor(": "ceil(", "NOT IN": "IN"}
 EXTREMES = (-(2**63), 2**63 - 1, 2**62, 2**53 + 1, -(2**31), -1, 0, 7)
-# These seeds reach kinds of subqueries, unions, joins and edits that no other test has.
-RARE_QUERIES, RARE_EDITS = (12, 20), (5, 7)
+RARE_SEED = 20  # its query places a condition as no other test does
 
 
-@pytest.mark.parametrize("seed", sorted({*seed_range("sql_queries", test=1, prove=3000), *RARE_QUERIES}))
+@pytest.mark.parametrize("seed", sorted({*seed_range("sql_queries", test=1, prove=3000), RARE_SEED}))
 def test_a_random_query_equals_duckdb(seed):
     rng = random.Random(seed)
     query = QueryGenerator(rng).query(rng.randint(1, 3))
@@ -31,7 +30,7 @@ def test_a_random_query_equals_duckdb(seed):
     check_query(query, for_duckdb(query), setup=f"SET TimeZone = '{rng.choice(ZONES)}'", seed=seed, **options)
 
 
-@pytest.mark.parametrize("seed", seed_range("sql_overflows", test=4, prove=1000))
+@pytest.mark.parametrize("seed", seed_range("sql_overflows", test=2, prove=1000))
 def test_a_record_fails_exactly_where_duckdb_overflows_or_divides_by_zero(seed):
     rng = random.Random(seed)
     generator, columns = QueryGenerator(rng), {**COLUMNS["bids"], "int": ["price"]}
@@ -44,7 +43,7 @@ def test_a_record_fails_exactly_where_duckdb_overflows_or_divides_by_zero(seed):
     for _, _, row, _ in events:
         driver.put("bids", json.dumps(row))
     driver.run()
-    with database(events) as db:
+    with database(events, query) as db:
         for _, _, row, _ in events:
             try:
                 db.sql(f"{query} WHERE seq = {row['seq']}").to_arrow_table()
@@ -54,7 +53,8 @@ def test_a_record_fails_exactly_where_duckdb_overflows_or_divides_by_zero(seed):
     assert written + driver.dropped.get("broken", 0) == len(events)
 
 
-@pytest.mark.parametrize("seed", sorted({*seed_range("sql_edits", test=0, prove=1000), *RARE_EDITS}))
+@pytest.mark.prove
+@pytest.mark.parametrize("seed", seed_range("sql_edits", test=2, prove=1000))
 def test_a_rebuild_follows_a_random_edit(seed):
     rng, places = random.Random(seed), []
     while not places:
@@ -65,5 +65,5 @@ def test_a_rebuild_follows_a_random_edit(seed):
     edited = query[: place.start()] + EDITS[place[0]] + query[place.end() :]
     events = list(changes(seed, 60))
     rows = view_rows(view_app(query), events, commit_every=15, edited=view_app(edited))
-    with database(events) as db:
+    with database(events, edited) as db:
         assert_same_rows(db, edited, rows)

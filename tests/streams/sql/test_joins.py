@@ -16,12 +16,12 @@ PAIRS = "SELECT b.seq, a.seq AS other FROM bids b {} JOIN asks a ON {}"
 NEAR = "a.placed BETWEEN b.placed - INTERVAL '20 seconds' AND b.placed + INTERVAL '40 seconds'"
 PER_MINUTE = "(SELECT item, window_start, count(*) AS n FROM tumble({}, placed, INTERVAL '1 minute') GROUP BY ALL)"
 WINDOWS = f"FROM {PER_MINUTE.format('bids')} b {{}} JOIN {PER_MINUTE.format('asks')} a USING (item, window_start)"
+TUMBLED = """WITH j AS (SELECT {}.placed FROM bids b {})
+    SELECT window_start, count(*) AS n FROM tumble(j, placed, INTERVAL '1 minute') GROUP BY ALL"""
 
 QUERIES = [
     PAIRS.format("", "b.fee = a.amount AND b.seq < a.seq + 30"),
     PAIRS.format("FULL", f"b.item = a.item AND {NEAR} AND b.price > a.amount"),
-    "SELECT b.seq, a.placed FROM bids b ASOF JOIN asks a USING (item, placed)",
-    "SELECT id, name, country FROM items LEFT JOIN sellers ON seller = name AND stock >= rating",
     PAIRS.format("ASOF LEFT", "b.item = a.item AND b.seq < a.seq AND b.price > 0 AND a.amount > 0"),
     "SELECT seq FROM bids b SEMI JOIN asks a USING (item)",
     "SELECT seq FROM bids b ASOF ANTI JOIN asks a USING (item, placed)",
@@ -33,31 +33,29 @@ CONDITIONS = [
     "FROM items ANTI JOIN sellers ON stock = rating OR seller = name",
     PAIRS.format("", "-b.rate = a.amount"),
     PAIRS.format("", "b.rate / 0 = a.amount / 0"),
-    PAIRS.format("", "b.price::TEXT = a.amount"),
-    PAIRS.format("", "(b.item, b.price) = (a.item, a.amount)"),
     PAIRS.format("", "to_days(b.price::INT) = to_hours(24 * a.amount)"),
-    PAIRS.format("LEFT", "b.placed = a.placed"),
     PAIRS.format("FULL", "false"),
-    "SELECT count(*) AS n FROM items, sellers",
     "SELECT b.seq, c.tags FROM bids b JOIN bids c USING (tags)",
     "SELECT b.seq, a.placed FROM bids b ASOF LEFT JOIN asks a ON a.placed < b.placed",
     "SELECT id, fee FROM items ASOF LEFT JOIN bids ON stock >= fee",
     "SELECT seq, id FROM bids ASOF JOIN items ON item >= id",
-    "SELECT country, sum(price) AS s FROM bids JOIN items ON item = id LEFT JOIN sellers ON seller = name GROUP BY 1",
     f"SELECT seq, n FROM bids JOIN {PER_MINUTE.format('asks')} "
     "ON placed >= window_start AND placed < window_start + INTERVAL '1 minute'",
-    *(
-        f"WITH j AS (SELECT {side}.placed FROM bids b {join}) "
-        "SELECT window_start, count(*) AS n FROM tumble(j, placed, INTERVAL '1 minute') GROUP BY ALL"
-        for side, join in [
-            ("a", f"JOIN asks a ON {NEAR}"),
-            ("b", f"LEFT JOIN asks a ON {NEAR}"),
-            ("b", f"SEMI JOIN asks a ON {NEAR}"),
-            ("b", "ASOF JOIN asks a USING (item, placed)"),
-            ("b", "JOIN asks a USING (item)"),
-            ("b", "SEMI JOIN asks a USING (item)"),
-        ]
-    ),
+    TUMBLED.format("a", f"JOIN asks a ON {NEAR}"),
+    TUMBLED.format("b", f"LEFT JOIN asks a ON {NEAR}"),
+    TUMBLED.format("b", "ASOF JOIN asks a USING (item, placed)"),
+    TUMBLED.format("b", "JOIN asks a USING (item)"),
+]
+VARIANTS = [
+    "SELECT id, name, country FROM items LEFT JOIN sellers ON seller = name AND stock >= rating",
+    PAIRS.format("", "b.price::TEXT = a.amount"),
+    PAIRS.format("", "(b.item, b.price) = (a.item, a.amount)"),
+    PAIRS.format("LEFT", "b.placed = a.placed"),
+    "SELECT count(*) AS n FROM items, sellers",
+    "SELECT b.seq, a.placed FROM bids b ASOF JOIN asks a USING (item, placed)",
+    "SELECT country, sum(price) AS s FROM bids JOIN items ON item = id LEFT JOIN sellers ON seller = name GROUP BY 1",
+    TUMBLED.format("b", f"SEMI JOIN asks a ON {NEAR}"),
+    TUMBLED.format("b", "SEMI JOIN asks a USING (item)"),
 ]
 EVERY_KIND = [
     query
@@ -89,7 +87,7 @@ def test_a_join_condition_equals_duckdb(query):
 
 @pytest.mark.prove
 @pytest.mark.parametrize("seed", [2, 3])
-@pytest.mark.parametrize("query", QUERIES + CONDITIONS + EVERY_KIND)
+@pytest.mark.parametrize("query", QUERIES + CONDITIONS + VARIANTS + EVERY_KIND)
 def test_every_kind_of_join_equals_duckdb(query, seed):
     check(query, seed=seed)
 

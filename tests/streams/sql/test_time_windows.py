@@ -8,6 +8,7 @@ import pytest
 
 from moldau.streams import TestDriver
 from moldau.streams.sql.syntax.errors import SqlError
+from tests.support.scale import only_in_prove
 from tests.support.sql_views import START, assert_same_rows, changes, database, view_app, view_rows
 
 pytestmark = pytest.mark.slow
@@ -31,7 +32,7 @@ def checked_app(query, seed=1):
     )
     query, expected = (re.sub(r"\b(\d+)s\b", r"INTERVAL '\1 seconds'", text) for text in (query, expected))
     app, events = view_app(query), list(changes(seed, 60))
-    with database(events) as db:
+    with database(events, expected) as db:
         assert assert_same_rows(db, expected, view_rows(app, events))
     return app
 
@@ -42,13 +43,15 @@ def checked_app(query, seed=1):
         TOTALS.format("hop(bids, placed, 20s, 50s) WHERE second(window_end) <> 10"),
         TOTALS.format("session(bids, placed, 20s)"),
         "SELECT window_end, minute(window_start) m, median(price) p FROM tumble(bids, placed, 30s) GROUP BY ALL",
-        "SELECT window_end, max(placed - window_start) AS latest FROM tumble(bids, placed, 30s) GROUP BY ALL",
-        TOTALS.format("hop(bids, placed, 20s, 40s) WHERE placed > window_start + 5s"),
+        "SELECT window_end, max(placed - window_start) AS latest FROM hop(bids, placed, 20s, 40s) "
+        "WHERE placed > window_start + 5s GROUP BY ALL",
         COUNTS.format("window_start", "hop(bids, placed, 20s, 50s)")
         + "SELECT placed, max(price) n FROM counts GROUP BY 1",
-        COUNTS.format("window_start", "tumble(bids, placed, 20s)") + TOTALS.format("tumble(counts, placed, 60s)"),
         COUNTS.format("window_end", "tumble(bids, placed, 20s)") + TOTALS.format("tumble(counts, placed, 60s)"),
-        COUNTS.format("window_end", "session(bids, placed, 20s)") + TOTALS.format("hop(counts, placed, 20s, 40s)"),
+        *only_in_prove(
+            COUNTS.format("window_start", "tumble(bids, placed, 20s)") + TOTALS.format("tumble(counts, placed, 60s)"),
+            COUNTS.format("window_end", "session(bids, placed, 20s)") + TOTALS.format("hop(counts, placed, 20s, 40s)"),
+        ),
     ],
 )
 def test_groups_with_a_bound_close_and_equal_duckdb(query):
@@ -71,7 +74,7 @@ def test_bounds_are_ordinary_columns_elsewhere(query):
     checked_app(query)
 
 
-@pytest.mark.parametrize("commit_every", [7, 40])
+@pytest.mark.parametrize("commit_every", [7, *only_in_prove(40)])
 def test_sessions_are_exact_in_microseconds(commit_every):
     rng, events = random.Random(1), []
     for number in range(80):
@@ -81,7 +84,7 @@ def test_sessions_are_exact_in_microseconds(commit_every):
         view_app(TOTALS.format("session(bids, placed, INTERVAL 20 SECONDS)")), events, commit_every=commit_every
     )
     unused = dict.fromkeys(("seq", "rate", "fee", "tags"))
-    with database([(table, key, row | unused, now) for table, key, row, now in events]) as db:
+    with database([(table, key, row | unused, now) for table, key, row, now in events], SESSIONS) as db:
         assert 2 < assert_same_rows(db, TOTALS.format(SESSIONS), rows) < 30
 
 

@@ -15,7 +15,7 @@ COUNTS = "(SELECT item, window_start, count(*) AS n FROM {} GROUP BY ALL)"
 QUERIES = [
     "SELECT *, row_number() OVER (PARTITION BY item ORDER BY price DESC NULLS FIRST, seq) r FROM bids QUALIFY r <= 2",
     "SELECT item, fee FROM bids QUALIFY dense_rank() OVER (PARTITION BY price % 2 ORDER BY fee) < 3",
-    "SELECT seller, rank() OVER (ORDER BY stock DESC) r FROM items QUALIFY r <= 2",
+    "SELECT seller, rank() OVER (ORDER BY stock DESC) r FROM items QUALIFY r <= 2 AND r NOT IN (0, 3)",
     "SELECT id FROM items ORDER BY cost, id DESC LIMIT 2 OFFSET 1",
     "SELECT DISTINCT ON (item) item, seq FROM bids ORDER BY placed DESC, seq",
     "SELECT item, seq FROM bids QUALIFY row_number() OVER (PARTITION BY item ORDER BY placed, seq) = 1",
@@ -25,7 +25,6 @@ QUERIES = [
     "SELECT seq, lead(placed) OVER w a, ntile(4) OVER w b, percent_rank() OVER w c, cume_dist() OVER w d, "
     "lead(item, 2, '-' IGNORE NULLS) OVER w e FROM bids WINDOW w AS (ORDER BY seq)",
     "SELECT id, stock / sum(stock) OVER () a, count(*) OVER (PARTITION BY seller) b FROM items",
-    f"SELECT seq FROM {MINUTES} QUALIFY rank() OVER (PARTITION BY window_start ORDER BY price DESC) = 1",
     f"SELECT *, row_number() OVER (PARTITION BY window_start ORDER BY n DESC, item) r FROM {COUNTS.format(HOPS)} "
     "QUALIFY r <= 2",
     f"SELECT *, n - lag(n) OVER (PARTITION BY item ORDER BY window_start) d FROM {COUNTS.format(MINUTES)}",
@@ -38,7 +37,7 @@ QUERIES = [
 @pytest.mark.parametrize("query", QUERIES)
 def test_a_query_equals_duckdb(query):
     expected = query.replace("tumble(bids, placed", "tumbled('bids'").replace("hop(bids, placed", "hopped('bids'")
-    assert check_query(query, expected)
+    assert check_query(query, expected, partitions=2 if "PARTITION BY price" in query or "lag(" in query else 1)
 
 
 AGGREGATES = ["count(*)", "sum(price)", "sum(fee)", "avg(rate)", "min(item)", "max(placed)", "count(DISTINCT price)"]

@@ -112,8 +112,9 @@ def random_value(rng):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("required", [(), ("n",)])
-@pytest.mark.parametrize("names", ["nsf", "nsft", "nc", "ndu"])
+@pytest.mark.parametrize(
+    ("names", "required"), [("nsf", ()), ("nsf", ("n",)), ("nsft", ()), ("nc", ()), ("ndu", ("n",))]
+)
 def test_batches_are_read_like_single_values(names, required):
     types = dict(zip("nsftcdu", ["TINYINT", "TEXT", "DOUBLE", "TIMESTAMPTZ", "DEC(4, 2)", "DATE", "UUID"], strict=True))
     rows, rng, accepted = (

@@ -32,7 +32,8 @@ OTHER_QUERIES = [
 @pytest.mark.parametrize(
     ("query", "is_rebuilt"),
     [
-        *product([RECORDS, WINDOWS, FIRST_ROWS], [False, True]),
+        *product([RECORDS, WINDOWS, FIRST_ROWS], [True]),
+        *(pytest.param(query, False, marks=pytest.mark.prove) for query in (RECORDS, WINDOWS, FIRST_ROWS)),
         *product(OTHER_QUERIES, [False]),
         *(pytest.param(query, True, marks=pytest.mark.prove) for query in OTHER_QUERIES),
     ],

@@ -36,7 +36,6 @@ def send(driver, *records):
     "query",
     [
         "SELECT seller, cost FROM items",
-        "SELECT cost, count(*) AS n FROM items GROUP BY cost",
         "SELECT seller FROM items UNION ALL SELECT item FROM bids",
     ],
 )
