@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import sqlite3
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -12,7 +14,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.core.base.errors import KafkaError
 from tests.support.apps.connect_rig import ConnectRig
-from tests.support.brokers.in_process import InProcessBroker
+from tests.support.brokers.in_process import InProcessBroker, UnsyncedFiles
 from tests.support.registry.memory_registry import MemoryTopic
 from tests.support.registry.registry_api import Api
 from tests.support.waiting import wait_until
@@ -25,9 +27,25 @@ BROKER_SETTINGS = {
 }
 
 
+@pytest.fixture(autouse=True, scope="module")
+def sqlite_without_syncs() -> Iterator[None]:
+    """Turn off SQLite's syncs and journal files. They cost more than the statements, and no test needs them."""
+    connect = sqlite3.connect
+
+    def connect_without_syncs(*args: Any, **options: Any) -> sqlite3.Connection:
+        database: sqlite3.Connection = connect(*args, **options)
+        with suppress(sqlite3.DatabaseError):  # a locked or damaged file must fail in the code under test
+            database.executescript("PRAGMA synchronous = OFF; PRAGMA journal_mode = MEMORY")
+        return database
+
+    with pytest.MonkeyPatch.context() as patched:
+        patched.setattr(sqlite3, "connect", connect_without_syncs)
+        yield
+
+
 @pytest.fixture(scope="session")
 def connection(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Connection]:
-    with InProcessBroker(tmp_path_factory.mktemp("broker"), BROKER_SETTINGS) as broker:
+    with InProcessBroker(tmp_path_factory.mktemp("broker"), BROKER_SETTINGS, files=UnsyncedFiles()) as broker:
         yield Connection.build(f"127.0.0.1:{broker.port}", "")
 
 

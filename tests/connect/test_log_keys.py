@@ -40,8 +40,8 @@ def search() -> Iterator[FakeSearch]:
     [
         pytest.param(PARSED | RENAME, {}, id="the source renames"),
         pytest.param(PARSED | ONLY_NUMBER | {"producer.override.linger.ms": "1"}, {}, id="librdkafka produces"),
-        pytest.param(PARSED, ONLY_NUMBER, id="the sink drops"),
-        pytest.param(PLAIN | HASH, {}, id="the source hashes the key"),
+        pytest.param(PARSED, ONLY_NUMBER, id="the sink drops", marks=pytest.mark.prove),
+        pytest.param(PLAIN | HASH, {}, id="the source hashes the key", marks=pytest.mark.prove),
         pytest.param(PLAIN, HASH, id="the sink hashes the key"),
         pytest.param({"value.converter": "StringConverter"}, {}, id="only the sink parses"),
     ],

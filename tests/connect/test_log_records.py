@@ -57,10 +57,10 @@ def rows_after(rig: ConnectRig, source: dict[str, str], sink: dict[str, str], li
 @pytest.mark.parametrize(
     ("source", "sink"),
     [
-        pytest.param(JSON | steps(RESHAPE), {}, id="the source renames"),
+        pytest.param(JSON | steps(RESHAPE), {}, id="the source renames", marks=pytest.mark.prove),
         pytest.param(JSON | steps(RESHAPE, *REKEY), {}, id="the source sets another key"),
         pytest.param(steps(PARSE, RESHAPE), {}, id="a transform of the source parses"),
-        pytest.param(JSON, steps(RESHAPE), id="the sink renames"),
+        pytest.param(JSON, steps(RESHAPE), id="the sink renames", marks=pytest.mark.prove),
         pytest.param({}, steps(PARSE, RESHAPE), id="a transform of the sink parses"),
     ],
 )

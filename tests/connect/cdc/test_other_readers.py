@@ -34,6 +34,7 @@ from moldau.serialization.changes.snapshot_marks import find_mark
 from moldau.streams import App
 from moldau.streams.testing import TestDriver
 from tests.connect.converters.captured import CAPTURE, CONFLUENT, converters, decoded, encoded
+from tests.connect.matrices import prove_off_diagonal
 from tests.support.apps.log_transforms import settings_of_steps
 
 TABLE, TOPIC = TableId("public", "t"), "db.public.t"
@@ -99,28 +100,22 @@ NAMED = {"table.name.format": "t"}
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("is_in_source", "keys"),
-    [
-        pytest.param(True, (), id="source-empty"),
-        pytest.param(False, (2,), id="sink-snapshot"),
-        pytest.param(True, (2,), id="source-snapshot", marks=pytest.mark.prove),
-        pytest.param(False, (), id="sink-empty", marks=pytest.mark.prove),
-    ],
-)
-@pytest.mark.parametrize(
-    ("steps", "removes"),
-    [
-        ([], True),
-        ([UNWRAP], True),
-        ([NO_TOMBSTONES], True),
-        ([NO_TOMBSTONES, UNWRAP, ("Filter", {"predicate": "other"})], True),
-        ([("Keep", {"condition": "1 == 1", "passes.deletes": "true"})], True),
-        ([REWRITE], False),
-        ([UNWRAP, NO_TOMBSTONES], False),
-        ([UNWRAP, ("TombstoneHandler", {})], False),
-        ([("Drop", {"condition": "op == 'd'"})], False),
-        ([(f"{MINE}without_deletes", {})], False),
-    ],
+    ("steps", "removes", "is_in_source", "keys"),
+    prove_off_diagonal(
+        [
+            ([], True),
+            ([UNWRAP], True),
+            ([NO_TOMBSTONES], True),
+            ([NO_TOMBSTONES, UNWRAP, ("Filter", {"predicate": "other"})], True),
+            ([("Keep", {"condition": "1 == 1", "passes.deletes": "true"})], True),
+            ([REWRITE], False),
+            ([UNWRAP, NO_TOMBSTONES], False),
+            ([UNWRAP, ("TombstoneHandler", {})], False),
+            ([("Drop", {"condition": "op == 'd'"})], False),
+            ([(f"{MINE}without_deletes", {})], False),
+        ],
+        [(False, (2,)), (True, ())],
+    ),
 )
 def test_rows_are_removed_only_where_deletes_arrive(
     tmp_path: Path, steps: Steps, removes: bool, is_in_source: bool, keys: tuple[int, ...]

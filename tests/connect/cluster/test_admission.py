@@ -51,6 +51,12 @@ def test_a_running_kafka_connect_keeps_it_out_of_the_cluster(rig: ConnectRig) ->
             pass
 
 
+def test_a_config_topic_that_cannot_be_created_keeps_it_alone(rig: ConnectRig) -> None:
+    settings = WorkerSettings(CLUSTER | {"config.storage.replication.factor": "3"})
+    assert "replication" in reason_to_stay_alone(settings, rig.connection, ["lines"]).lower()
+
+
+@pytest.mark.prove
 def test_a_worker_whose_config_topic_cannot_be_created_runs_its_connectors_and_warns(
     rig: ConnectRig, tmp_path: Path
 ) -> None:

@@ -24,6 +24,7 @@ from moldau.serialization.settings import SerializerSettings
 from moldau.streams import App, TaskFailed, count, testing
 from tests.connect.converters.captured import CONFLUENT, CONVERTERS, DEBEZIUM, UNWRAP, converters, encoded, write
 from tests.connect.converters.test_type_headers import PRICE, changes, of_debezium
+from tests.connect.matrices import prove_off_diagonal
 
 FORMATS = {"AvroConverter": "avro", "ProtobufConverter": "protobuf", "JsonSchemaConverter": "json-schema"}
 FORMATS["MessagePackConverter"] = "msgpack"
@@ -85,8 +86,7 @@ def results(records: Any, value: Any, converter: str = "", changes: str | None =
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("transforms", [{}, UNWRAP], ids=["envelope", "flattened"])
-@pytest.mark.parametrize("converter", CONVERTERS)
+@pytest.mark.parametrize(("converter", "transforms"), prove_off_diagonal(CONVERTERS, [UNWRAP, {}]))
 def test_types_keys_and_deletes_arrive(converter: str, transforms: dict[str, str], registry: str) -> None:
     events = changes(COLUMNS, ("id", "day", "price"), deletes=True)
     inserted, deleted = results(encoded(events, converters(converter, registry) | transforms), Row, converter)
@@ -200,8 +200,9 @@ class Visit(msgspec.Struct):
     day: date
 
 
-@pytest.mark.parametrize("sink", [CONFLUENT, DEBEZIUM], ids=["JdbcSink", "DebeziumJdbcSink"])
-@pytest.mark.parametrize("by", [["town"], ["floor"], ["town", "floor", "day"]], ids=",".join)
+@pytest.mark.parametrize(
+    ("by", "sink"), prove_off_diagonal([["town"], ["floor"], ["town", "floor", "day"]], [CONFLUENT, DEBEZIUM])
+)
 def test_the_sql_sink_stores_a_table(sink: dict[str, str], by: list[str], tmp_path: Path) -> None:
     app = App("a")
     app.table("visits", value=Visit).group_by(*by).aggregate("counts", n=count()).to("out")

@@ -37,7 +37,9 @@ from tests.connect.converters.captured import (
     encoded,
     write,
 )
+from tests.connect.matrices import prove_off_diagonal
 from tests.connect.sql.conftest import Target
+from tests.support.scale import prove_after_first
 
 PRICE = Schema("decimal", True, scale=2, parameters={"connect.decimal.precision": "8"})
 NO_TYPES = {"moldau.types.header": "false"}
@@ -147,8 +149,7 @@ AMBIGUOUS = {  # the field, and its column if the table exists
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("flattened_by", ["nobody", "source", "sink"])
-@pytest.mark.parametrize("case", AMBIGUOUS)
+@pytest.mark.parametrize(("case", "flattened_by"), prove_off_diagonal(AMBIGUOUS, ["nobody", "source", "sink"]))
 def test_an_ambiguous_value_without_types_is_rejected(sqlite: Target, case: str, flattened_by: str) -> None:
     field, column = AMBIGUOUS[case]
     if column:
@@ -260,7 +261,7 @@ MIGRATIONS = [
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("converter", WITH_REGISTRY)
+@pytest.mark.parametrize("converter", prove_after_first(WITH_REGISTRY))
 def test_migrations_pass_a_registry_on_which_no_level_was_set(converter: str, registry: str) -> None:
     own, records = (
         converters(converter, registry),

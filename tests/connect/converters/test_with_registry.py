@@ -28,9 +28,11 @@ from moldau.serialization.registry_client import RegistryClient
 from moldau.serialization.structs.json_derivation import json_schema
 from moldau.serialization.wire_format import prefix
 from tests.support.registry.confluent_serdes import CONVERTERS, deserialized, serialized
+from tests.support.scale import prove_after_first
 
 New = Callable[..., Converter]
 formats = pytest.mark.parametrize("kind", CONVERTERS)
+any_format = pytest.mark.parametrize("kind", prove_after_first(CONVERTERS))  # for the code that all formats share
 
 AT = datetime(2026, 3, 1, 12, 0, 0, 123456, UTC)
 CODE = "6f2c1f6e-8a3b-4c57-9a58-0d7d5d6f3a11"
@@ -132,7 +134,7 @@ def test_values_come_back_unchanged(new: New, kind: str, schema: Schema | None, 
     assert converter.encode(None, schema) is None
 
 
-@formats
+@any_format
 @pytest.mark.parametrize(
     ("value", "problem"),
     [
@@ -338,7 +340,7 @@ def _present(value: Any) -> Any:
 
 
 @pytest.mark.slow
-@formats
+@any_format
 def test_objects_without_a_schema_share_one_that_grows(registry: str, new: New, kind: str) -> None:
     lines = [
         ({"http.status": 200, "user": None, "took": 1.5}, {"http_status": 200, "took": 1.5}),
@@ -356,7 +358,7 @@ def test_objects_without_a_schema_share_one_that_grows(registry: str, new: New, 
     assert len(_versions(registry)) == 4
 
 
-@formats
+@any_format
 def test_ever_new_fields_give_a_bounded_number_of_versions(registry: str, new: New, kind: str) -> None:
     chance, converter = random.Random(23), new(kind, moldau_inferred_fields_max="5")
     values = [{f"k{chance.randrange(50)}": chance.choice(["a", "b"]) for _ in range(2)} for _ in range(100)]
@@ -443,7 +445,7 @@ def test_a_source_counts_what_a_named_schema_lacks_of_reshaped_log_records(
     assert (len(failed), task.counts["omitted_log_fields"]) == (1, 4)
 
 
-@formats
+@any_format
 def test_an_inferred_schema_that_cannot_be_registered_again_keeps_new_fields_as_text(new: New, kind: str) -> None:
     new(kind).encode(LOG_LINE, None)
     converter = new(kind, auto_register_schemas="false")

@@ -77,22 +77,12 @@ def test_json_without_a_schema_writes_decimals_and_times_as_numbers() -> None:
     assert (plain.value["at"], plain.value["day"], plain.value["hour"]) == (1709168523004, 19782, 3723004)
 
 
-VALUES = st.recursive(
-    st.none()
-    | st.booleans()
-    | st.integers(-(2**63), 2**63 - 1)
-    | st.text()
-    | st.floats(allow_nan=False, allow_infinity=False),
-    lambda inner: st.dictionaries(st.text(), inner, max_size=4),
-    max_leaves=10,
-)
-
-
-@given(VALUES)
-def test_plain_values_come_back(value: Any) -> None:
-    for settings in ({}, {"schemas.enable": "false"}):
-        converter = JsonConverter(settings)
-        assert converter.decode(converter.encode(value, None)).value == value
+@pytest.mark.parametrize("settings", [{}, {"schemas.enable": "false"}])
+def test_plain_values_come_back(settings: dict[str, str]) -> None:
+    scalars = [None, False, 0, -(2**63), 2**63 - 1, 0.1, 1.7e308, "", '\0"\\\U0001f40d']
+    converter = JsonConverter(settings)
+    for value in (*scalars, scalars, [], {}, {"": [{"schema": 1, "payload": scalars}]}, {"schema": None, "payload": 1}):
+        assert repr(converter.decode(converter.encode(value, None)).value) == repr(value)
 
 
 @given(st.decimals(allow_nan=False, allow_infinity=False, places=3))

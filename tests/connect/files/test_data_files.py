@@ -22,6 +22,7 @@ from moldau.connect.files.positions import LineBlock
 from moldau.connect.files.records.csv_rows import CsvRowAssembler
 from moldau.connect.files.source import FileSource
 from moldau.connect.testing import MemoryTopics
+from tests.connect.matrices import prove_off_diagonal
 from tests.support.line_parsers import parser_of
 
 CSV = {"parser": "csv", "parser.log.fields": "false"}
@@ -252,8 +253,7 @@ def export(path: Path, price: int, count: int = 1000, *, in_place: bool = True) 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("in_place", [True, False])
-@pytest.mark.parametrize("restarts", [True, False])
+@pytest.mark.parametrize(("in_place", "restarts"), prove_off_diagonal([True, False], [False, True]))
 def test_an_export_is_read_again_if_any_row_has_changed(tmp_path: Path, in_place: bool, restarts: bool) -> None:
     topics, path = MemoryTopics(), tmp_path / "a.csv"
     source, counts = FileSource("c", {"file": str(path), "topic": "t", **CSV}), []
@@ -324,8 +324,7 @@ def test_a_running_source_reads_a_last_line_after_the_wait(tmp_path: Path) -> No
     assert read(tmp_path / "a.csv", "id,user\n1,ann\n2,bob", CSV | {"last.line.wait.ms": "0"})[0] == ROWS
 
 
-@pytest.mark.parametrize("batch_size", ["1", "2000"])
-@pytest.mark.parametrize("stop_after", range(1, 7))
+@pytest.mark.parametrize(("stop_after", "batch_size"), prove_off_diagonal(range(1, 7), ["1", "2000"]))
 @pytest.mark.parametrize(
     "lines",
     [

@@ -16,6 +16,7 @@ from moldau.connect.files.following import follower
 from moldau.connect.files.source import FileSource
 from moldau.connect.runtime.plugins import find
 from moldau.connect.testing import MemoryTopics, SourceContract
+from tests.connect.matrices import prove_off_diagonal
 
 
 class TestFileSource(SourceContract):
@@ -306,8 +307,7 @@ def test_bad_settings_are_named(name: str, value: str, why: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
-@pytest.mark.parametrize("count", [3, 70_000])
+@pytest.mark.parametrize(("count", "encoding"), prove_off_diagonal([70_000, 3], ["utf-8", "utf-16"]))
 def test_lines_may_end_with_cr_alone(tmp_path: Path, encoding: str, count: int) -> None:
     log, topics = tmp_path / "app.log", MemoryTopics()
     lines = ["", *(f"line {number}" for number in range(count))]

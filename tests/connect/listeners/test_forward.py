@@ -22,6 +22,7 @@ from moldau.connect.listeners.message_pack import Reader, StreamSplitter
 from moldau.connect.listeners.partial_lines import PartialLines, PartMarks
 from tests.support.apps.listener_rig import Listening, listening, rest_of
 from tests.support.apps.log_transforms import chain_of, one_by_one
+from tests.support.scale import amount
 from tests.support.security.certificates import Site
 from tests.support.waiting import wait_until
 
@@ -325,10 +326,10 @@ def test_waiting_parts_have_bounded_memory_and_none_is_lost() -> None:
 
 @pytest.mark.slow
 def test_mutated_requests_never_break_the_listener() -> None:
-    rng = random.Random(6)
+    rng, count = random.Random(6), amount("forward_mutations", test=100, prove=20_000)
     valid = [encode(["a", *middle, {"chunk": "1"}]) for middle in (ENTRY, [[ENTRY, ENTRY]], [PACKED])]
     with listening(ForwardSource, "tcp") as listener:
-        for _ in range(300):
+        for _ in range(count):
             request = bytearray(rng.choice(valid))
             for _ in range(rng.randint(1, 3)):
                 request[rng.randrange(len(request))] = rng.randrange(256)
@@ -337,7 +338,7 @@ def test_mutated_requests_never_break_the_listener() -> None:
                 sender.shutdown(socket.SHUT_WR)
                 rest_of(sender)
     assert listener.counts["failed_connections"] == 0
-    assert min(listener.counts["rejected_requests"], len(listener.values)) > 30
+    assert min(listener.counts["rejected_requests"], len(listener.values)) > count // 10
 
 
 @pytest.mark.parametrize(

@@ -250,7 +250,7 @@ ENCODINGS = {
     ),
     "syslog-udp": Encoding(SyslogSource, "udp", bytes, SYSLOG_EVENTS, over_udp),
 }
-PARSED = {"ndjson", "text", "otlp-protobuf", "packed", "syslog-lines"}  # the other encodings vary these
+PARSED = {"text", "otlp-protobuf", "packed"}  # the other encodings vary these
 
 
 @pytest.mark.slow

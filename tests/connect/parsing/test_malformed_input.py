@@ -59,7 +59,7 @@ def test_every_line_becomes_a_value(name: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "count", [pytest.param(25, marks=pytest.mark.slow), pytest.param(600, marks=pytest.mark.prove)]
+    "count", [pytest.param(10, marks=pytest.mark.slow), pytest.param(600, marks=pytest.mark.prove)]
 )
 @pytest.mark.parametrize("name", PARSERS)
 def test_the_work_is_linear(name: str, count: int) -> None:

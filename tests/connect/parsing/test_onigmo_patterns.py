@@ -12,6 +12,7 @@ from moldau.connect.patterns import Pattern
 from moldau.connect.settings import BadSettings
 from moldau.connect.testing import MemoryTopics
 from tests.support.line_parsers import parser_of
+from tests.support.scale import prove_after_first
 
 ENTRY = "# Start 7\n# User ann\n# Took 2.5\nSELECT 1;"
 # The expression, a text, and the group `it` as Ruby 4.0 finds it.
@@ -45,7 +46,7 @@ def parsed(parser: str, source: str, text: str, syntax: str = "auto") -> tuple[s
     return line and (line.message, line.fields)
 
 
-@pytest.mark.parametrize("syntax", ["auto", "onigmo"])
+@pytest.mark.parametrize("syntax", prove_after_first(["auto", "onigmo"]))
 @pytest.mark.parametrize(("source", "text", "group"), AS_IN_RUBY)
 def test_an_expression_matches_as_in_ruby(source: str, text: str, group: str, syntax: str) -> None:
     assert parsed("regex", source, text, syntax)[1] == {"it": group}

@@ -20,7 +20,7 @@ from tests.support.apps.s3_memory import PLACE, drain, objects, records_of, rows
 from tests.support.apps.s3_server import ACCESS_KEY, KMS_KEY, S3Server, client_for, settings_for
 from tests.support.apps.web_server import Reply, Request
 from tests.support.brokers.ports import free_port
-from tests.support.scale import slow_after_first
+from tests.support.scale import prove_after_first, slow_after_first
 
 
 class Responder(ThreadingHTTPServer):
@@ -235,7 +235,7 @@ def lacks_checksums(request: Request) -> Reply | None:
     return s3_error(501, "NotImplemented", "A header is not implemented") if has_one else None
 
 
-@pytest.mark.parametrize("more", [{}, {"s3.send.digest": "true", "s3.acl.canned": "private"}])
+@pytest.mark.parametrize("more", prove_after_first([{}, {"s3.send.digest": "true", "s3.acl.canned": "private"}]))
 @pytest.mark.parametrize("rule", slow_after_first([needs_length, needs_checksum, needs_md5, lacks_checksums]))
 def test_a_strict_store_takes_every_request(rule: Callable[[Request], Reply | None], more: dict[str, str]) -> None:
     with FakeS3() as store:

@@ -106,7 +106,7 @@ def each_step(trial: Callable[[int, list[int]], None]) -> None:
 
 CASES = [
     ("field", 0),
-    *(pytest.param(layout, 1, marks=pytest.mark.slow) for layout in LAYOUTS if layout != "field"),
+    *(pytest.param(layout, 1, marks=pytest.mark.slow) for layout in LAYOUTS if layout not in ("field", "default")),
     *(pytest.param(layout, seed, marks=pytest.mark.prove) for layout in LAYOUTS for seed in range(2, 6)),
 ]
 

@@ -179,7 +179,7 @@ def comparable(value: Any, kind: Any = None) -> Any:
     return ("number", Decimal(str(value))) if type(value) in (int, float, Decimal) else value
 
 
-@pytest.mark.parametrize("seed", [*range(1, 9), *only_in_prove(*range(9, 20))])
+@pytest.mark.parametrize("seed", [*range(1, 5), *only_in_prove(*range(5, 20))])
 def test_parquet_without_a_schema_changes_no_value(seed: int) -> None:
     random = Random(seed)
     values = [{"id": at, random.choice("xyz"): any_value(random, seed % 4)} for at in range(80)]

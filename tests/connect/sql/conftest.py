@@ -15,6 +15,7 @@ from pymysql.constants import CLIENT
 
 from tests.support.apps.mariadb import MariaDB
 from tests.support.apps.postgresql import PostgreSQL
+from tests.support.scale import only_in_prove
 
 
 class Target:
@@ -88,3 +89,7 @@ def generic(tmp_path: Path) -> Target:
 def target(request: pytest.FixtureRequest) -> Target:
     found: Target = request.getfixturevalue(request.param)
     return found
+
+
+# For a rule that does not depend on the database: `make test-all` checks it on the servers, so SQLite is a variant.
+on_servers = pytest.mark.parametrize("target", [*only_in_prove("sqlite"), "postgresql", "mariadb"], indirect=True)

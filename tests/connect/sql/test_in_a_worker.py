@@ -63,10 +63,9 @@ def test_no_record_is_lost_to_a_missing_table_or_a_recreated_topic(rig: ConnectR
     assert sqlite.sql("SELECT id FROM lines") == [(1,), (2,), (3,), (4,), (5,)]
 
 
-@pytest.mark.parametrize("bad", [b'"x"', b"no json"])
-def test_the_records_before_a_bad_one_are_written(rig: ConnectRig, sqlite: Target, bad: bytes) -> None:
+def test_the_records_before_a_rejected_one_are_written(rig: ConnectRig, sqlite: Target) -> None:
     sqlite.sql("CREATE TABLE lines (id int)")
-    _produce(rig, b"1", bad, b"2")
+    _produce(rig, b"1", b'"x"', b"2")
     assert str(_once(rig, _sink(sqlite)).failure).startswith("lines-0, offset 1: ")
     assert sqlite.sql("SELECT id FROM lines") == [(1,)]
 

@@ -22,6 +22,7 @@ from moldau.connect.web.elasticsearch import ElasticsearchSink
 from moldau.connect.web.elasticsearch.documents import Action
 from moldau.connect.web.elasticsearch.responses import Cause, Result
 from moldau.connect.web.elasticsearch.strict_mappings import StrictMappings
+from tests.connect.matrices import prove_off_diagonal
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.fake_search import CONTENT_MAX, FakeSearch, SearchApi
 from tests.support.apps.opensearch import OpenSearch
@@ -265,8 +266,7 @@ OUTAGES = [
 ]
 
 
-@pytest.mark.parametrize("is_item", [True, False])
-@pytest.mark.parametrize("error", OUTAGES)
+@pytest.mark.parametrize(("error", "is_item"), prove_off_diagonal(OUTAGES, [False, True]))
 def test_an_outage_skips_nothing_whatever_its_status(fake: FakeSearch, error: dict[str, Any], is_item: bool) -> None:
     fake.script = [bulk_reply(error) if is_item else Reply(error["status"], json.dumps(error).encode())]
     done = Delivery(sink(fake)).run(records_of({"n": 1}))

@@ -22,7 +22,7 @@ from moldau.connect.files.following.follower import FileFollower
 from moldau.connect.files.positions import FilePosition, LineBlock, position_header, position_of
 from tests.support.apps.followers import follower_of
 from tests.support.call_counter import calls_in
-from tests.support.scale import examples
+from tests.support.scale import amount, prove_after_first
 
 
 class MemoryFiles:
@@ -254,7 +254,7 @@ STEPS = st.lists(
 @pytest.mark.slow
 @pytest.mark.parametrize("piece", [line_reader._READ_BYTES, 100])  # with 100, most files have more after a poll
 @given(folder=st.booleans(), steps=STEPS)
-@settings(max_examples=examples(50), deadline=None)
+@settings(max_examples=amount("examples", test=15, prove=1000), deadline=None)
 def test_every_line_comes_out_once(piece: int, folder: bool, steps: list[tuple[int, tuple[str, int]]]) -> None:
     with pytest.MonkeyPatch.context() as patched:
         patched.setattr(line_reader, "_READ_BYTES", piece)
@@ -431,7 +431,7 @@ def test_a_folder_gives_a_files_history_under_its_own_name() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("folder", [True, False])
+@pytest.mark.parametrize("folder", prove_after_first([True, False]))
 def test_the_rest_of_a_rotated_file_comes_before_the_new_one(folder: bool) -> None:
     files, topic = MemoryFiles(), Topic()
     old = files.create(LOG)

@@ -156,7 +156,7 @@ def test_partial_lines_are_joined_by_stream_and_across_a_rotation(node: Node, li
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seed_range("container_seeds", test=6, prove=120))
+@pytest.mark.parametrize("seed", seed_range("container_seeds", test=2, prove=120))
 def test_no_crash_or_rotation_splits_repeats_or_loses_a_record(node: Node, seed: int) -> None:
     rng = random.Random(seed)
     line: Any = rng.choice([cri, docker])

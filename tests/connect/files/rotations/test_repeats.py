@@ -155,7 +155,7 @@ def run(folder: Path, setup: Setup, rng: random.Random) -> tuple[list[str], list
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seed_range("rotation_seeds", test=24, prove=5000))
+@pytest.mark.parametrize("seed", seed_range("rotation_seeds", test=6, prove=5000))
 def test_each_run_of_a_daily_job_is_read_once_in_any_mode_of_logrotate(tmp_path: Path, seed: int) -> None:
     setup = SETUPS[seed * STRIDE % len(SETUPS)]
     lines, written = run(tmp_path, setup, random.Random(seed))

@@ -38,7 +38,7 @@ def drain(follower: FileFollower, positions: dict[str, FilePosition], now_ms: in
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seed_range("rotation_seeds", test=20, prove=5000))
+@pytest.mark.parametrize("seed", seed_range("rotation_seeds", test=6, prove=5000))
 def test_every_line_arrives_once_and_in_order(tmp_path: Path, seed: int) -> None:
     rng = random.Random(seed)
     for name in ("logs/archive", "old", "links"):
@@ -131,7 +131,7 @@ def test_nuls_after_a_truncation_are_skipped(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seed_range("rotation_seeds", test=20, prove=5000))
+@pytest.mark.parametrize("seed", seed_range("rotation_seeds", test=4, prove=5000))
 def test_files_that_rsync_replaces_give_each_line_once(tmp_path: Path, seed: int) -> None:
     rng, folder = random.Random(seed), tmp_path / "logs"  # a search also covers the folders beside it
     folder.mkdir()

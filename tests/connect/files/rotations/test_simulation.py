@@ -14,10 +14,11 @@ import pytest
 
 from moldau.connect.files.source import FileSource
 from moldau.connect.records import Positions
+from tests.connect.matrices import prove_off_diagonal
 from tests.support.scale import amount
 from tests.support.simulation.logrotate import ClockedFiles, Logrotate
 
-SEEDS, PIECE = amount("logrotate_seeds", test=40, prove=1200), 200
+SEEDS, PIECE = amount("logrotate_seeds", test=10, prove=1200), 200
 BANNER = [f"app: line {number} of the banner with which every log of this job begins" for number in range(20)]
 PAUSES_MS = [20, 200, 1500, 1500, 30_000, 3_600_000]
 ROUTINE_WARNINGS = ("read: compressed", "no file matches it", "not a regular file")
@@ -339,8 +340,7 @@ def test_an_unrelated_rotation_with_a_later_time_repeats_no_line(tmp_path: Path,
     assert (world.run(steps), world.is_exact()) == ([], True)
 
 
-@pytest.mark.parametrize("gap", ["stop", "70000 poll"])
-@pytest.mark.parametrize("olddir", [".", "old", "../old"])
+@pytest.mark.parametrize(("olddir", "gap"), prove_off_diagonal([".", "old", "../old"], ["stop", "70000 poll"]))
 @pytest.mark.parametrize("compression", ["none", "compress"])
 def test_a_log_that_may_have_been_truncated_unseen_is_reported_once(
     tmp_path: Path, compression: str, olddir: str, gap: str

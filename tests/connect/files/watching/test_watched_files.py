@@ -21,6 +21,7 @@ from moldau.connect.files.watching import discovery, inotify
 from moldau.connect.files.watching.watched_files import WatchedFiles
 from tests.support.apps.followers import follower_of
 from tests.support.requirements import unavailable
+from tests.support.scale import seed_range
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="inotify is Linux's")
 
@@ -103,7 +104,7 @@ def test_a_link_is_followed_through_its_targets_rotation(tmp_path: Path, watch: 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", seed_range("watch_seeds", test=2, prove=600))
 def test_partial_scans_return_every_line_once_and_in_order(tmp_path: Path, watch: Watch, seed: int) -> None:
     rng = random.Random(seed)
     watching = watch(folder=str(tmp_path)) if seed % 2 else watch(pattern=f"{tmp_path}/*/*.log")

@@ -15,6 +15,7 @@ from moldau.connect.runtime.api.rest import RestApi
 from moldau.connect.runtime.worker import ConnectWorker
 from moldau.worker.rest_server import RestServer
 from tests.support.apps.connect_rig import ConnectRig
+from tests.support.scale import prove_after_first
 from tests.support.waiting import wait_until
 
 Answer = tuple[int, Any]
@@ -127,7 +128,7 @@ ALTERED = {"message": "The offsets for this connector have been altered successf
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("exactly_once", ["enabled", "disabled"])
+@pytest.mark.parametrize("exactly_once", prove_after_first(["enabled", "disabled"]))
 def test_the_offsets_of_a_source_are_changed(rig: ConnectRig, exactly_once: str) -> None:
     with rig.worker(exactly_once_source_support=exactly_once) as worker, serving(worker) as api:
         api("POST", "/connectors", {"name": "lines", "config": rig.source()})

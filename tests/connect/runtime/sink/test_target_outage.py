@@ -14,6 +14,7 @@ from moldau.connect.batching import Reject
 from moldau.connect.runtime.sink import call_watch, sink_task
 from moldau.connect.runtime.tasks import TaskState
 from tests.support.apps.connect_rig import ConnectRig
+from tests.support.scale import only_in_prove
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
@@ -171,7 +172,7 @@ def test_once_does_not_wait_forever(rig: ConnectRig, target: Target, monkeypatch
     assert "the target is still unavailable" in rig.once(config()).trace
 
 
-@pytest.mark.parametrize("blocked", ["start", "open", "put", "tick", "flush"])
+@pytest.mark.parametrize("blocked", ["start", "put", "flush", *only_in_prove("open", "tick")])
 def test_a_call_that_does_not_return_is_reported(
     rig: ConnectRig, target: Target, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, blocked: str
 ) -> None:

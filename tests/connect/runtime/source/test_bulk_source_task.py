@@ -15,6 +15,7 @@ from moldau.connect.runtime.source import bulk_source_task
 from moldau.connect.runtime.source.bulk_source_task import BulkSourceTask
 from moldau.connect.runtime.source.source_task import SourceTask
 from tests.support.apps.connect_rig import ConnectRig
+from tests.support.scale import only_in_prove, prove_after_first
 from tests.support.waiting import wait_until
 
 FILES = {"connector.class": "FileStreamSource"}
@@ -117,7 +118,7 @@ def test_a_stopping_task_does_not_start_the_fallback(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("step", ["open", "append"])
+@pytest.mark.parametrize("step", prove_after_first(["append", "open"]))
 def test_the_fallback_period_doubles_while_bulk_runs_store_nothing(
     rig: ConnectRig, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:
@@ -163,7 +164,7 @@ def test_the_servers_of_its_producer_are_followed(rig: ConnectRig, monkeypatch: 
 @pytest.mark.parametrize(
     "more",
     [
-        {"producer.override.linger.ms": "5"},
+        *only_in_prove({"producer.override.linger.ms": "5"}),
         {"producer.override.enable.idempotence": "true"},
     ],
 )

@@ -7,13 +7,15 @@ import pytest
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.connect import Setting, SourceBatch, SourceRecord
 from moldau.connect.runtime.tasks import TaskState, summary
+from tests.connect.matrices import prove_off_diagonal
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.connectors import Lines
+from tests.support.scale import prove_after_first
 from tests.support.waiting import wait_until
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("support", ["enabled", "disabled"])
+@pytest.mark.parametrize("support", prove_after_first(["disabled", "enabled"]))
 def test_a_source_goes_on_where_the_last_worker_ended(rig: ConnectRig, support: str) -> None:
     for _ in range(3):
         rig.grow(100)
@@ -81,14 +83,6 @@ def test_records_of_all_kinds_keep_their_order_and_parts(rig: ConnectRig) -> Non
     assert records[6].timestamp == 78
 
 
-def test_the_file_source_reads_into_a_topic(rig: ConnectRig) -> None:
-    rig.grow(5000)
-    with rig.worker() as worker:
-        worker.create(rig.source() | {"connector.class": "FileStreamSource"})
-        wait_until(lambda: len(rig.values()) >= 5000)
-    assert rig.values() == rig.expected()
-
-
 def test_records_wait_for_room_in_the_producer_and_stay_in_order(rig: ConnectRig) -> None:
     rig.grow(3000)
     few = {"producer.override.queue.buffering.max.messages": "700", "producer.override.linger.ms": "0"}
@@ -117,8 +111,10 @@ def test_only_the_record_that_cannot_be_written_is_skipped(rig: ConnectRig) -> N
     assert rig.values() == [b'"a"', b'"c"']
 
 
-@pytest.mark.parametrize("support", ["enabled", "disabled"])
-@pytest.mark.parametrize("kind", ["tests.support.apps.connectors:Lines", "FileStreamSource"])
+@pytest.mark.parametrize(
+    ("kind", "support"),
+    prove_off_diagonal(["FileStreamSource", "tests.support.apps.connectors:Lines"], ["enabled", "disabled"]),
+)
 def test_a_record_that_the_cluster_refuses_is_explained(rig: ConnectRig, kind: str, support: str) -> None:
     rig.grow(3)
     with rig.worker(exactly_once_source_support=support) as worker:

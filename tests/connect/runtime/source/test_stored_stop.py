@@ -11,6 +11,7 @@ from moldau.connect.runtime.offsets.offset_store import stored_positions
 from moldau.connect.runtime.source.stored_stop import standing_stop
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.connectors import Lines
+from tests.support.scale import prove_after_first
 
 
 class Restorable(Lines):
@@ -68,7 +69,7 @@ def test_another_server_or_a_new_start_ends_the_stop_for_good(rig, change, expec
     assert len(stored_positions(rig.connection, "connect-offsets", "lines")) == 1
 
 
-@pytest.mark.parametrize("resets_all", [True, False])
+@pytest.mark.parametrize("resets_all", prove_after_first([False, True]))
 def test_changing_the_offsets_ends_the_stop(rig, resets_all):
     stop_after_three_lines(rig)
     with rig.worker(once=True) as worker:

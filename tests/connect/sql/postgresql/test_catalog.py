@@ -11,7 +11,7 @@ from moldau.connect import Position
 from moldau.connect.sql.postgresql import catalog
 from moldau.connect.sql.source.connector import SqlSource
 from moldau.connect.testing import MemoryTopics
-from tests.connect.sql.conftest import Target
+from tests.connect.sql.conftest import Target, on_servers
 
 BY_TIME = {"mode": "timestamp", "timestamp.column.name": "at"}
 BY_NUMBER = {"mode": "incrementing", "incrementing.column.name": "n"}
@@ -41,6 +41,7 @@ def test_writers_of_partitions_and_of_tables_behind_views_count(postgresql: Targ
         assert catalog.writers(reader, "v", None)
 
 
+@on_servers
 @pytest.mark.parametrize("more", [BY_NUMBER, BY_NUMBER | BY_TIME | {"mode": "timestamp+incrementing"}])
 def test_rows_with_a_repeated_number_are_read_across_batches(target: Target, more: dict[str, str]) -> None:
     target.sql("CREATE TABLE t (id int, n int, at timestamp)")

@@ -12,9 +12,10 @@ from msgspec import structs
 from moldau.connect import SinkRecord
 from moldau.connect.sql.sink.tables import UnusableTable
 from moldau.serialization.changes.snapshot_marks import AWAITS_SNAPSHOT, SnapshotMark, SnapshotState
-from tests.connect.sql.conftest import Target
+from tests.connect.sql.conftest import Target, on_servers
 from tests.connect.sql.sink.migrating import FIXED, Copy, change
 from tests.connect.sql.sink.test_gone_rows import with_partitions
+from tests.support.scale import seed_range
 
 Row = dict[str, Any]
 
@@ -54,8 +55,9 @@ def history(chance: random.Random) -> tuple[list[list[SinkRecord]], list[tuple[i
     return logs, sorted(live.items())
 
 
+@on_servers
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", seed_range("key_changes", test=3, prove=200))
 def test_keys_that_change_several_times_leave_no_stale_row(target: Target, seed: int) -> None:
     chance = random.Random(seed)
     logs, rows = history(chance)
@@ -70,6 +72,7 @@ def test_keys_that_change_several_times_leave_no_stale_row(target: Target, seed:
     assert (topics.refused, topics.counts["unfinished_removals"]) == ([], 0)
 
 
+@on_servers
 def test_rows_that_have_the_new_key_stay_while_they_are_read_again(target: Target) -> None:
     copy, rows = Copy(target), [{"id": number, "shop": "a"} for number in (1, 2, 3)]
     copy.put(*map(change, rows))
@@ -80,6 +83,7 @@ def test_rows_that_have_the_new_key_stay_while_they_are_read_again(target: Targe
     assert sorted(copy.rows()) == [(1, "a"), (1, "b")]
 
 
+@on_servers
 @pytest.mark.parametrize("settings", [FIXED, {"moldau.reread.deletes": "false"}], ids=["fixed", "archive"])
 def test_the_statements_of_a_stop_work_and_need_no_signal(target: Target, settings: dict[str, str]) -> None:
     Copy(target).put(change({"id": 1}))
@@ -101,6 +105,7 @@ def test_a_key_that_partitions_need_is_kept_where_the_sink_can_work_with_it(mari
     assert copy.rows() == [(2, 1)]
 
 
+@on_servers
 def test_late_records_with_a_renamed_key_do_not_overwrite_a_snapshot(target: Target) -> None:
     step = ("moldau.renames", b'[["k", "id"]]')
     first, last = (

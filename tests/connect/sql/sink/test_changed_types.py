@@ -14,7 +14,7 @@ import pytest
 from moldau.connect import Schema, SinkRecord
 from moldau.connect.cdc import schemas
 from moldau.serialization.changes.snapshot_marks import AWAITS_SNAPSHOT, RETYPED_SUFFIX, SnapshotMark, SnapshotState
-from tests.connect.sql.conftest import Target
+from tests.connect.sql.conftest import Target, on_servers
 from tests.connect.sql.sink.migrating import FIXED, Copy, change
 
 DATE = Schema("int32", True, "io.debezium.time.Date")
@@ -35,6 +35,7 @@ def retyped(row: Mapping[str, Any], field: str, schema: Schema) -> SinkRecord:
     return change(row, types={field: schema}, at=2, headers=[step, AWAITS_SNAPSHOT])
 
 
+@on_servers
 @pytest.mark.parametrize("settings", [{}, FIXED])
 def test_a_number_that_becomes_a_timestamp_gets_such_a_column(target: Target, settings: Mapping[str, str]) -> None:
     Copy(target).put(change({"id": 1, "a": 5}))
@@ -115,6 +116,7 @@ def read(row: Mapping[str, Any], mark: SnapshotMark, types: Mapping[str, Schema]
     return change(row, op="r", at=mark.id, types=types, headers=[mark.header])
 
 
+@on_servers
 @pytest.mark.parametrize("settings", [{}, FIXED])
 def test_a_restore_takes_a_changed_type_back(target: Target, settings: Mapping[str, str]) -> None:
     Copy(target).put(change({"id": 1, "a": 5}), retyped({"id": 1, "a": 18263}, "a", DATE))

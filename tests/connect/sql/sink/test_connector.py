@@ -19,7 +19,7 @@ from moldau.connect.runtime.plugins import find
 from moldau.connect.sql.database import TableChanged
 from moldau.connect.sql.sink.connector import SqlSink, UnusableTable
 from moldau.connect.testing import MemoryGroup, SinkContract
-from tests.connect.sql.conftest import Target
+from tests.connect.sql.conftest import Target, on_servers
 from tests.support.scale import amount
 
 UPSERT = {"insert.mode": "upsert", "pk.mode": "record_key", "pk.fields": "id", "delete.enabled": "true"}
@@ -242,6 +242,7 @@ COLUMNS = (
 )
 
 
+@on_servers
 @pytest.mark.slow
 @settings(
     max_examples=amount("sql_row_examples", test=12, prove=200),

@@ -16,7 +16,7 @@ from moldau.connect.sql.postgresql.dialect import PostgreSQL
 from moldau.connect.sql.sink.debezium import DebeziumSqlSink
 from moldau.connect.sql.sink.envelopes import PLACEHOLDER, Placeholder
 from moldau.connect.testing import MemoryGroup
-from tests.connect.sql.conftest import Target
+from tests.connect.sql.conftest import Target, on_servers
 from tests.connect.sql.sink.test_connector import MAKE, UPSERT, run
 
 APPLY = {"insert.mode": "upsert", "primary.key.mode": "record_key", "schema.evolution": "basic"}
@@ -151,6 +151,7 @@ def test_other_records_of_debezium_are_skipped(sqlite: Target) -> None:
     assert sqlite.sql("SELECT sum(next_offset) FROM moldau_connect_offsets") == [(4,)]
 
 
+@on_servers
 @pytest.mark.parametrize("batch", [1, 2, 100])
 def test_an_added_column_gets_its_default_in_old_rows(target: Target, batch: int) -> None:
     wider = ROW | {"state": Schema("string", default="open")}

@@ -14,7 +14,8 @@ from moldau.connect import BadRecords, Schema, SinkRecord, TopicPartition
 from moldau.connect.records import RowRecords, Rows
 from moldau.connect.sql.sink.connector import SqlSink
 from moldau.connect.sql.sink.tables import UnusableTable
-from tests.connect.sql.conftest import Target
+from tests.connect.matrices import prove_off_diagonal
+from tests.connect.sql.conftest import Target, on_servers
 from tests.connect.sql.sink.test_offsets_table import WITHOUT_TOPIC_IDS
 
 PLACE = TopicPartition("t", 0)
@@ -56,6 +57,7 @@ def test_a_sink_that_creates_tables_stores_the_new_fields_of_log_records(target:
     assert not sink.counts["omitted_log_fields"]
 
 
+@on_servers
 @batches
 @pytest.mark.parametrize("settings", [{}, CREATES | {"auto.evolve": "false"}])
 def test_a_table_that_must_not_change_gets_the_rest_of_a_log_record_and_a_warning(
@@ -85,6 +87,7 @@ def test_any_other_record_is_rejected_for_a_field_without_a_column(sqlite: Targe
     assert list(raised.value.reasons) == [1]
 
 
+@on_servers
 @batches
 def test_a_level_or_time_that_its_column_cannot_store_is_left_out(
     target: Target, batch: Any, caplog: pytest.LogCaptureFixture
@@ -98,6 +101,7 @@ def test_a_level_or_time_that_its_column_cannot_store_is_left_out(
     assert "cannot store some values of the field 'level'" in caplog.text
 
 
+@on_servers
 @pytest.mark.parametrize("settings", [{}, CREATES, {"auto.evolve": "true"}])
 def test_a_key_of_all_fields_does_not_grow_with_a_log_record(target: Target, settings: dict[str, str]) -> None:
     key = ', PRIMARY KEY ("timestamp", severity, message, file))'
@@ -197,16 +201,19 @@ def as_left_by_0_3(target: Target, *stored: dict[str, Any]) -> None:
     target.sql("DELETE FROM moldau_connect_offsets WHERE topic <> 't'")
 
 
+@on_servers
 @pytest.mark.slow
-@batches
 @pytest.mark.parametrize(
-    ("columns", "field"),
-    [
-        ("level varchar(9) DEFAULT 'info'", "level"),
-        ("level varchar(9) CHECK (level IN ('gold', 'silver'))", "level"),
-        ('"time" varchar(40), UNIQUE ("time")', "time"),
-        ("\"time\" timestamp(6) DEFAULT '2000-01-01 00:00:00'", "time"),
-    ],
+    ("columns", "field", "batch"),
+    prove_off_diagonal(
+        [
+            ("level varchar(9) DEFAULT 'info'", "level"),
+            ("level varchar(9) CHECK (level IN ('gold', 'silver'))", "level"),
+            ('"time" varchar(40), UNIQUE ("time")', "time"),
+            ("\"time\" timestamp(6) DEFAULT '2000-01-01 00:00:00'", "time"),
+        ],
+        [records, rows],
+    ),
 )
 def test_a_gained_field_stays_out_of_the_own_column_of_an_older_sink(
     target: Target, batch: Any, columns: str, field: str, caplog: pytest.LogCaptureFixture
@@ -223,6 +230,7 @@ def test_a_gained_field_stays_out_of_the_own_column_of_an_older_sink(
     assert f"a default or a constraint in place of the field '{field}'" in caplog.text
 
 
+@on_servers
 def test_an_older_sink_keeps_writing_what_it_has_written_to_a_column_with_a_default(target: Target) -> None:
     target.sql(
         with_columns(

@@ -20,9 +20,10 @@ from moldau.connect.sql.sink.debezium import DebeziumSqlSink
 from moldau.connect.testing import MemoryGroup
 from moldau.serialization.changes.snapshot_marks import SnapshotMark, SnapshotState
 from moldau.serialization.repeated_records import REPEATED_ROW, REPEATED_TABLE
-from tests.connect.sql.conftest import Target
+from tests.connect.sql.conftest import Target, on_servers
 from tests.connect.sql.sink.test_connector import MAKE, UPSERT, run
 from tests.connect.sql.sink.test_debezium import APPLY, event
+from tests.support.scale import seed_range
 
 FIELDS = {"id": Schema("int32"), "note": Schema("string", optional=True)}
 NOW_MS = 1_798_371_000_000
@@ -146,6 +147,7 @@ def test_a_key_may_be_longer_than_an_index_of_mysql(mariadb: Target, declared: s
     assert topics.apply(*(structs.replace(r, key=r.value["after"], key_schema=None) for r in records)) == [2]
 
 
+@on_servers
 def test_a_second_snapshot_replaces_an_unfinished_one(target: Target) -> None:
     first = snapshot(1, 2, 3)[:2]
     assert Topics(target).apply(*rows(1, 2, 3), *first, *snapshot(2, 4, number=2), batch=2) == [2, 4]
@@ -177,7 +179,7 @@ def history(chance: random.Random, partitions: int) -> tuple[list[list[SinkRecor
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", seed_range("partition_orders", test=2, prove=300))
 def test_the_copy_is_equal_in_whichever_order_partitions_are_read(sqlite: Target, seed: int) -> None:
     chance = random.Random(seed)
     logs, live = history(chance, 3)
@@ -246,7 +248,9 @@ def test_a_table_without_a_key_is_emptied_only_if_truncates_are_enabled(sqlite: 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("state", "count"), [("truncated", 0), ("read", 0), ("read", 2), ("last", 2)])
+@pytest.mark.parametrize(
+    ("state", "count"), [("truncated", 0), ("read", 0), pytest.param("read", 2, marks=pytest.mark.prove), ("last", 2)]
+)
 def test_a_sink_that_begins_after_the_start_of_a_snapshot_deletes_nothing(
     sqlite: Target, caplog: pytest.LogCaptureFixture, state: str, count: int
 ) -> None:
@@ -303,6 +307,7 @@ def test_a_table_with_other_writers_keeps_its_rows(
     assert "more than one" in caplog.text or "may also have rows of the topic u" in caplog.text
 
 
+@on_servers
 def test_the_statement_in_the_warning_forgets_a_former_writer(target: Target, caplog: pytest.LogCaptureFixture) -> None:
     topics = Topics(target)
     assert topics.apply(of_table("former", change("c", 7)), *snapshot(2)) == [2, 7]

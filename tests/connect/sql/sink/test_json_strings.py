@@ -11,7 +11,7 @@ from moldau.connect.records import SourceRecord
 from moldau.streams import App
 from moldau.streams.testing import TestDriver
 from tests.connect.converters.captured import decoded, write
-from tests.connect.sql.conftest import Target
+from tests.connect.sql.conftest import Target, on_servers
 
 SINK = {"connector.class": "JdbcSink", "topics": "t"}
 DOCS = ["123", 123, "true", "no JSON", "", '{"a": 1}', {"a": "1"}, ["ä"]]
@@ -27,6 +27,7 @@ def view_records(query: str, docs: list[Any], headers: dict[str, bytes]) -> list
     return [SourceRecord("t", row.value, row.key, headers=list(dict(row.headers).items())) for row in driver.read("v")]
 
 
+@on_servers
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("query", "inherited"),
@@ -52,6 +53,7 @@ def test_only_marked_strings_are_quoted_even_if_renamed(target: Target, settings
     assert target.sql("SELECT renamed || '', other || '' FROM docs") == [(marked, "1"), ("1", "1")]
 
 
+@on_servers
 @pytest.mark.slow
 @pytest.mark.parametrize(("column", "stored"), [("text", "123"), ("int", 123), (None, "123")])
 def test_a_marked_string_is_not_quoted_for_other_columns(target: Target, column: str | None, stored: Any) -> None:

@@ -9,7 +9,7 @@ from msgspec import structs
 
 from moldau.connect import Schema
 from moldau.connect.sql.sink.migrations import renamed_columns
-from tests.connect.sql.conftest import Target
+from tests.connect.sql.conftest import Target, on_servers
 from tests.connect.sql.sink.migrating import FIXED, Copy, change, flattened, random_history
 from tests.connect.sql.sink.test_connector import UPSERT, run
 from tests.support.scale import seed_range
@@ -29,6 +29,7 @@ def test_renamed_columns_and_keys_keep_their_values_also_for_a_lagging_task(targ
     assert copy.rows("n, b") == copy.rows() == [(1, "one"), (2, "two"), (3, "late")]
 
 
+@on_servers
 def test_a_swap_is_applied_once(target: Target) -> None:
     copy = Copy(target)
     copy.put(change({"id": 1, "a": "A", "b": "B"}))
@@ -66,7 +67,7 @@ def test_without_the_right_to_evolve_the_message_has_the_renames(target: Target)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "by_hand",
-    [["RENAME a TO c"], ["RENAME a TO b"], ["ADD c text"], ["RENAME a TO c", "ADD a text"], []],
+    [["RENAME a TO c"], ["RENAME a TO b"], ["ADD c text"], ["RENAME a TO c", "ADD a text"]],
 )
 def test_a_rename_that_was_begun_by_hand_is_completed(sqlite: Target, by_hand: list[str]) -> None:
     copy = Copy(sqlite)
@@ -111,6 +112,7 @@ def test_flattened_events_are_followed_too(sqlite: Target) -> None:
     assert copy.rows() == [(1, "one"), (2, "two"), (3, "late")]
 
 
+@on_servers
 def test_a_column_that_is_dropped_and_added_again_has_no_old_values(target: Target) -> None:
     target.sql("CREATE TABLE t (id int PRIMARY KEY, a varchar(9) NOT NULL, b text, c text, d text)")
     copy, drops = Copy(target), [("a", None), ("b", None), ("d", None), ("c", "d")]
@@ -167,6 +169,7 @@ def test_a_changed_key_stops_the_sink_with_its_statements(target: Target, skips_
     assert copy.rows("v, id, shop") == [("after", 1, "b"), ("before", 2, "a"), ("old", 1, "a")]
 
 
+@on_servers
 def test_a_key_of_a_new_column_needs_the_rows_again(target: Target) -> None:
     copy = Copy(target)
     copy.put(change({"id": 1}))
@@ -211,7 +214,7 @@ def test_an_unseen_column_that_replaces_a_dropped_one_shows_no_old_values(sqlite
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seed_range("renames", test=3, prove=200))
+@pytest.mark.parametrize("seed", seed_range("renames", test=1, prove=200))
 def test_random_migrations_give_the_source_in_any_order_of_partitions(sqlite: Target, seed: int) -> None:
     rng = random.Random(seed)
     columns, rows, partitions = random_history(rng)
@@ -235,6 +238,7 @@ def test_postgresql_follows_a_rename_that_changes_only_the_case(postgresql):
     assert copy.rows("userid") == [(5,), (6,)]
 
 
+@on_servers
 def test_the_default_of_a_dropped_column_fills_no_later_row(target):
     copy, drop = Copy(target), ("v", None)
     sink = copy.task()

@@ -22,7 +22,8 @@ from moldau.connect.runtime.worker_settings import WorkerSettings
 from tests.connect.sql.conftest import Target
 from tests.support.apps import s3_memory
 from tests.support.apps.connect_rig import QUICK, ConnectRig
-from tests.support.brokers.in_process import InProcessBroker
+from tests.support.brokers.in_process import InProcessBroker, UnsyncedFiles
+from tests.support.scale import only_in_prove, prove_after_first
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -39,7 +40,7 @@ class Node:
         self.directory = directory
         self._target = target
         self._settings = {"offsets.topic.num.partitions": "1", "transaction.state.log.num.partitions": "1"}
-        self.broker = InProcessBroker(directory / "data", self._settings)
+        self.broker = InProcessBroker(directory / "data", self._settings, files=UnsyncedFiles())
         self.broker.start()
         self._settings["listeners"] = f"PLAINTEXT://127.0.0.1:{self.broker.port}"
         self.connection = Connection.build(f"127.0.0.1:{self.broker.port}", "")
@@ -71,7 +72,7 @@ class Node:
         """Take a backup, and add these records to it. Both logs continue in one leader epoch, which hides a restore."""
         self.back_up()
         elsewhere = {**self._settings, "listeners": "PLAINTEXT://127.0.0.1:0"}
-        with InProcessBroker(self.directory / "backup", elsewhere) as broker:
+        with InProcessBroker(self.directory / "backup", elsewhere, files=UnsyncedFiles()) as broker:
             producer = Connection.build(f"127.0.0.1:{broker.port}", "").producer({})
             for number in numbers:
                 producer.produce("lines", b'{"n":%d}' % number, partition=0)
@@ -81,7 +82,7 @@ class Node:
 
     def restore(self, directory: str = "backup") -> None:
         self.broker.stop()
-        self.broker = InProcessBroker(self.directory / directory, self._settings)
+        self.broker = InProcessBroker(self.directory / directory, self._settings, files=UnsyncedFiles())
         self.broker.start()
         self.admin = Admin(self.connection)
 
@@ -124,7 +125,7 @@ def test_other_records_at_its_offsets_stop_a_sink_until_the_offsets_are_set(node
     assert node.rows() == [1, 2, 3, 4, 5, 101, 102, 103, 104]
 
 
-@pytest.mark.parametrize("changes", [None, [(FIRST, {"kafka_offset": 0})], [(FIRST, None)]])
+@pytest.mark.parametrize("changes", [None, [(FIRST, {"kafka_offset": 0})], *only_in_prove([(FIRST, None)])])
 def test_a_change_of_offsets_that_the_group_rejects_keeps_the_stored_offsets(
     node: Node, sqlite: Target, changes: list[offset_admin.ConnectorOffsetChange] | None
 ) -> None:
@@ -138,7 +139,7 @@ def test_a_change_of_offsets_that_the_group_rejects_keeps_the_stored_offsets(
         assert sqlite.sql(STORED_OFFSET) == [(2,)]
 
 
-@pytest.mark.parametrize("changes", [None, [(FIRST, None)]])
+@pytest.mark.parametrize("changes", prove_after_first([[(FIRST, None)], None]))
 def test_stored_offsets_are_reset_although_the_group_does_not_exist(
     node: Node, sqlite: Target, changes: list[offset_admin.ConnectorOffsetChange] | None
 ) -> None:
@@ -206,7 +207,9 @@ def test_a_sink_that_runs_through_a_restore_does_not_write_the_topic_again(node:
     assert node.rows() == [1, 2, 3, 4]
 
 
-def test_a_running_sink_stops_although_the_log_has_grown_past_its_offset(node: Node) -> None:
+def test_a_running_sink_stops_although_the_log_has_grown_past_its_offset(
+    node: Node, caplog: pytest.LogCaptureFixture
+) -> None:
     node.config["consumer.override.session.timeout.ms"] = "60000"
     with node.rig.worker() as worker:
         (task,) = worker.create(node.config).tasks
@@ -215,6 +218,8 @@ def test_a_running_sink_stops_although_the_log_has_grown_past_its_offset(node: N
         node.fork(101, 102, 103)
         node.produce(3, 4)
         wait_until(lambda: task.records == 4)
+        logged = [record for record in caplog.records if record.name == "moldau.connect"]
+        assert (task.restarts, logged) == (0, []), "the broker's restart in `fork` does not disturb it"
         node.restore()
         wait_until(lambda: isinstance(task.failure, SinkHistoryLost) or len(node.rows()) > 4)
     assert node.rows() == [1, 2, 3, 4]
@@ -255,19 +260,6 @@ def test_a_lagging_sink_does_not_mix_records_from_before_and_after_a_restore(
     assert node.rows() == [1, 2, 101, 102, 103]
 
 
-def test_a_restart_of_the_broker_does_not_disturb_a_sink(node: Node, caplog: pytest.LogCaptureFixture) -> None:
-    node.config["consumer.override.session.timeout.ms"] = "60000"
-    with node.rig.worker() as worker:
-        (task,) = worker.create(node.config).tasks
-        node.produce(1, 2)
-        wait_until(lambda: task.records == 2)
-        node.restore("data")
-        node.produce(3)
-        wait_until(lambda: task.records == 3)
-    assert (node.rows(), task.restarts) == ([1, 2, 3], 0)
-    assert not [record for record in caplog.records if record.name == "moldau.connect"]
-
-
 def test_transactions_dropped_records_and_retention_do_not_stop_a_sink(node: Node, sqlite: Target) -> None:
     node.config |= {
         "transforms": "drop",
@@ -295,6 +287,7 @@ def test_transactions_dropped_records_and_retention_do_not_stop_a_sink(node: Nod
     assert node.rows() == [1, 3, 4]
 
 
+@pytest.mark.prove
 def test_an_s3_sink_stops_too_until_its_offsets_are_set(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(s3_memory.MemoryS3Sink, "store", store := MemoryStore())
     sink = {"name": "c", "connector.class": "tests.support.apps.s3_memory:MemoryS3Sink", "topics": "lines"}

@@ -12,7 +12,7 @@ from moldau.connect.records import TopicPartition
 from moldau.connect.runtime.config import validate_config
 from moldau.connect.runtime.sink.sink_conversion import SinkConversion
 from moldau.connect.runtime.worker_settings import WorkerSettings
-from tests.connect.sql.conftest import Target
+from tests.connect.sql.conftest import Target, on_servers
 
 UPSERT = {"insert.mode": "upsert", "pk.mode": "record_key", "pk.fields": "id"}
 RETRACT = [("moldau.retraction", b"true")]
@@ -23,6 +23,7 @@ CHANGES = [
 ]
 
 
+@on_servers
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("settings", "rows", "skipped"),

@@ -75,7 +75,7 @@ def test_the_postgresql_table_is_the_same_for_any_batching(
 @pytest.mark.parametrize("kind", ["not null", "unique"])
 def test_the_sqlite_table_is_the_same_for_any_batching(sqlite: Target, kind: str) -> None:
     sqlite.sql(TABLES[kind])
-    for seed in seed_range("sql_batchings", test=2, prove=200):
+    for seed in seed_range("sql_batchings", test=1, prove=200):
         _check(sqlite, kind, seed)
 
 

@@ -19,7 +19,8 @@ from moldau.connect.sql.postgresql.dialect import PostgreSQL
 from moldau.connect.sql.sink.connector import SqlSink
 from moldau.connect.sql.source.connector import SqlSource
 from moldau.connect.testing import MemoryGroup, MemoryTopics, SourceContract
-from tests.connect.sql.conftest import Target
+from tests.connect.matrices import prove_off_diagonal
+from tests.connect.sql.conftest import Target, on_servers
 from tests.support.scale import only_in_prove
 
 SETTINGS = {"topic.prefix": "", "poll.interval.ms": "0"}
@@ -82,15 +83,18 @@ def test_timestamp_mode_reads_new_and_changed_rows_once(target: Target) -> None:
     assert read() == []
 
 
+@on_servers
 @pytest.mark.slow
-@pytest.mark.parametrize("rows", ["1", "2", "100"])
 @pytest.mark.parametrize(
-    "more",
-    [
-        {"mode": "incrementing", "incrementing.column.name": "n"},
-        {"mode": "timestamp", "timestamp.column.name": "at"},
-        {"mode": "timestamp+incrementing", "incrementing.column.name": "n", "timestamp.column.name": "at"},
-    ],
+    ("more", "rows"),
+    prove_off_diagonal(
+        [
+            {"mode": "incrementing", "incrementing.column.name": "n"},
+            {"mode": "timestamp", "timestamp.column.name": "at"},
+            {"mode": "timestamp+incrementing", "incrementing.column.name": "n", "timestamp.column.name": "at"},
+        ],
+        ["1", "2", "100"],
+    ),
 )
 def test_rows_without_a_number_or_time_hide_no_others(target: Target, more: dict[str, str], rows: str) -> None:
     target.sql("CREATE TABLE t (n bigint, name text, at timestamp)")
@@ -103,6 +107,7 @@ def test_rows_without_a_number_or_time_hide_no_others(target: Target, more: dict
     assert found == ["one", "two"]
 
 
+@on_servers
 @pytest.mark.slow
 @pytest.mark.parametrize("indexed", [True, False])
 @pytest.mark.parametrize(
@@ -361,6 +366,7 @@ def test_a_missing_sqlite_database_is_not_created(tmp_path: Path) -> None:
     assert not list(tmp_path.iterdir())
 
 
+@on_servers
 @pytest.mark.parametrize(
     "more",
     [

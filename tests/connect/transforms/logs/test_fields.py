@@ -28,6 +28,7 @@ from moldau.core.base.backoff import Backoff
 from tests.support.apps.connect_rig import ConnectRig
 from tests.support.apps.log_transforms import as_batch, chain_of, one_by_one, settings_of
 from tests.support.apps.transform_functions import Remembering
+from tests.support.scale import amount
 
 VALUE = {"n": 503, "k": {"pod": "p", "labels": {"a": "1", "b": "2"}}, "x.y": 1, "l": [{"s": 1, "t": 2}]}
 
@@ -128,14 +129,14 @@ def test_json_that_a_source_wrote_is_redacted() -> None:
 
 
 def test_steps_on_the_columns_of_json_equal_those_on_records() -> None:
-    random, on_columns = Random(5), 0
+    random, on_columns, rounds = Random(5), 0, amount("column_rounds", test=60, prove=9000)
     steps = {
         "mask": {"type": "MaskField$Value", "fields": "a"},
         "trim": {"type": "ReplaceField$Value", "exclude": "c", "renames": "b:a,d:x"},
         "add": {"type": "InsertField$Value", "static.field": "b", "static.value": "é", "topic.field": "t"},
         "redact": {"type": "Redact"},
     }
-    for _ in range(150):
+    for _ in range(rounds):
         chosen = random.sample(list(steps), 3)
         settings = {f"transforms.{step}.{name}": text for step in chosen for name, text in steps[step].items()}
         chain = Chain(build_steps({"transforms": ",".join(chosen), **settings}))
@@ -146,4 +147,4 @@ def test_steps_on_the_columns_of_json_equal_those_on_records() -> None:
         assert rest is None
         assert list(map(encode, records.values)) == list(map(encode, one_by_one(chain, values)))
         on_columns += isinstance(records.values, JsonValues)
-    assert on_columns > 20
+    assert on_columns > rounds // 8

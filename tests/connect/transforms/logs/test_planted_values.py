@@ -174,10 +174,10 @@ def word(random: Random) -> str:
 
 
 def sources_and_formats() -> Iterator[Any]:
-    """Yield every format from a file, and two from each other source. The other pairs are for `make prove`."""
+    """Yield every format from a file, and one from each other source. The other pairs are for `make prove`."""
     for row, source in enumerate(SOURCES):
         for column, format_name in enumerate(FORMATS):
-            is_representative = source is from_file or (column - 2 * row) % len(FORMATS) < 2
+            is_representative = source is from_file or (column - 2 * row) % len(FORMATS) == 0
             yield pytest.param(source, format_name, marks=() if is_representative else pytest.mark.prove)
 
 
@@ -220,7 +220,7 @@ def test_the_shortcuts_miss_no_copy_in_batches_that_have_few() -> None:
     def text() -> str:
         return " ".join(random.choices(rare if random.random() < 0.2 else texts, k=random.choice([1, 1, 2])))
 
-    rounds = amount("shortcut_rounds", test=100, prove=3000)
+    rounds = amount("shortcut_rounds", test=50, prove=3000)
     for _ in range(rounds):
         chosen = random.sample(steps, random.randint(1, 3))
         values = [

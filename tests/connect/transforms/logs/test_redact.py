@@ -284,7 +284,7 @@ def test_the_prefilter_misses_nothing(name: str, monkeypatch: pytest.MonkeyPatch
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("size", [15_000, pytest.param(60_000, marks=pytest.mark.prove)])
+@pytest.mark.parametrize("size", [8000, pytest.param(60_000, marks=pytest.mark.prove)])
 def test_long_and_malformed_values_end_in_linear_time(size: int) -> None:
     """Linear work needs hundredths of a CPU second for such a value, and quadratic work several seconds."""
     chain = chain_of("Redact", {"patterns": ",".join(BUILT_IN)})

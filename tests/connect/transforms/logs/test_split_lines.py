@@ -19,10 +19,10 @@ from moldau.connect.runtime.tasks import WorkerTask
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.connect.transforms import Record
 from moldau.core.base.backoff import Backoff
+from tests.connect.matrices import prove_off_diagonal
 from tests.support.apps.listener_rig import PATIENCE_S, connect
 from tests.support.apps.log_transforms import batches_of, chain_of, one_by_one, settings_of
 from tests.support.brokers.ports import free_port
-from tests.support.scale import slow_after_first
 
 MOST = 8192
 STEPS = [
@@ -64,8 +64,7 @@ def written(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("kind", "own"), STEPS)
-@pytest.mark.parametrize("parser", ["json", "logfmt", "csv"])
+@pytest.mark.parametrize(("kind", "own", "parser"), prove_off_diagonal(STEPS, ["json", "logfmt", "csv"]))
 def test_a_source_removes_a_value_before_it_splits(parser: str, kind: str, own: dict[str, str], tmp_path: Path) -> None:
     random = Random(parser)
     sizes = [(2, 4000, 2), (2000, 3, 2000), (1500, 3000, 0)]
@@ -143,8 +142,7 @@ def test_a_listener_removes_a_value_before_it_splits() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("kind", "own"), STEPS)
-@pytest.mark.parametrize("parser", slow_after_first(["json", "logfmt"]))
+@pytest.mark.parametrize(("kind", "own", "parser"), prove_off_diagonal(STEPS, ["json", "logfmt"]))
 def test_a_value_is_followed_through_the_pieces_of_a_topic(parser: str, kind: str, own: Any, tmp_path: Path) -> None:
     random = Random(parser)
     # The cut in the middle moves through the name, the sign and the value.
@@ -199,8 +197,7 @@ KINDS = {"text": {"parser": "auto"}, "cri": {"parser": "auto", "container.format
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("kind", KINDS)
-@pytest.mark.parametrize("words", [300_000, 600_000])
+@pytest.mark.parametrize(("kind", "words"), prove_off_diagonal(KINDS, [300_000, 600_000]))
 @pytest.mark.parametrize("condition", ["severity >= 'error'", "matches(message, 'ERROR|short')"])
 def test_a_filter_keeps_or_drops_a_long_line_whole(kind: str, words: int, condition: str, tmp_path: Path) -> None:
     (tmp_path / "a").write_text(long_lines(kind, words).replace("ERROR x", "ERROR ERROR x"))
