@@ -219,7 +219,7 @@ class Noted(msgspec.Struct, frozen=True, tag="noted"):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("tenant", ["", "red"])
+@pytest.mark.parametrize("tenant", ["", pytest.param("red", marks=pytest.mark.prove)])
 def test_the_event_store_role_suffices_for_all_store_features(
     site: Site, tmp_path: Path, tenant: str, caplog: pytest.LogCaptureFixture
 ) -> None:

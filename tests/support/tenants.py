@@ -131,10 +131,11 @@ def tenant_broker(
     *,
     clock: Clock | None = None,
     plain: bool = False,
+    later: Sequence[str] = (),
 ) -> Iterator[Site]:
-    """One broker in this process."""
+    """Run one broker in this process. `plain` also applies to the tenants `later`, which the caller creates."""
     listeners = {"listeners": "SASL_PLAINTEXT://127.0.0.1:0"}
-    plain_users = [ROOT, *(f"{name}/admin" for name in names if plain)]
+    plain_users = [ROOT, *(f"{name}/admin" for name in (*names, *later) if plain)]
     defaults = {**listeners, **SETTINGS, PLAIN_USERS_KEY: _plain_module(plain_users)}
     with InProcessBroker(directory, {**defaults, **(settings or {})}, clock=clock) as broker:
         yield _with_tenants(Site(broker, [broker.port], plain_users), names)

@@ -11,6 +11,7 @@ from contextlib import closing, contextmanager
 from dataclasses import replace
 from pathlib import Path
 from threading import Thread
+from typing import NamedTuple
 
 import pytest
 from confluent_kafka import KafkaException
@@ -33,6 +34,7 @@ from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
 from tests.support.apps.accounts import ACCOUNTS, EVENTS, Account, Deposit, Deposited, Opened
 from tests.support.apps.connect_cluster import ConnectApi, committed_values
+from tests.support.scale import only_in_prove, prove_after_first
 from tests.support.tenants import PASSWORD, Site, tenant_broker
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import delete_records
@@ -54,20 +56,35 @@ CLUSTER = {
 }
 
 
+class Tenant(NamedTuple):
+    site: Site
+    name: str
+
+    def connection(self, user: str = "admin") -> Connection:
+        return self.site.connection(f"{self.name}/{user}")
+
+    def limit(self, settings: Mapping[str, str]) -> None:
+        tenants.alter_tenant(self.site.root, self.name, settings)
+
+
+@pytest.fixture(scope="module")
+def unused_tenants(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Iterator[Tenant]]:
+    names = [f"red{number}" for number in range(100)]
+    with tenant_broker(tmp_path_factory.mktemp("data"), SETTINGS, [], plain=True, later=names) as site:
+        yield (Tenant(site, name) for name in names)
+
+
 @pytest.fixture
-def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
+def tenant(unused_tenants: Iterator[Tenant], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Tenant:
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
-    with tenant_broker(tmp_path / "data", SETTINGS, ["red"], plain=True) as running:
-        yield running
+    tenant = next(unused_tenants)
+    tenant.site.add_tenant(tenant.name)
+    return tenant
 
 
 @pytest.fixture
-def red(site: Site) -> Connection:
-    return site.connection("red/admin")
-
-
-def limit(site: Site, settings: Mapping[str, str]) -> None:
-    tenants.alter_tenant(site.root, "red", settings)
+def red(tenant: Tenant) -> Connection:
+    return tenant.connection()
 
 
 def write(connection: Connection, topic: str, value: bytes) -> None:
@@ -98,8 +115,8 @@ def running(connection: Connection, program: Callable[..., StreamWorker] = count
         thread.join()
 
 
-def test_a_stream_program_runs_within_bounds_and_stops_if_they_cost_it_records(site: Site, red: Connection) -> None:
-    limit(site, BOUNDS)
+def test_a_stream_program_runs_within_bounds_and_stops_if_they_cost_it_records(tenant: Tenant, red: Connection) -> None:
+    tenant.limit(BOUNDS)
     write(red, "words", b"nut")
     counting(red).run()
     assert [json.loads(row)["n"] for row in committed_values(red, "counts")] == [1]
@@ -134,9 +151,9 @@ def copying(connection: Connection, stopping: ShutdownFlag | None = None, *, rou
     return StreamWorker(app.plan(), connection, stopping or ShutdownFlag(), once=stopping is None)
 
 
-@pytest.mark.parametrize("routes", [False, True])
-def test_batches_stay_within_a_bound_on_their_size(site: Site, red: Connection, routes: bool) -> None:
-    limit(site, {"topic.max.max.message.bytes": "32768"})
+@pytest.mark.parametrize("routes", [True, *only_in_prove(False)])
+def test_batches_stay_within_a_bound_on_their_size(tenant: Tenant, red: Connection, routes: bool) -> None:
+    tenant.limit({"topic.max.max.message.bytes": "32768"})
     Admin(red).create_topic("copies", 1, 1, {})
     produce(red, "words", noise(3000))
     worker = copying(red, routes=routes)
@@ -144,25 +161,25 @@ def test_batches_stay_within_a_bound_on_their_size(site: Site, red: Connection, 
     assert committed_values(red, "copies") == sorted(noise(3000))
 
 
-def test_a_record_above_a_bound_on_the_size_names_the_bound(site: Site, red: Connection) -> None:
-    limit(site, {"topic.max.max.message.bytes": "2000"})
+def test_a_record_above_a_bound_on_the_size_names_the_bound(tenant: Tenant, red: Connection) -> None:
+    tenant.limit({"topic.max.max.message.bytes": "2000"})
     with pytest.raises(KafkaException) as rejected:
         produce(red, "words", [b"x" * 3000])
     assert "limited by topic.max.max.message.bytes=2000" in limit_note(red, rejected.value.args[0].str())
 
 
-@pytest.mark.parametrize(("setting", "value"), [("max.partitions", "1"), ("max.storage.bytes", "0")])
+@pytest.mark.parametrize(("setting", "value"), prove_after_first([("max.partitions", "1"), ("max.storage.bytes", "0")]))
 def test_a_stream_program_with_a_backlog_names_the_limit_on_its_output(
-    site: Site, red: Connection, setting: str, value: str
+    tenant: Tenant, red: Connection, setting: str, value: str
 ) -> None:
     produce(red, "words", noise(20_000))
-    limit(site, {setting: value})
+    tenant.limit({setting: value})
     with running(red.with_settings({"transaction.timeout.ms": "3000"}), copying) as worker:
         wait_until(lambda: f"limited by {setting}={value}" in str(worker.retried_error), "it is named")
 
 
-def test_the_key_for_queries_does_not_expire_under_a_bound(site: Site, red: Connection) -> None:
-    limit(site, BOUNDS)
+def test_the_key_for_queries_does_not_expire_under_a_bound(tenant: Tenant, red: Connection) -> None:
+    tenant.limit(BOUNDS)
     assert QueryKey(red, "app").is_valid(QueryKey(red, "app").sign("member", "/"), "member", "/")
     assert config_of(red, "app-query-key", "cleanup.policy") == "compact"
 
@@ -174,21 +191,21 @@ def test_a_key_for_queries_in_an_uncompacted_topic_stays_valid(red: Connection) 
 
 
 @pytest.mark.parametrize("setting", ["max.storage.bytes", "max.groups", "max.producer.ids"])
-def test_a_stream_program_names_its_limit(site: Site, red: Connection, setting: str) -> None:
+def test_a_stream_program_names_its_limit(tenant: Tenant, red: Connection, setting: str) -> None:
     write(red, "words", b"nut")
-    limit(site, {setting: "0"})
+    tenant.limit({setting: "0"})
     with running(red) as worker:
         wait_until(lambda: f"limited by {setting}=0" in str(worker.retried_error), "it is named")
 
 
-def copy_a_line_then_limit(site: Site, worker: ConnectApi, folder: Path, setting: str) -> object:
+def copy_a_line_then_limit(tenant: Tenant, worker: ConnectApi, folder: Path, setting: str) -> object:
     """Run a source within the bounds, set a limit to 0, and return the response to the creation of a sink."""
-    red, lines = site.connection("red/admin"), folder / "in.log"
+    red, lines = tenant.connection(), folder / "in.log"
     lines.write_text("one\n")
     assert worker.put(file_source(lines, "lines")) == 201
     admin = Admin(red)
     wait_until(lambda: admin.has_topic("lines") and bool(committed_values(red, "lines")), "it is copied")
-    limit(site, {setting: "0"})
+    tenant.limit({setting: "0"})
     lines.write_text("one\ntwo\n")
     sink = {"connector.class": "FileStreamSink", "topics": "lines", "file": str(folder / "out")}
     return worker("PUT", "/connectors/out/config", sink)
@@ -196,36 +213,40 @@ def copy_a_line_then_limit(site: Site, worker: ConnectApi, folder: Path, setting
 
 @pytest.mark.parametrize(("setting", "connector"), [("max.storage.bytes", "logs"), ("max.groups", "out")])
 def test_connectors_run_within_bounds_and_name_their_limit(
-    site: Site, tmp_path: Path, setting: str, connector: str
+    tenant: Tenant, tmp_path: Path, setting: str, connector: str
 ) -> None:
-    limit(site, BOUNDS)
-    with local_worker(site, "red", {}) as worker:
-        copy_a_line_then_limit(site, worker, tmp_path, setting)
+    tenant.limit(BOUNDS)
+    with local_worker(tenant.site, tenant.name, {}) as worker:
+        copy_a_line_then_limit(tenant, worker, tmp_path, setting)
         wait_until(lambda: "FAILED" in worker.states(connector), "it fails")
         assert f"limited by {setting}=0" in str(worker("GET", f"/connectors/{connector}/status"))
 
 
-def test_a_worker_of_a_cluster_names_the_limit_that_rejects_a_new_connector(site: Site, tmp_path: Path) -> None:
-    limit(site, BOUNDS)
-    with worker_of(site, "red", tmp_path, CLUSTER) as worker:
+def test_a_worker_of_a_cluster_names_the_limits_on_its_group_and_a_new_connector(
+    tenant: Tenant, tmp_path: Path
+) -> None:
+    tenant.limit(BOUNDS | {"max.groups": "0"})
+    with worker_of(tenant.site, tenant.name, tmp_path, CLUSTER) as worker:
+        wait_until(lambda: "limited by max.groups=0" in worker.log.read_text(), "it is named")
+        tenant.limit({"max.groups": "10"})
         worker.await_ready()
         assert "limited by max.storage.bytes=0" in str(
-            copy_a_line_then_limit(site, worker, tmp_path, "max.storage.bytes")
+            copy_a_line_then_limit(tenant, worker, tmp_path, "max.storage.bytes")
         )
 
 
-def test_an_offsets_topic_beyond_the_limit_names_its_setting(site: Site, red: Connection) -> None:
-    limit(site, {"max.partitions": "10"})
+def test_an_offsets_topic_beyond_the_limit_names_its_setting(tenant: Tenant, red: Connection) -> None:
+    tenant.limit({"max.partitions": "10"})
     with pytest.raises(KafkaException, match=r"topic offsets .*offset.storage.partitions=25.*max.partitions=10"):
         ensure_offsets_topic(Admin(red), "offsets", 25, -1)
 
 
-def test_the_event_store_shortens_only_the_retention_of_snapshots(site: Site, red: Connection) -> None:
+def test_the_event_store_shortens_only_the_retention_of_snapshots(tenant: Tenant, red: Connection) -> None:
     accounts = replace(ACCOUNTS, snapshots=Snapshots("accounts", Account, every=1, timeout=60))
 
     async def use(topic: str) -> None:
         async with Store(topic, events=EVENTS, settings=red.settings, partitions=1) as store:
-            limit(site, BOUNDS)
+            tenant.limit(BOUNDS)
             await store.append("a", [Opened("ann")], expected=0)
             await store.handle(accounts, "a", Deposit(5))
             assert await store.load(accounts, "a") == (Account("ann", 5), 2)
@@ -237,8 +258,8 @@ def test_the_event_store_shortens_only_the_retention_of_snapshots(site: Site, re
         asyncio.run(use("later"))
 
 
-def test_a_subscription_names_the_limit_on_groups(site: Site, red: Connection) -> None:
-    limit(site, {"max.groups": "0"})
+def test_a_subscription_names_the_limit_on_groups(tenant: Tenant, red: Connection) -> None:
+    tenant.limit({"max.groups": "0"})
     emails = Subscription("emails", start="beginning")
 
     @emails.on(Deposited)
@@ -253,39 +274,33 @@ def test_a_subscription_names_the_limit_on_groups(site: Site, red: Connection) -
         asyncio.run(subscribe())
 
 
-def test_a_tenants_registry_runs_within_bounds_and_names_its_limit(site: Site, red: Connection) -> None:
-    limit(site, BOUNDS)
+def test_a_tenants_registry_runs_within_bounds_and_names_its_limit(tenant: Tenant, red: Connection) -> None:
+    tenant.limit(BOUNDS)
     with closing(RegistryServer(red, RegistrySettings(port=0))) as registry:
         registry.start()
         wait_until(lambda: registry.leadership.leads, "it leads")
-        with RegistryClient(registry.url, user="red/admin", password=PASSWORD, timeout_s=60) as client:
+        with RegistryClient(registry.url, user=f"{tenant.name}/admin", password=PASSWORD, timeout_s=60) as client:
             client.register("first", '"int"')
-            limit(site, {"max.storage.bytes": "0"})
+            tenant.limit({"max.storage.bytes": "0"})
             with pytest.raises(RegistryRejected, match=r"limited by max\.storage\.bytes=0"):
                 client.register("second", '"long"')
 
 
-def test_the_console_names_the_limit_on_storage(site: Site, red: Connection) -> None:
+def test_the_console_names_the_limit_on_storage(tenant: Tenant, red: Connection) -> None:
     write(red, "words", b"nut")
-    limit(site, {"max.storage.bytes": "1"})
+    tenant.limit({"max.storage.bytes": "1"})
     with pytest.raises(KafkaException, match=r"limited by max\.storage\.bytes=1"):
         write(red, "words", b"bolt")
 
 
-def test_only_limits_that_are_reached_are_named(site: Site, red: Connection) -> None:
-    limit(site, {"max.storage.bytes": "1000000", "max.groups": "0", "max.partitions": "0"})
+def test_only_limits_that_are_reached_are_named(tenant: Tenant, red: Connection) -> None:
+    tenant.limit({"max.storage.bytes": "1000000", "max.groups": "0", "max.partitions": "0"})
     assert "storage" not in limit_note(red, "Broker: Policy violation")
     assert "max.partitions=0" in limit_note(red, "Broker: Unknown topic or partition")
     assert limit_note(red, "Broker: Message size too large") == ""
-    assert limit_note(site.root, "Broker: Policy violation") == ""
+    assert limit_note(tenant.site.root, "Broker: Policy violation") == ""
 
 
-def test_a_user_who_may_not_see_the_usage_gets_the_possible_limits(site: Site) -> None:
-    site.add_user("red/app")
-    assert "may have reached its max.storage.bytes or" in limit_note(site.connection("red/app"), "POLICY_VIOLATION")
-
-
-def test_a_worker_of_a_cluster_says_why_it_cannot_join_its_group(site: Site, tmp_path: Path) -> None:
-    limit(site, {"max.groups": "0"})
-    with worker_of(site, "red", tmp_path, CLUSTER) as worker:
-        wait_until(lambda: "limited by max.groups=0" in worker.log.read_text(), "it is named")
+def test_a_user_who_may_not_see_the_usage_gets_the_possible_limits(tenant: Tenant) -> None:
+    tenant.site.add_user(f"{tenant.name}/app")
+    assert "may have reached its max.storage.bytes or" in limit_note(tenant.connection("app"), "POLICY_VIOLATION")

@@ -65,10 +65,6 @@ def test_a_new_field_needs_a_value() -> None:
         build(NewRequest, 0, {"topicName": "orders"})
 
 
-def test_a_super_user_sees_stored_names(world: World) -> None:
-    world.root.do("Metadata", 12, topics=None, shows=["crimson.orders", "cobalt.orders", "cobalt.sapphire", "ivory"])
-
-
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("thorough", DEPTHS)
 @pytest.mark.parametrize("start", [tenant_broker, *only_in_prove(tenant_cluster)])
@@ -76,9 +72,13 @@ def test_tenants_are_isolated_in_every_api_and_version(
     start: Start, tmp_path: Path, result: Result, *, thorough: bool
 ) -> None:
     with populated(tmp_path, start) as world:
+        stored_names = ["crimson.orders", "cobalt.orders", "cobalt.sapphire", "ivory"]
+        world.root.do("Metadata", 12, topics=None, shows=stored_names)
         apis = world.served
         if start is tenant_cluster and not thorough:  # every change is a round of the quorum
             apis = {api: versions[-1:] for api, versions in apis.items()}
+        elif not thorough:  # the oldest and the newest version
+            apis = {api: versions[:: max(1, len(versions) - 1)] for api, versions in apis.items()}
         world.sweep(apis, thorough=thorough)
         result(
             apis=len(apis), versions=sum(map(len, apis.values())), requests=sum(each.requests for each in world.clients)
@@ -157,6 +157,7 @@ def test_a_change_to_another_tenant_is_found(world: World, plant: Callable[..., 
         world.first.do("Produce", 13, topic_id=topic_id, transactional_id=None, acks=-1, records=batches.build([b"x"]))
 
 
+@pytest.mark.prove
 def test_a_cache_key_without_the_tenant_is_found(world: World, plant: Callable[..., None]) -> None:
     get, put = ResponseCache.get, ResponseCache.put
     plant(ResponseCache, "get", lambda cache, image, authorizer, key: get(cache, image, authorizer, key[2:]))

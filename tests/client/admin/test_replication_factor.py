@@ -17,7 +17,9 @@ from tests.support.waiting import wait_until
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize(("brokers", "default", "expected"), [(2, 1, 2), (3, 1, 3), (4, 4, 4)])
+@pytest.mark.parametrize(
+    ("brokers", "default", "expected"), [(2, 1, 2), pytest.param(3, 1, 3, marks=pytest.mark.prove), (4, 4, 4)]
+)
 def test_our_topics_get_a_replication_factor_that_fits_the_cluster(
     tmp_path: Path, brokers: int, default: int, expected: int
 ) -> None:

@@ -2,13 +2,15 @@
 
 import subprocess
 import sys
+from itertools import count
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from confluent_kafka import KafkaException, TopicPartition
 
 from moldau.client.admin.admin_client import Admin
-from moldau.client.errors import NotFound
+from moldau.client.errors import NotFound, Unreachable
 from moldau.client.groups import coordinator_client, group_admin
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.consumer_group_heartbeat import (
@@ -89,7 +91,17 @@ def test_another_error_is_not_taken_for_missing_offsets(shared_connection, monke
         Admin(shared_connection).committed("fetching")
 
 
-@pytest.mark.slow
+def test_a_coordinator_that_does_not_respond_causes_a_timeout(shared_connection, monkeypatch):
+    def unreachable(*_):
+        raise Unreachable("no response")
+
+    monkeypatch.setattr(coordinator_client, "coordinator_of", unreachable)
+    monkeypatch.setattr(coordinator_client, "time", Mock(monotonic=count(step=3600).__next__))
+    with pytest.raises(KafkaException, match=r"_TIMED_OUT.*no response"):
+        Admin(shared_connection).delete_group("stalled")
+
+
+@pytest.mark.prove
 def test_a_response_after_the_timeout_does_not_crash_the_process(tmp_path):
     command = [sys.executable, "-c", STALLED_BROKER, str(tmp_path)]
     done = subprocess.run(command, cwd=Path(__file__).parents[3], capture_output=True, text=True, check=False)

@@ -22,6 +22,7 @@ from moldau.console.records import masking
 from moldau.console.site import ConsoleOptions
 from moldau.eventstore import Store
 from moldau.streams.runtime.status import _table
+from tests.client.pipeline.local_program import running_here
 from tests.support.apps.accounts import EVENTS, Deposited
 from tests.support.apps.shop_processes import HOSTILE, START_MS, ShopProcess, fill_shop
 from tests.support.console.asgi_client import Answer, Web
@@ -65,7 +66,7 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
         found = Shop(team, sales, deposits)
         sys.modules.pop("tests.support.apps.shop", None)  # the command rejects a store that was opened before
         assert run(deposits.arguments) == Exit.ERROR
-        with sales.running(), Web({"here": team.admin}, found.options()) as web:
+        with running_here(sales), Web({"here": team.admin}, found.options()) as web:
             log_in(web, "alice", "secret")
             wait_until(lambda: HOSTILE in web.get(BY_CITY).text and "ann@" in web.get(BY_CUSTOMER).text, "the rows")
             wait_until(lambda: "unmatched" in web.get("/programs/show?program=sales").text, "the join")

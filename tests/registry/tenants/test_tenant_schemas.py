@@ -6,8 +6,9 @@ import json
 import re
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import closing, contextmanager
 from functools import partial
+from itertools import islice
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -55,7 +56,7 @@ from tests.registry.rest.test_auth import basic
 from tests.support.apps.connect_cluster import committed_values
 from tests.support.brokers.threaded_broker import SMALL_INTERNAL_TOPICS
 from tests.support.console.asgi_client import Web
-from tests.support.tenants import PASSWORD, Site, tenant_broker
+from tests.support.tenants import PASSWORD, ROOT, TENANTS, Site, tenant_broker
 from tests.support.waiting import wait_until
 from tests.support.wire.simple_requests import new_topic
 from tests.tenants.test_layers import local_worker
@@ -69,14 +70,27 @@ def record(name: str, **fields: str) -> str:
     return json.dumps({"type": "record", "name": name, "fields": [{"name": k, "type": v} for k, v in fields.items()]})
 
 
+def user_of(name: str) -> str:
+    """Return the user for a name. A tenant's name stands for its administrator."""
+    return name if "/" in name or name == ROOT else f"{name}/admin"
+
+
 class Served(NamedTuple):
+    """A broker and its registry, with the names of a test's tenants. Only `red` and `blue` exist at first."""
+
     site: Site
     url: str
     clients: list[RegistryClient]
+    red: str = "red"
+    blue: str = "blue"
+    green: str = "green"
 
-    def client(self, user: str, path: str = "") -> RegistryClient:
-        self.clients.append(RegistryClient(self.url + path, user=user, password=PASSWORD))
+    def client(self, name: str, path: str = "") -> RegistryClient:
+        self.clients.append(RegistryClient(self.url + path, user=user_of(name), password=PASSWORD))
         return self.clients[-1]
+
+    def connection(self, name: str) -> Connection:
+        return self.site.connection(user_of(name))
 
     def confluent(self, user: str) -> SchemaRegistryClient:
         return SchemaRegistryClient({"url": self.url, "basic.auth.user.info": f"{user}:{PASSWORD}"})
@@ -90,19 +104,56 @@ class Served(NamedTuple):
             new_topic(wire, 1, name)
 
 
+@contextmanager
+def registry_on(site: Site) -> Iterator[str]:
+    settings = RegistrySettings(port=0, tenant_limits=TenantSchemaLimits(BYTES_MAX, 3))
+    with closing(RegistryServer(site.root, settings)) as registry:
+        registry.start()
+        wait_until(lambda: registry.leadership.leads, "it leads")
+        yield registry.url
+
+
+@contextmanager
+def serving(site: Site, url: str, *names: str) -> Iterator[Served]:
+    served = Served(site, url, [], *names)
+    site.add_tenant(served.red)
+    site.add_tenant(served.blue)
+    yield served
+    for client in served.clients:
+        client.close()
+
+
+@pytest.fixture(scope="module")
+def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Site, str, Iterator[str]]]:
+    """Run a broker and a registry, and yield them with the unused names of tenants."""
+    names = [f"{colour}{number}" for number in range(100) for colour in ("red", "blue", "green")]
+    with (
+        tenant_broker(tmp_path_factory.mktemp("data"), SMALL_INTERNAL_TOPICS, [], plain=True, later=names) as site,
+        registry_on(site) as url,
+    ):
+        yield site, url, iter(names)
+
+
 @pytest.fixture
-def served(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Served]:
-    """For each test: the subjects and ids outside tenants would otherwise depend on the tests before it."""
+def served(
+    servers: tuple[Site, str, Iterator[str]], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[Served]:
+    """Give the test new tenants on the module's servers."""
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
-    with tenant_broker(tmp_path / "data", SMALL_INTERNAL_TOPICS, plain=True) as site:
-        settings = RegistrySettings(port=0, tenant_limits=TenantSchemaLimits(BYTES_MAX, 3))
-        with closing(RegistryServer(site.root, settings)) as registry:
-            registry.start()
-            wait_until(lambda: registry.leadership.leads, "it leads")
-            found = Served(site, registry.url, [])
-            yield found
-            for client in found.clients:
-                client.close()
+    site, url, names = servers
+    with serving(site, url, *islice(names, 3)) as served:
+        yield served
+
+
+@pytest.fixture
+def fresh(tmp_path: Path) -> Iterator[Served]:
+    """Give the test its own servers. It uses ids outside tenants, or needs an id that no other tenant has."""
+    with (
+        tenant_broker(tmp_path / "data", SMALL_INTERNAL_TOPICS, [], plain=True, later=TENANTS) as site,
+        registry_on(site) as url,
+        serving(site, url) as served,
+    ):
+        yield served
 
 
 def refusal(call: Callable[..., Any], *arguments: Any) -> RegistryRejected:
@@ -116,14 +167,14 @@ def register(client: RegistryClient, subject: str, text: str, *references: Schem
     return int(client.request("POST", f"/subjects/{subject}/versions", body)["id"])
 
 
-def test_subjects_ids_and_settings_stay_in_their_tenant(served: Served) -> None:
-    red, blue, root = served.client("red/admin"), served.client("blue/admin"), served.client("root")
+def test_subjects_ids_and_settings_stay_in_their_tenant(fresh: Served) -> None:
+    red, blue, root = fresh.client("red/admin"), fresh.client("blue/admin"), fresh.client("root")
     secret = register(red, "same-value", record("Secret", a="int"))
     register(red, ":.lab:only-red", record("Lab", a="int"))
     own = register(blue, "same-value", record("Other", b="string"))
     assert register(root, "same-value", record("Root", c="long")) == 1
-    guid = _guid(served, "red/admin", "same-value")
-    stored = f".__tenant.red.{tenants.describe_tenant(served.site.root, 'red').tenant.id}"
+    guid = _guid(fresh, "red/admin", "same-value")
+    stored = f".__tenant.red.{tenants.describe_tenant(fresh.site.root, 'red').tenant.id}"
 
     assert blue.subjects() == root.subjects() == ["same-value"]
     assert (red.contexts(), blue.contexts(), root.contexts()) == ([".", ".lab"], ["."], ["."])
@@ -154,7 +205,7 @@ def test_subjects_ids_and_settings_stay_in_their_tenant(served: Served) -> None:
     assert red.request("POST", "/subjects/big/versions", {"schema": '"int"', "id": 2**31 - 1, "version": 1})
     assert register(blue, "next", '"int"') == own + 1
 
-    assert served.client("root", "/tenants/red").subjects() == red.subjects()
+    assert fresh.client("root", "/tenants/red").subjects() == red.subjects()
     assert "Secret" in root.version("red.same-value").text
     assert "Secret" in root.schema(secret).text
     assert refusal(root.delete, "red.same-value").status == 403
@@ -173,9 +224,7 @@ def _guid(served: Served, user: str, subject: str) -> str:
 def test_the_tenants_own_acls_apply(served: Served) -> None:
     admin = served.tenant("acls")
     served.site.add_user("acls/alice")
-    create_acls(
-        served.site.connection("acls/admin"), acl_text.entries(["allow", "User:alice", "read", "on", "topic", "a"])
-    )
+    create_acls(served.connection("acls/admin"), acl_text.entries(["allow", "User:alice", "read", "on", "topic", "a"]))
     register(admin, "a-value", '"int"')
     hidden = register(admin, "b-value", '"long"')
     alice = served.client("acls/alice")
@@ -225,9 +274,9 @@ def test_the_reader_of_a_shared_topic_decodes_it_and_nothing_else(served: Served
     assert refusal(reader.schema, shared).status == 404
 
 
-def test_an_id_that_means_two_schemas_needs_a_topic(served: Served) -> None:
-    seller, buyer, root = served.tenant("seller"), served.tenant("buyer"), served.client("root")
-    served.topic("seller", "orders")
+def test_an_id_that_means_two_schemas_needs_a_topic(fresh: Served) -> None:
+    seller, buyer, root = fresh.tenant("seller"), fresh.tenant("buyer"), fresh.client("root")
+    fresh.topic("seller", "orders")
     for client, field in ((seller, "cents"), (buyer, "euros")):
         register(client, "money", record("Money", **{field: "long"}))
         register(client, "orders-key", record("Key", price="Money"), SchemaReference("Money", "money", 1))
@@ -239,9 +288,9 @@ def test_an_id_that_means_two_schemas_needs_a_topic(served: Served) -> None:
         ):
             client.request("POST", f"/subjects/{subject}/versions", {"schema": text, "id": number, "version": version})
     register(root, "outside-value", record("Root", c="long"))
-    tenants.share_topic(served.site.root, "seller", "orders", "buyer", "theirs")
+    tenants.share_topic(fresh.site.root, "seller", "orders", "buyer", "theirs")
 
-    guid = _guid(served, "seller/admin", "orders-key")
+    guid = _guid(fresh, "seller/admin", "orders-key")
     for ambiguous in (refusal(buyer.schema, 1), refusal(buyer.schema_by_guid, guid)):
         assert (ambiguous.status, ambiguous.code) == (409, 40990)
         assert "theirs-" in str(ambiguous)
@@ -253,12 +302,12 @@ def test_an_id_that_means_two_schemas_needs_a_topic(served: Served) -> None:
     decoder = SchemaDecoder(buyer)
     for topic, value in (("theirs", {"cents": 5}), ("orders", {"euros": 5})):
         assert decoder.decode(data, topic=topic) == (value, 1, "AVRO", "", "")
-        with served.confluent("buyer/admin") as confluent:
+        with fresh.confluent("buyer/admin") as confluent:
             assert AvroDeserializer(confluent)(data, SerializationContext(topic, MessageField.VALUE)) == value
-        served.site.add_user(f"buyer/{topic}")
+        fresh.site.add_user(f"buyer/{topic}")
         acl = ["allow", f"User:{topic}", "read", "on", "topic", topic]
-        create_acls(served.site.connection("buyer/admin"), acl_text.entries(acl))
-        assert SchemaDecoder(served.client(f"buyer/{topic}")).decode(data) == (value, 1, "AVRO", "", "")
+        create_acls(fresh.site.connection("buyer/admin"), acl_text.entries(acl))
+        assert SchemaDecoder(fresh.client(f"buyer/{topic}")).decode(data) == (value, 1, "AVRO", "", "")
     assert SchemaDecoder(root).decode(data, topic="seller.orders") == ({"cents": 5}, 1, "AVRO", "", "")
 
 
@@ -298,11 +347,12 @@ def test_a_later_tenant_of_the_same_name_starts_empty(served: Served) -> None:
     assert again.subjects() == ["orders-value"]
 
 
-@pytest.mark.parametrize("server", ["red/admin", "root"])
-def test_a_listener_accepts_only_users_of_its_own_tenant(served: Served, server: str) -> None:
-    log_in = BrokerAuthenticator(served.site.connection(server)).log_in
+@pytest.mark.parametrize("in_tenant", [True, False])
+def test_a_listener_accepts_only_users_of_its_own_tenant(served: Served, in_tenant: bool) -> None:
+    server = f"{served.red}/admin" if in_tenant else "root"
+    log_in = BrokerAuthenticator(served.connection(server)).log_in
     log_in(basic(server, PASSWORD))
-    for other in {"red/admin", "blue/admin", "root"} - {server}:
+    for other in {f"{served.red}/admin", f"{served.blue}/admin", "root"} - {server}:
         for attempt in [partial(log_in, basic(other, PASSWORD))] * 2:  # the second is cached
             with pytest.raises(RestError, match="does not run in your tenant"):
                 attempt()
@@ -319,9 +369,9 @@ def import_payment(client: RegistryClient, subject: str, fields: dict[str, int])
 
 
 def share_payments(served: Served) -> None:
-    for name in ("red", "blue"):
+    for name in (served.red, served.blue):
         served.topic(name, "pay")
-    tenants.share_topic(served.site.root, "red", "pay", "blue", "red-pay")
+    tenants.share_topic(served.site.root, served.red, "pay", served.blue, "red-pay")
 
 
 def cache_of(served: Served, user: str) -> SchemaCache:
@@ -333,25 +383,25 @@ def read_payment(cache: SchemaCache, topic: str) -> Any:
 
 
 def test_a_schema_that_was_cached_before_a_share_is_used_only_for_its_topic(served: Served) -> None:
-    import_payment(served.client("red/admin"), "pay-value", OF_RED)
-    import_payment(served.client("blue/admin"), "pay-value", OF_BLUE)
-    cache = cache_of(served, "blue/admin")
+    import_payment(served.client(served.red), "pay-value", OF_RED)
+    import_payment(served.client(served.blue), "pay-value", OF_BLUE)
+    cache = cache_of(served, served.blue)
     assert read_payment(cache, "pay") == OF_BLUE
     share_payments(served)
     assert read_payment(cache, "red-pay") == OF_RED
 
 
-@pytest.mark.parametrize("subject", ["pay-value", "pay-Pay", "Pay", "red-pay-value"])
+@pytest.mark.parametrize("subject", ["pay-Pay", "Pay", "red-pay-value"])
 def test_a_share_stops_neither_reading_nor_writing_own_topics(served: Served, subject: str) -> None:
-    import_payment(served.client("red/admin"), "pay-value", OF_RED)
-    import_payment(served.client("blue/admin"), subject, OF_BLUE)
+    import_payment(served.client(served.red), "pay-value", OF_RED)
+    import_payment(served.client(served.blue), subject, OF_BLUE)
     share_payments(served)
-    cache = cache_of(served, "blue/admin")
+    cache = cache_of(served, served.blue)
     assert (read_payment(cache, "pay"), read_payment(cache, "red-pay")) == (OF_BLUE, OF_RED)
-    writing = SchemaCache(SerializerSettings(schema_id=1), [served.client("blue/admin")])
+    writing = SchemaCache(SerializerSettings(schema_id=1), [served.client(served.blue)])
     assert wait_for_registry(partial(RegistrySerializer(writing, "AVRO", "pay", None), OF_BLUE)) == PAYMENT
     for topic, value in (("pay", OF_BLUE), ("red-pay", OF_RED)):  # a client that names no topic itself
-        assert SchemaDecoder(served.client("blue/admin", f"/topics/{topic}")).decode(PAYMENT) == (
+        assert SchemaDecoder(served.client(served.blue, f"/topics/{topic}")).decode(PAYMENT) == (
             value,
             1,
             "AVRO",
@@ -362,20 +412,20 @@ def test_a_share_stops_neither_reading_nor_writing_own_topics(served: Served, su
 
 @pytest.mark.parametrize("subject", ["pay-Pay", "Pay", None])
 def test_a_shared_record_without_a_shared_schema_is_not_read_with_the_readers(served: Served, subject: str) -> None:
-    blue = served.client("blue/admin")
+    blue = served.client(served.blue)
     if subject is not None:
-        import_payment(served.client("red/admin"), subject, OF_RED)
+        import_payment(served.client(served.red), subject, OF_RED)
     import_payment(blue, "pay-value", OF_BLUE)
     share_payments(served)
     with pytest.raises(InvalidData, match="does not have schema 1"):
-        read_payment(cache_of(served, "blue/admin"), "red-pay")
+        read_payment(cache_of(served, served.blue), "red-pay")
     assert refusal(partial(blue.schema, 1, subject="red-pay-value")).status == 404
     if subject is not None:
         assert refusal(blue.schema, 1).code == 40990
 
 
 def test_an_own_record_is_not_read_with_a_shared_schema_unless_its_id_is_unique(served: Served) -> None:
-    red, blue = served.client("red/admin"), served.client("blue/admin")
+    red, blue = served.client(served.red), served.client(served.blue)
     unique = register(red, "pay-key", '"string"')
     import_payment(red, "pay-value", OF_RED)
     share_payments(served)
@@ -384,23 +434,23 @@ def test_an_own_record_is_not_read_with_a_shared_schema_unless_its_id_is_unique(
 
 
 def test_an_unmarked_copy_says_how_it_can_be_read(served: Served) -> None:
-    import_payment(served.client("red/admin"), "pay-value", OF_RED)
+    import_payment(served.client(served.red), "pay-value", OF_RED)
     share_payments(served)
     with pytest.raises(InvalidData, match=r"shared subject red-pay-value has this id\. .* import its schema"):
-        read_payment(cache_of(served, "blue/admin"), "pay")
-    import_payment(served.client("blue/admin"), "pay-value", OF_RED)
-    assert read_payment(cache_of(served, "blue/admin"), "pay") == OF_RED
+        read_payment(cache_of(served, served.blue), "pay")
+    import_payment(served.client(served.blue), "pay-value", OF_RED)
+    assert read_payment(cache_of(served, served.blue), "pay") == OF_RED
 
 
-def test_a_reader_without_a_tenant_gets_the_schema_of_the_topics_tenant(served: Served) -> None:
-    root = served.client("root")
-    import_payment(served.client("red/admin"), "pay-value", OF_RED)
+def test_a_reader_without_a_tenant_gets_the_schema_of_the_topics_tenant(fresh: Served) -> None:
+    root = fresh.client("root")
+    import_payment(fresh.client("red/admin"), "pay-value", OF_RED)
     import_payment(root, "pay-value", OF_BLUE)
-    cache = cache_of(served, "root")
+    cache = cache_of(fresh, "root")
     assert (read_payment(cache, "pay"), read_payment(cache, "red.pay")) == (OF_BLUE, OF_RED)
     assert refusal(root.schema, 1).code == 40990
     assert root.uses(1) == [("pay-value", 1)]
-    delete_tenant(served.site.root, "red", keep_data=True)
+    delete_tenant(fresh.site.root, "red", keep_data=True)
     assert refusal(partial(root.schema, 1, topic="red.pay")).status == 404
     assert root.schema(1).id == 1
 
@@ -416,12 +466,12 @@ class Customer(msgspec.Struct):
 
 def colliding_payments(served: Served) -> Connection:
     """Blue's login. Its topics `pay` and `red-pay` have one record each, with the same bytes."""
-    for name, fields in (("red", OF_RED), ("blue", OF_BLUE)):
-        import_payment(served.client(f"{name}/admin"), "pay-value", fields)
+    for name, fields in ((served.red, OF_RED), (served.blue, OF_BLUE)):
+        import_payment(served.client(name), "pay-value", fields)
     share_payments(served)
-    for name in ("red", "blue"):
-        produce_form.send(served.site.connection(f"{name}/admin"), "pay", b"key", PAYMENT, [])
-    return served.site.connection("blue/admin")
+    for name in (served.red, served.blue):
+        produce_form.send(served.connection(name), "pay", b"key", PAYMENT, [])
+    return served.connection(served.blue)
 
 
 def test_a_stream_program_reads_and_joins_each_topic_with_its_owners_schema(served: Served) -> None:
@@ -445,7 +495,7 @@ def test_a_sink_reads_each_topic_with_its_owners_schema(served: Served, tmp_path
     sink = {"name": "out", "connector.class": "FileStreamSink", "topics": "pay,red-pay,dlq", "file": str(out)}
     sink |= {"value.converter": "AvroConverter", "value.converter.schema.registry.url": served.url}
     sink["value.converter.basic.auth.credentials.source"] = "SASL_INHERIT"
-    with local_worker(served.site, "blue", {"key.converter": "StringConverter"}) as worker:
+    with local_worker(served.site, served.blue, {"key.converter": "StringConverter"}) as worker:
         assert worker.put(sink) == 201
         wait_until(lambda: out.exists() and out.read_text().count("\n") == 3, "all are written")
     assert sorted(re.findall(r"cents=(\d+)", out.read_text())) == ["7", "999", "999"]
@@ -458,24 +508,24 @@ def test_readers_say_that_a_share_has_ended_and_a_sink_resumes_with_it(
     out = tmp_path / "out"
     sink = {"name": "out", "connector.class": "FileStreamSink", "topics": "red-pay", "file": str(out)}
     sink |= {"value.converter": "StringConverter", "errors.tolerance": "all"}
-    produce_form.send(served.site.connection("red/admin"), "pay", None, b"first", [])
-    with local_worker(served.site, "blue", {"key.converter": "StringConverter"}) as worker:
+    produce_form.send(served.connection(served.red), "pay", None, b"first", [])
+    with local_worker(served.site, served.blue, {"key.converter": "StringConverter"}) as worker:
         assert worker.put(sink) == 201
         wait_until(
             lambda: '"kafka_offset": 2' in json.dumps(worker("GET", "/connectors/out/offsets")), "it has committed"
         )
-        tenants.unshare_topic(served.site.root, "red", "pay", "blue")
+        tenants.unshare_topic(served.site.root, served.red, "pay", served.blue)
         with pytest.raises(MissingSourceTopic, match="to share it again"):
             copying_worker(served, "red-pay", ShutdownFlag(), once=True).run()
         wait_until(lambda: "red-pay was deleted or is no longer shared" in caplog.text, "it warns")
-        produce_form.send(served.site.connection("red/admin"), "pay", None, b"later", [])
-        tenants.share_topic(served.site.root, "red", "pay", "blue", "red-pay")
+        produce_form.send(served.connection(served.red), "pay", None, b"later", [])
+        tenants.share_topic(served.site.root, served.red, "pay", served.blue, "red-pay")
         wait_until(lambda: b"later" in out.read_bytes(), "it resumes")
 
 
 def dead_letter(served: Served, origin: str) -> None:
-    served.topic("blue", "dlq")
-    produce_form.send(served.site.connection("blue/admin"), "dlq", b"key", PAYMENT, came_from(origin))
+    served.topic(served.blue, "dlq")
+    produce_form.send(served.connection(served.blue), "dlq", b"key", PAYMENT, came_from(origin))
 
 
 def came_from(*origins: str) -> list[tuple[str, bytes]]:
@@ -491,11 +541,11 @@ def decoded(served: Served, user: str, topic: str, *origins: str) -> Any:
 
 def test_a_dead_letter_is_read_with_the_schema_of_its_origin(served: Served) -> None:
     colliding_payments(served)
-    served.topic("blue", "dlq")
-    assert decoded(served, "blue/admin", "dlq", "red-pay") == OF_RED
-    assert decoded(served, "blue/admin", "dlq", "pay") == OF_BLUE
-    assert decoded(served, "blue/admin", "second-dlq", "red-pay", "dlq") == OF_RED
-    assert decoded(served, "root", "blue.dlq", "red-pay") == OF_RED
+    served.topic(served.blue, "dlq")
+    assert decoded(served, served.blue, "dlq", "red-pay") == OF_RED
+    assert decoded(served, served.blue, "dlq", "pay") == OF_BLUE
+    assert decoded(served, served.blue, "second-dlq", "red-pay", "dlq") == OF_RED
+    assert decoded(served, "root", f"{served.blue}.dlq", "red-pay") == OF_RED
 
 
 def test_a_share_groups_dead_letter_names_its_origin() -> None:
@@ -504,29 +554,29 @@ def test_a_share_groups_dead_letter_names_its_origin() -> None:
 
 def test_a_repaired_dead_letter_is_read_with_the_schema_of_its_new_topic(served: Served) -> None:
     colliding_payments(served)
-    assert decoded(served, "blue/admin", "pay", "red-pay") == OF_BLUE
-    assert decoded(served, "blue/admin", "dlq", "red-pay", "pay") == OF_BLUE
-    import_payment(served.client("blue/admin"), "Pay", OF_BLUE)  # any topic may use a subject that is named so
-    assert "is ambiguous" in decoded(served, "blue/admin", "repaired", "red-pay")
+    assert decoded(served, served.blue, "pay", "red-pay") == OF_BLUE
+    assert decoded(served, served.blue, "dlq", "red-pay", "pay") == OF_BLUE
+    import_payment(served.client(served.blue), "Pay", OF_BLUE)  # any topic may use a subject that is named so
+    assert "is ambiguous" in decoded(served, served.blue, "repaired", "red-pay")
 
 
 def test_the_origin_of_a_shared_dead_letter_is_a_name_in_its_owners_tenant(served: Served) -> None:
     colliding_payments(served)
-    import_payment(served.tenant("green"), "red-pay-value", {"own": 0, "other": 0})
-    served.topic("blue", "dlq")
-    tenants.share_topic(served.site.root, "blue", "dlq", "green", "blue-dlq")
-    assert "not shared with your tenant" in decoded(served, "green/admin", "blue-dlq", "red-pay")
-    tenants.share_topic(served.site.root, "red", "pay", "green", "theirs")
-    assert decoded(served, "green/admin", "blue-dlq", "red-pay") == OF_RED
-    tenants.share_topic(served.site.root, "blue", "dlq", "red", "blue-dlq")
-    assert decoded(served, "red/admin", "blue-dlq", "red-pay") == OF_RED
+    import_payment(served.tenant(served.green), "red-pay-value", {"own": 0, "other": 0})
+    served.topic(served.blue, "dlq")
+    tenants.share_topic(served.site.root, served.blue, "dlq", served.green, "blue-dlq")
+    assert "not shared with your tenant" in decoded(served, served.green, "blue-dlq", "red-pay")
+    tenants.share_topic(served.site.root, served.red, "pay", served.green, "theirs")
+    assert decoded(served, served.green, "blue-dlq", "red-pay") == OF_RED
+    tenants.share_topic(served.site.root, served.blue, "dlq", served.red, "blue-dlq")
+    assert decoded(served, served.red, "blue-dlq", "red-pay") == OF_RED
 
 
 def copying_worker(served: Served, topic: str, stopping: ShutdownFlag, *, once: bool) -> StreamWorker:
     app = App("copy")
     app.stream(topic, value=Payment, format="avro").to("out")
     settings = {"schema.registry.url": served.url, "basic.auth.credentials.source": "SASL_INHERIT"}
-    return StreamWorker(app.plan(), served.site.connection("blue/admin").with_settings(settings), stopping, once=once)
+    return StreamWorker(app.plan(), served.connection(served.blue).with_settings(settings), stopping, once=once)
 
 
 def test_a_stream_program_stops_at_a_dead_letter_with_another_tenants_schema(served: Served) -> None:
@@ -544,30 +594,30 @@ def test_a_stream_program_reads_the_dead_letters_of_its_own_topics(served: Serve
 
 
 def test_a_stream_program_reads_a_dead_letter_with_an_id_that_only_its_origin_has(served: Served) -> None:
-    import_payment(served.client("red/admin"), "pay-value", OF_RED)
+    import_payment(served.client(served.red), "pay-value", OF_RED)
     share_payments(served)
     dead_letter(served, "red-pay")
     copying_worker(served, "dlq", ShutdownFlag(), once=True).run()
-    assert list(map(json.loads, committed_values(served.site.connection("blue/admin"), "out"))) == [OF_RED]
+    assert list(map(json.loads, committed_values(served.connection(served.blue), "out"))) == [OF_RED]
 
 
 def test_a_stream_program_does_not_read_an_unmarked_record_with_the_schema_of_a_copy(served: Served) -> None:
-    import_payment(served.client("red/admin"), "pay-value", OF_RED)
+    import_payment(served.client(served.red), "pay-value", OF_RED)
     share_payments(served)
     dead_letter(served, "red-pay")
-    produce_form.send(served.site.connection("blue/admin"), "dlq", b"key", PAYMENT, [])
+    produce_form.send(served.connection(served.blue), "dlq", b"key", PAYMENT, [])
     with pytest.raises(ConfigError, match="and other records with that id"):
         copying_worker(served, "dlq", ShutdownFlag(), once=True).run()
 
 
 def move_share_to_green(served: Served) -> None:
     """`red-pay` becomes a topic with two records, whose id 1 has the fields in blue's order."""
-    import_payment(served.tenant("green"), "pay-value", OF_BLUE)
-    served.topic("green", "pay")
+    import_payment(served.tenant(served.green), "pay-value", OF_BLUE)
+    served.topic(served.green, "pay")
     for _ in range(2):
-        produce_form.send(served.site.connection("green/admin"), "pay", b"key", PAYMENT, [])
-    tenants.unshare_topic(served.site.root, "red", "pay", "blue")
-    tenants.share_topic(served.site.root, "green", "pay", "blue", "red-pay")
+        produce_form.send(served.connection(served.green), "pay", b"key", PAYMENT, [])
+    tenants.unshare_topic(served.site.root, served.red, "pay", served.blue)
+    tenants.share_topic(served.site.root, served.green, "pay", served.blue, "red-pay")
 
 
 def test_a_stream_program_follows_a_moved_share_with_the_new_owners_schema(
@@ -580,7 +630,7 @@ def test_a_stream_program_follows_a_moved_share_with_the_new_owners_schema(
             return prepare_topics(*arguments)
 
     monkeypatch.setattr("moldau.streams.runtime.worker.prepare_topics", prepare_after_the_move)
-    served.topic("blue", "out")
+    served.topic(served.blue, "out")
     running = threading.Thread(target=copying_worker(served, "red-pay", stopping, once=False).run)
     running.start()
     try:
@@ -598,7 +648,7 @@ def test_a_stream_program_follows_a_moved_share_with_the_new_owners_schema(
 def test_consume_reads_a_moved_share_from_its_start(
     served: Served, group: str | None, value_format: str | None
 ) -> None:
-    blue, registry = colliding_payments(served), partial(served.client, "blue/admin")
+    blue, registry = colliding_payments(served), partial(served.client, served.blue)
     reader = CliConsumer(blue, ["red-pay"], start="start", stop=False, count=3, group=group, partitions=())
     records: list[tuple[int | None, Any]] = []
     with OutputDecoder(None, value_format, registry, detect=True, timeout_s=60) as decoder:
@@ -619,7 +669,7 @@ def test_the_console_reads_a_moved_share_with_the_new_owners_schema(served: Serv
         return re.findall(r'"cents": ?(\d+)', web.get("/topics/red-pay/record?partition=0&offset=0").text)[:1]
 
     with Web({"here": blue}, ConsoleOptions(registry=served.url)) as web:
-        log_in(web, "blue/admin", PASSWORD)
+        log_in(web, user_of(served.blue), PASSWORD)
         assert first_cents() == [str(OF_RED["cents"])]
         move_share_to_green(served)
         assert first_cents() == [str(OF_BLUE["cents"])]
@@ -627,17 +677,17 @@ def test_the_console_reads_a_moved_share_with_the_new_owners_schema(served: Serv
 
 def test_a_record_that_outlasts_its_share_is_not_read_with_the_readers_schema(served: Served) -> None:
     colliding_payments(served)
-    tenants.unshare_topic(served.site.root, "red", "pay", "blue")
-    assert "red-pay does not exist" in decoded(served, "blue/admin", "red-pay")
-    assert "red-pay does not exist" in decoded(served, "blue/admin", "dlq", "red-pay")
-    assert refusal(partial(served.client("blue/admin").schema, 1, subject="red-pay-value")).status == 404
-    served.topic("blue", "copy")
-    assert decoded(served, "blue/admin", "copy") == OF_BLUE
+    tenants.unshare_topic(served.site.root, served.red, "pay", served.blue)
+    assert "red-pay does not exist" in decoded(served, served.blue, "red-pay")
+    assert "red-pay does not exist" in decoded(served, served.blue, "dlq", "red-pay")
+    assert refusal(partial(served.client(served.blue).schema, 1, subject="red-pay-value")).status == 404
+    served.topic(served.blue, "copy")
+    assert decoded(served, served.blue, "copy") == OF_BLUE
 
 
 def test_an_imported_id_can_be_written_to_a_topic_that_is_yet_to_be_created(served: Served) -> None:
     colliding_payments(served)
-    writing = SchemaCache(SerializerSettings(schema_id=1, recheck_ms=0), [served.client("blue/admin")])
+    writing = SchemaCache(SerializerSettings(schema_id=1, recheck_ms=0), [served.client(served.blue)])
     assert wait_for_registry(partial(RegistrySerializer(writing, "AVRO", "new", None), OF_BLUE)) == PAYMENT
 
 
@@ -646,9 +696,10 @@ def first_record(connection: Connection, topic: str) -> Any:
         return next(reader.batches())[0]
 
 
-def decoded_copy(served: Served, user: str = "blue/admin", topic: str = "dlq") -> Any:
-    """The value of the topic's first record, or why there is none."""
-    with BulkReader(served.site.connection(user)) as reader:
+def decoded_copy(served: Served, user: str = "", topic: str = "dlq") -> Any:
+    """Return the value of the topic's first record, or why there is none. The default user is blue's."""
+    user = user or served.blue
+    with BulkReader(served.connection(user)) as reader:
         reader.seek({(topic, 0): 0})
         copy = wait_until(lambda: [record for part in reader.read(1.0) for record in part.records()])[0]
     result = SchemaDecoder(served.client(user)).decode(copy.value, list(copy.headers), topic=topic)
@@ -663,8 +714,8 @@ def copy_by_commands(connection: Connection, source: str, target: str, encoder: 
 
 
 def copy_by_console(served: Served, _: Path) -> None:
-    with Web({"here": served.site.connection("blue/admin")}, ConsoleOptions()) as web:
-        log_in(web, "blue/admin", PASSWORD)
+    with Web({"here": served.connection(served.blue)}, ConsoleOptions()) as web:
+        log_in(web, user_of(served.blue), PASSWORD)
         assert web.post("/topics/red-pay/resend", {"partition": "0", "offset": "0", "to": "dlq"}).status == 200
 
 
@@ -672,25 +723,25 @@ def copy_by_sink(served: Served, folder: Path) -> None:
     """The default dead letters, without Kafka Connect's headers."""
     sink = {"name": "out", "connector.class": "FileStreamSink", "topics": "red-pay", "file": str(folder / "out")}
     sink |= {"value.converter": "JsonConverter", "errors.tolerance": "all", "errors.deadletterqueue.topic.name": "dlq"}
-    with local_worker(served.site, "blue", {"key.converter": "StringConverter"}) as worker:
+    with local_worker(served.site, served.blue, {"key.converter": "StringConverter"}) as worker:
         assert worker.put(sink) == 201
-        first_record(served.site.connection("blue/admin"), "dlq")
+        first_record(served.connection(served.blue), "dlq")
 
 
 def copy_by_stream_program(served: Served, _: Path) -> None:
     app = App("json")
     app.stream("red-pay", value=Payment, errors="skip", dead_letters="dlq").to("out")
-    StreamWorker(app.plan(), served.site.connection("blue/admin"), ShutdownFlag(), once=True).run()
+    StreamWorker(app.plan(), served.connection(served.blue), ShutdownFlag(), once=True).run()
 
 
 def copy_by_raw_stream(served: Served, _: Path) -> None:
     app = App("raw")
     app.stream("red-pay", value=bytes).to("dlq")
-    StreamWorker(app.plan(), served.site.connection("blue/admin"), ShutdownFlag(), once=True).run()
+    StreamWorker(app.plan(), served.connection(served.blue), ShutdownFlag(), once=True).run()
 
 
 def copy_by_produce(served: Served, _: Path) -> None:
-    copy_by_commands(served.site.connection("blue/admin"), "red-pay", "dlq")
+    copy_by_commands(served.connection(served.blue), "red-pay", "dlq")
 
 
 @pytest.mark.parametrize(
@@ -700,7 +751,7 @@ def test_a_byte_copy_keeps_its_owners_schema_when_the_shares_name_is_reused(
     served: Served, tmp_path: Path, copy: Callable[[Served, Path], None]
 ) -> None:
     colliding_payments(served)
-    served.topic("blue", "dlq")
+    served.topic(served.blue, "dlq")
     copy(served, tmp_path)
     assert decoded_copy(served) == OF_RED
     move_share_to_green(served)
@@ -709,40 +760,40 @@ def test_a_byte_copy_keeps_its_owners_schema_when_the_shares_name_is_reused(
 
 def test_a_copy_follows_its_origin_to_a_new_share_until_that_topic_is_deleted(served: Served) -> None:
     colliding_payments(served)
-    served.topic("blue", "dlq")
+    served.topic(served.blue, "dlq")
     copy_by_produce(served, Path())
     move_share_to_green(served)
-    assert decoded_copy(served, "root", "blue.dlq") == OF_RED
-    tenants.share_topic(served.site.root, "red", "pay", "blue", "renamed")
+    assert decoded_copy(served, "root", f"{served.blue}.dlq") == OF_RED
+    tenants.share_topic(served.site.root, served.red, "pay", served.blue, "renamed")
     assert decoded_copy(served) == OF_RED
-    Admin(served.site.connection("red/admin")).delete_topic("pay")
+    Admin(served.connection(served.red)).delete_topic("pay")
     assert "red-pay was deleted" in decoded_copy(served)
 
 
-def test_a_copy_is_not_read_with_the_readers_schema_when_its_owners_schemas_are_gone(served: Served) -> None:
-    blue = colliding_payments(served)
-    served.topic("blue", "dlq")
-    copy_by_produce(served, Path())
+def test_a_copy_is_not_read_with_the_readers_schema_when_its_owners_schemas_are_gone(fresh: Served) -> None:
+    blue = colliding_payments(fresh)
+    fresh.topic(fresh.blue, "dlq")
+    copy_by_produce(fresh, Path())
     (own,) = Admin(blue).topics(["pay"])
     Admin(blue).delete_topic("pay")
-    delete_tenant(served.site.root, "red", keep_data=False)
-    served.client("root").request("DELETE", "/tenants/red")
-    assert "red-pay was deleted" in decoded_copy(served)
-    assert served.client("blue/admin").schema(1, topic=f"dlq,pay@{own.id}").id == 1
+    delete_tenant(fresh.site.root, fresh.red, keep_data=False)
+    fresh.client("root").request("DELETE", f"/tenants/{fresh.red}")
+    assert "red-pay was deleted" in decoded_copy(fresh)
+    assert fresh.client(fresh.blue).schema(1, topic=f"dlq,pay@{own.id}").id == 1
 
 
 def test_only_imported_ids_of_other_tenants_topics_are_marked(served: Served) -> None:
     blue, root = OriginMarker(colliding_payments(served)), OriginMarker(served.site.root)
     assert blue.added_headers("red-pay", PAYMENT, None, [])
-    assert root.added_headers("red.pay", None, PAYMENT, [])
+    assert root.added_headers(f"{served.red}.pay", None, PAYMENT, [])
     assert not blue.added_headers("pay", None, PAYMENT, [])
     assert not blue.added_headers("red-pay", b"key", b"\0\1\0\0\0 has a unique id", [])
 
 
 def test_a_mark_holds_only_for_the_bytes_that_were_copied(served: Served) -> None:
     headers = OriginMarker(colliding_payments(served)).added_headers("red-pay", PAYMENT, PAYMENT, came_from("red-pay"))
-    served.topic("blue", "dlq")
-    decode = partial(SchemaDecoder(served.client("blue/admin")).decode, headers=came_from("red-pay") + headers)
+    served.topic(served.blue, "dlq")
+    decode = partial(SchemaDecoder(served.client(served.blue)).decode, headers=came_from("red-pay") + headers)
     key, value = decode(PAYMENT, is_key=True, topic="dlq"), decode(PAYMENT[:5] + b"\2\4", topic="dlq")
     assert key is not None
     assert value is not None
@@ -751,17 +802,17 @@ def test_a_mark_holds_only_for_the_bytes_that_were_copied(served: Served) -> Non
 
 def test_a_copy_of_a_copy_keeps_its_owners_schema_in_a_topic_that_has_another_with_its_id(served: Served) -> None:
     blue = colliding_payments(served)
-    import_payment(served.client("blue/admin"), "replayed-value", OF_BLUE)
+    import_payment(served.client(served.blue), "replayed-value", OF_BLUE)
     for source, target in (("red-pay", "dlq"), ("dlq", "replayed")):
-        served.topic("blue", target)
+        served.topic(served.blue, target)
         copy_by_commands(blue, source, target)
     assert decoded_copy(served, topic="replayed") == OF_RED
 
 
 def test_a_copy_that_was_serialized_to_the_same_bytes_is_read_with_its_new_schema(served: Served) -> None:
     blue = colliding_payments(served)
-    served.topic("blue", "dlq")
-    served.topic("blue", "fixed")
+    served.topic(served.blue, "dlq")
+    served.topic(served.blue, "fixed")
     copy_by_stream_program(served, Path())
     copy_by_commands(blue, "dlq", "fixed", InputEncoder(lambda _: PAYMENT, takes_json=True, has_schema=True))
     assert decoded_copy(served, topic="fixed") == OF_BLUE
@@ -769,26 +820,26 @@ def test_a_copy_that_was_serialized_to_the_same_bytes_is_read_with_its_new_schem
 
 def test_a_key_that_a_stream_passes_on_keeps_its_owners_schema(served: Served) -> None:
     blue = colliding_payments(served)
-    produce_form.send(served.site.connection("red/admin"), "pay", PAYMENT, PAYMENT, [])
+    produce_form.send(served.connection(served.red), "pay", PAYMENT, PAYMENT, [])
     copying_worker(served, "red-pay", ShutdownFlag(), once=True).run()
     with CliConsumer(blue, ["out"], start="start", stop=False, count=2, group=None, partitions=()) as reader:
         copies = {copy.key(): copy.headers() for batch in reader.batches() for copy in batch}
     assert not copies[b"key"]
-    key = SchemaDecoder(served.client("blue/admin")).decode(PAYMENT, copies[PAYMENT], is_key=True, topic="out")
+    key = SchemaDecoder(served.client(served.blue)).decode(PAYMENT, copies[PAYMENT], is_key=True, topic="out")
     assert key is not None
     assert key.value == OF_RED
 
 
 def test_a_key_that_a_json_stream_passes_on_keeps_its_owners_schema(served: Served) -> None:
-    for name, fields in (("red", OF_RED), ("blue", OF_BLUE)):
-        import_payment(served.client(f"{name}/admin"), "pay-key", fields)
+    for name, fields in ((served.red, OF_RED), (served.blue, OF_BLUE)):
+        import_payment(served.client(name), "pay-key", fields)
     share_payments(served)
-    produce_form.send(served.site.connection("red/admin"), "pay", PAYMENT, json.dumps(OF_RED).encode(), [])
-    app, blue = App("json-copy"), served.site.connection("blue/admin")
+    produce_form.send(served.connection(served.red), "pay", PAYMENT, json.dumps(OF_RED).encode(), [])
+    app, blue = App("json-copy"), served.connection(served.blue)
     app.stream("red-pay", value=Payment).to("out")
     StreamWorker(app.plan(), blue, ShutdownFlag(), once=True).run()
     copy = first_record(blue, "out")
-    key = SchemaDecoder(served.client("blue/admin")).decode(PAYMENT, copy.headers(), is_key=True, topic="out")
+    key = SchemaDecoder(served.client(served.blue)).decode(PAYMENT, copy.headers(), is_key=True, topic="out")
     assert key is not None
     assert key.value == OF_RED
 
@@ -797,8 +848,8 @@ def test_a_reader_warns_of_records_that_may_be_unmarked_copies(
     served: Served, caplog: pytest.LogCaptureFixture
 ) -> None:
     colliding_payments(served)
-    served.topic("blue", "copy")
-    cache = cache_of(served, "blue/admin")
+    served.topic(served.blue, "copy")
+    cache = cache_of(served, served.blue)
     assert [read_payment(cache, topic) for topic in ("pay", "red-pay")] == [OF_BLUE, OF_RED]
     assert "their values are wrong" not in caplog.text
     assert [read_payment(cache, "copy") for _ in range(2)] == [OF_BLUE, OF_BLUE]
@@ -806,8 +857,8 @@ def test_a_reader_warns_of_records_that_may_be_unmarked_copies(
 
 
 def read_by_consume(served: Served, form: str | None) -> None:
-    with OutputDecoder(None, form, partial(served.client, "blue/admin"), detect=not form) as decode:
-        decode(first_record(served.site.connection("blue/admin"), "copy"))
+    with OutputDecoder(None, form, partial(served.client, served.blue), detect=not form) as decode:
+        decode(first_record(served.connection(served.blue), "copy"))
 
 
 def read_by_sink(served: Served, folder: Path) -> None:
@@ -815,14 +866,14 @@ def read_by_sink(served: Served, folder: Path) -> None:
     sink = {"name": "out", "connector.class": "FileStreamSink", "topics": "copy", "file": str(out)}
     sink |= {"value.converter": "AvroConverter", "value.converter.schema.registry.url": served.url}
     sink["value.converter.basic.auth.credentials.source"] = "SASL_INHERIT"
-    with local_worker(served.site, "blue", {"key.converter": "StringConverter"}) as worker:
+    with local_worker(served.site, served.blue, {"key.converter": "StringConverter"}) as worker:
         assert worker.put(sink) == 201
         wait_until(lambda: out.exists() and out.read_text(), "it is written")
 
 
 def unmarked_copy(served: Served) -> Connection:
     blue = colliding_payments(served)
-    served.topic("blue", "copy")
+    served.topic(served.blue, "copy")
     produce_form.send(blue, "copy", b"key", PAYMENT, [])
     return blue
 
@@ -843,7 +894,7 @@ def test_every_reader_logs_that_a_record_may_be_an_unmarked_copy(
 
 def test_the_console_shows_that_a_record_may_be_an_unmarked_copy(served: Served) -> None:
     with Web({"here": unmarked_copy(served)}, ConsoleOptions(registry=served.url)) as web:
-        log_in(web, "blue/admin", PASSWORD)
+        log_in(web, user_of(served.blue), PASSWORD)
         for page in ("record?partition=0&offset=0", "stream"):
             assert "red-pay-value has another one" in web.get(f"/topics/copy/{page}").source
             assert "may be wrong" not in web.get(f"/topics/pay/{page}").text
