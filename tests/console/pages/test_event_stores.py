@@ -193,27 +193,32 @@ def test_acls_decide_who_reads_replays_and_discards(team: Team) -> None:
     with_store(team.admin, "jobs", fill)
     address = "/topics/jobs/parked?subscription=mailer"
 
-    def as_bob(path: str, **fields: str) -> Answer:
-        with console(team, "bob") as web:
-            return web.post(path, {"subscription": "mailer", **fields}) if fields else web.get(path)
+    def act(web: Web, action: str, event: str) -> Answer:
+        return web.post("/topics/jobs/parked", {"subscription": "mailer", "action": action, "event": event})
 
-    assert ("jobs" in as_bob("/event-stores").text, as_bob(stream("long", "jobs")).status) == (False, 404)
+    with console(team, "bob") as bob:
+        assert ("jobs" in bob.get("/event-stores").text, bob.get(stream("long", "jobs")).status) == (False, 404)
     team.allow("describe,describe-configs on topic jobs", "read,describe-configs on topic jobs-parked")
-    assert (as_bob(stream("long", "jobs")).status, as_bob(address).status) == (403, 403)
+    with console(team, "bob") as bob:
+        assert (bob.get(stream("long", "jobs")).status, bob.get(address).status) == (403, 403)
     team.allow("read on topic jobs")
-    assert "Subscriptions are not shown" in as_bob("/topics/jobs/subscriptions").text
-    assert ("cannot send" in as_bob(address).text, "Replay" in as_bob(address).text) == (True, False)
-    assert as_bob("/topics/jobs/parked", action="discard", event="all").status == 403
+    with console(team, "bob") as bob:
+        assert "Subscriptions are not shown" in bob.get("/topics/jobs/subscriptions").text
+        text = bob.get(address).text
+        assert ("cannot send" in text, "Replay" in text) == (True, False)
+        assert act(bob, "discard", "all").status == 403
 
     team.allow("write on topic jobs-parked")
-    odd_token = re.findall(r'name="event" value="(\w{32})"', as_bob(address).source.partition("../a/Ž")[2])[0]
-    assert as_bob("/topics/jobs/parked", action="replay", event="stale").status == 404
-    assert "will discard 2 events" in as_bob("/topics/jobs/parked", action="discard", event="all").text
-    assert "will replay 1 event," in as_bob("/topics/jobs/parked", action="replay", event=odd_token).text
+    with console(team, "bob") as bob:
+        odd_token = re.findall(r'name="event" value="(\w{32})"', bob.get(address).source.partition("../a/Ž")[2])[0]
+        assert act(bob, "replay", "stale").status == 404
+        assert "will discard 2 events" in act(bob, "discard", "all").text
+        assert "will replay 1 event," in act(bob, "replay", odd_token).text
     delivered: list[str] = []
     with_store(team.admin, "jobs", lambda store: mailer(delivered).run(store, once=True))
     assert delivered == ["bad <img src=x>"]
-    assert "No event is parked" in as_bob(address).text
+    with console(team, "bob") as bob:
+        assert "No event is parked" in bob.get(address).text
 
 
 def test_a_scan_is_bounded_and_can_be_continued(monkeypatch: pytest.MonkeyPatch) -> None:

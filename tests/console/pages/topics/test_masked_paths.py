@@ -37,6 +37,7 @@ def proto(field: str, before: str = "") -> str:
 
 ADDRESS = {"name": "address", "type": [avro("email", name="Home"), avro("email", name="Work")]}
 CASES = {  # the versions of a schema, and a value of the last one
+    "envelope": ([], {"schema": {"type": "struct"}, "payload": ROW}),
     "change": ([], {"schema": None, "payload": {"before": ROW, "after": ROW, "op": "u", "source": {}}}),
     "aliases": ([avro("email"), avro("e", "email"), avro("mail", "e")], RENAMED),
     "union": ([{"type": "record", "name": "Row", "fields": [ADDRESS]}], {"address": {"Work": ROW}}),
