@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from tests.support.scale import amount
+from tests.support.scale import proving
 
 CHANGES = (
     *("open_append", "open_write", "writev", "pwrite", "truncate", "sync_data", "sync_directory", "sync_filesystem"),
@@ -13,10 +13,10 @@ CHANGES = (
 
 
 def points_to_try(count: int, how: str) -> range:
-    """Return all `count` points for a power cut. Other kinds of stop get a sample, and more in `make prove`."""
+    """Return all `count` points for a power cut. Other kinds of stop get a sample, except in `make prove`."""
     if how == "power":
         return range(count)
-    stride = amount("crash_stride", test=11, prove=1)  # odd, because the tests tear the write at every second point
+    stride = 1 if proving() else 11  # odd, because the tests tear the write at every second point
     return range({"torn": 1, "torn otherwise": 2}.get(how, 0) % stride, count, stride)
 
 

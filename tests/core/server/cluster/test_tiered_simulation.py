@@ -14,7 +14,7 @@ from moldau.core.log.remote import planning, upload
 from moldau.core.log.remote.jobs import LoadProducers
 from moldau.core.log.remote.remote_log import RemoteLog
 from tests.conftest import Result
-from tests.support.scale import amount
+from tests.support.scale import proving
 from tests.support.simulation.seeds import Seeds
 from tests.support.virtual_cluster import tiered_crash_points as points
 from tests.support.virtual_cluster.clients import Broken
@@ -30,7 +30,7 @@ EVENTS = {
     *("UploadSegment", "DownloadChunk", "LoadProducers", "DeleteTopic"),
 }
 # The full size of `make prove` crashes at every step.
-STRIDE = amount("tiered_crash_stride", test=17, prove=1)
+STRIDE = 1 if proving() else 17
 SCENARIOS = [points.upload, points.expiry, points.follower_start, points.topic_deletion]
 
 
