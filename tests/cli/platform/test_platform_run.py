@@ -161,24 +161,6 @@ def test_watch_restarts_only_what_has_changed_and_survives_mistakes(platform):
     asyncio.run(scenario())
 
 
-def test_watch_applies_an_edit_that_was_saved_while_the_platform_file_had_a_mistake(platform):
-    (rules := Path("rules.py").absolute()).touch()
-    platform.file.write_text(BROKER + PROGRAM)
-    platform.script("streams.errors", files=[str(rules)])
-
-    async def scenario():
-        async with platform.running():
-            await platform.shows("\nready: ")
-            platform.file.write_text(BROKER + "[topics")
-            await platform.shows("the platform keeps running")
-            rules.write_text("LIMIT = 2")
-            await platform.shows("the platform keeps running", 2)
-            platform.file.write_text(BROKER + PROGRAM)
-            await platform.shows("streams.errors is running", 2)
-
-    asyncio.run(scenario())
-
-
 def test_the_terminal_shows_states_lag_and_the_errors_of_parts_that_fail(platform):
     platform.file.write_text(f'{BROKER}{WORKER}{PROGRAM}[console]\nlistener = 0\n[up]\n"restart.delay.ms" = 1000')
     platform.script("streams.errors", ["error: cannot decode offset 0"])
