@@ -28,12 +28,12 @@ from tools.affected_tests import affected_tests, changed_files
 # Each of these folders is a job, without the listed folders below it. Those that wait most come first, and short ones
 # that only compute come last, so that no core idles at the end.
 FOLDERS = (
-    *("tests/manual", "tests/connect/cdc", "tests/durability/tiered", "tests/interop", "tests/eventstore"),
-    *("tests/connect", "tests/interop/cluster", "tests/connect/sql", "tests/durability", "tests/durability/layers"),
-    *("tests/registry", "tests/interop/commands", "tests/interop/layers", "tests/cli", "tests/streams/runtime"),
-    *("tests/core/server", "tests/examples", "tests/tenants", "tests/client", "tests/streams", "tests/deploy"),
-    *("tests/core", "tests", "tests/streams/sql", "tests/console", "tests/core/server/cluster", "tests/conformance"),
-    "tests/testing",
+    *("tests/manual", "tests/connect/cdc/mysql", "tests/durability/tiered", "tests/interop", "tests/eventstore"),
+    *("tests/connect", "tests/interop/cluster", "tests/connect/sql", "tests/connect/cdc", "tests/durability"),
+    *("tests/durability/layers", "tests/registry", "tests/interop/commands", "tests/interop/layers", "tests/cli"),
+    *("tests/streams/runtime", "tests/core/server", "tests/examples", "tests/tenants", "tests/client"),
+    *("tests/streams", "tests/deploy", "tests/core", "tests", "tests/streams/sql", "tests/console"),
+    *("tests/core/server/cluster", "tests/conformance", "tests/testing"),
 )
 ALONE_MARK = re.compile(r"\bmark\.alone\b|\balone_in_prove\(")
 COSTS = Path("build/test-costs")
