@@ -184,6 +184,7 @@ def test_a_process_without_standard_streams_exits_with_its_commands_code() -> No
         assert subprocess.run(["sh", "-c", command], timeout=60).returncode == Exit.TIMEOUT
 
 
+@pytest.mark.slow
 def test_unbuffered_output_that_is_cut_short_fails(tmp_path) -> None:
     # Without -B the limit would also cut the bytecode files that all other tests load.
     command = f'ulimit -f 1; "{sys.executable}" -B -u -m moldau config reference >{tmp_path}/out'

@@ -75,6 +75,7 @@ def test_timeouts_shorten_the_limit_until_they_stop() -> None:
     assert pattern.match("a" * 80)
 
 
+@pytest.mark.slow
 def test_other_threads_run_during_a_slow_match() -> None:
     pattern, ended = Pattern("p", SLOW, 200), threading.Event()
     pattern.match("a" * 80)

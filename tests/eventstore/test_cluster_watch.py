@@ -46,6 +46,7 @@ def quick_checks(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cluster_watch, "CHECK_EVERY_S", 0.005)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["view", "subscription"])
 def test_an_outage_is_logged_and_reported_until_it_ends(
     kind: str, store_broker: InProcessBroker, tmp_path: Path, caplog: pytest.LogCaptureFixture

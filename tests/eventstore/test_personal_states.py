@@ -19,6 +19,7 @@ class Opened(msgspec.Struct, frozen=True, tag="account-opened"):
     owner: Annotated[str, Personal(mask="(forgotten)")]
 
 
+@pytest.mark.slow
 def test_a_snapshot_is_sealed_and_ends_with_its_key(run: Run, tmp_path: Path) -> None:
     folded: list[str] = []
 
@@ -63,6 +64,7 @@ def test_markers_are_found_at_any_depth() -> None:
     assert personal_markers([Moved, Opened]) == ['Address.street="?",None', 'Opened.owner="(forgotten)",None']
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reader", ["read", "read_all", "subscribe"])
 def test_an_open_iterator_notices_forgetting(reader: str, tmp_path: Path) -> None:
     with SyncStore("t", [Opened], keys=f"sqlite:///{tmp_path}/keys.db", log=MemoryLog()) as store:

@@ -174,6 +174,7 @@ def test_commands_are_decided_on_the_newest_state(run: Run) -> None:
     run(case)
 
 
+@pytest.mark.slow
 def test_all_events_are_read_from_any_position_on(run: Run) -> None:
     async def case(logs: Logs) -> None:
         async with store_on(logs()) as store:

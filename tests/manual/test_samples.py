@@ -54,6 +54,7 @@ def test_a_wrong_sample_fails_with_its_place(tmp_path, text, problem):
     assert f"at {page}:" in done.stdout
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("language", "source", "problem"),
     [

@@ -107,6 +107,7 @@ def test_an_inherited_login_is_not_sent_in_the_clear(url: str, is_sent: bool) ->
     assert "secret" not in repr(settings)
 
 
+@pytest.mark.slow
 def test_client_certificates_and_the_inherited_ca_are_used(tmp_path: Path) -> None:
     site = Site(tmp_path)
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile=site.ca)

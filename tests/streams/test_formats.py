@@ -85,6 +85,7 @@ def test_a_windowed_count_over_two_versions_in_one_batch(
     assert found == {key: (numbers[key], weights[key]) for key in numbers}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["msgpack", *REGISTRY_FORMATS])
 @pytest.mark.parametrize("by_key", [False, True])
 def test_a_join_reads_its_table_in_the_format_also_after_a_restart(form: str, by_key: bool) -> None:

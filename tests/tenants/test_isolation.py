@@ -48,6 +48,7 @@ def world(tmp_path: Path) -> Iterator[World]:
         yield populated_world
 
 
+@pytest.mark.slow
 def test_every_served_api_has_a_sample_and_a_mapping_for_every_field(world: World) -> None:
     assert world.served.keys() == SAMPLES.keys()
     mappings = {each.api.name: each for each in declarations.declared().values()}

@@ -234,6 +234,7 @@ def moldau_config():
 """
 
 
+@pytest.mark.slow
 def test_broker_settings_come_from_the_ini_file(pytester: pytest.Pytester) -> None:
     pytester.makeini(
         "[pytest]\nmoldau_config =\n  num.partitions=5\n  auto.create.topics.enable = false\nmoldau_partitions = 2\n"

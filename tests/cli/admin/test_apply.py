@@ -35,6 +35,7 @@ def bootstrap(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         yield f"127.0.0.1:{broker.port}"
 
 
+@pytest.mark.slow
 def test_diff_export_and_apply_agree_on_the_declared_state(
     bootstrap: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -170,6 +170,7 @@ def test_a_cluster_without_the_feature_names_the_upgrade(capsys):
         moldau("group describe g", Exit.NOT_FOUND)
 
 
+@pytest.mark.slow
 def test_a_group_is_applied_exported_and_pruned_with_its_dead_letter_topic(moldau, tmp_path):
     file = tmp_path / "queue.toml"
 

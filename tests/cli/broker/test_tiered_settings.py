@@ -31,6 +31,7 @@ def test_config_show_hides_the_secrets(settings: str, capsys: pytest.CaptureFixt
     assert (shown.count("[hidden]"), KEY in shown, "hunter2" in shown) == (2, False, False)
 
 
+@pytest.mark.slow
 def test_a_debug_bundle_redacts_them_in_logs(tmp_path: Path, settings: str) -> None:
     (log := tmp_path / "broker.log").write_text(f"started with {KEY} and hunter2\n")
     with InProcessBroker(tmp_path / "data") as broker:

@@ -32,6 +32,7 @@ def test_profiles_round_trip_through_a_private_file(home: Path) -> None:
 texts = st.text(st.characters(exclude_categories=("Cs",)), max_size=20)
 
 
+@pytest.mark.slow
 @given(name=texts, bootstrap=texts, settings=st.dictionaries(texts, texts, max_size=3))
 def test_any_text_in_a_profile_is_read_back_unchanged(
     name: str, bootstrap: str, settings: dict[str, str], tmp_path_factory: pytest.TempPathFactory

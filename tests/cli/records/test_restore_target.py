@@ -95,6 +95,7 @@ def test_partition_and_retention_differences_of_the_target_are_reported(
     assert all(timestamp > 8 for _, timestamp, *_ in records(moldau, "fresh"))
 
 
+@pytest.mark.slow
 def test_a_setting_that_is_fixed_at_creation_is_restored(moldau: Commands, restore: Callable[..., str]) -> None:
     moldau("topic delete prices --yes")
     moldau("eventstore create prices")

@@ -24,6 +24,7 @@ def files(directory: Path, **more: str) -> list[str]:
     return [str(directory / "worker.properties"), str(directory / "source.json")]
 
 
+@pytest.mark.slow
 def test_lines_travel_from_a_source_to_a_sink(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "in").write_text("a\nb\nc")
     sink = tmp_path / "sink.toml"
@@ -57,6 +58,7 @@ class Broken(Lines):
         raise ValueError("no such\nthing")
 
 
+@pytest.mark.slow
 def test_every_connector_that_fails_is_named_with_its_reason(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -88,6 +88,7 @@ def test_fetched_records_are_returned_although_the_next_request_fails(
         assert [record.value for part in reader.read(10.0) for record in part.records()] == [b"a"]
 
 
+@pytest.mark.slow
 def test_partitions_with_much_to_read_do_not_keep_others_waiting(broker: InProcessBroker) -> None:
     make_topic(address(broker), "orders", 4)
     for partition in range(4):

@@ -11,6 +11,7 @@ from moldau.core.base.errors import CorruptData
 from moldau.core.protocol.batch import Record, RecordBatch, build_batch
 
 
+@pytest.mark.slow
 @given(st.text(min_size=1), st.lists(st.tuples(st.text(), st.binary()), min_size=1), st.integers(1, 1 << 40), st.text())
 def test_events_round_trip_through_a_batch(stream: str, events: list[tuple[str, bytes]], version: int, id: str) -> None:
     batch = RecordBatch(encode_events([(stream, version - 1, [(*event, b"") for event in events])], id, 99))

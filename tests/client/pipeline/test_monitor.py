@@ -151,6 +151,7 @@ def test_a_source_names_the_origin_of_a_skipped_record(
     assert str(rig.input) in error.origin
 
 
+@pytest.mark.slow
 def test_a_sink_with_its_own_offsets_has_no_lag_after_a_lost_commit(
     connection: Connection, worker: tuple[ConnectWorker, PipelineMonitor], tmp_path: Path
 ) -> None:

@@ -206,6 +206,7 @@ def _stored(connection: Connection, topic: str) -> list[tuple[object, ...]]:
         return sorted(found, key=lambda each: each[0])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2])
 def test_any_records_are_stored_as_librdkafka_stores_them(
     shared_connection: Connection, topic: str, producer: BulkProducer, seed: int, monkeypatch: pytest.MonkeyPatch

@@ -235,6 +235,7 @@ def test_elasticsearch_takes_repeated_rows_if_keys_are_its_ids(settings: dict[st
     assert sink.takes_repeated_rows(TOPIC) is is_taken
 
 
+@pytest.mark.slow
 def test_a_stream_skips_repeated_rows_and_a_table_only_carriers(caplog: pytest.LogCaptureFixture) -> None:
     app = App("shop")
     app.stream(TOPIC).to("events")

@@ -26,6 +26,7 @@ def sqlite(tmp_path: Path) -> Target:
     return Target(f"jdbc:sqlite:{tmp_path / 'a.db'}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("transforms", [{}, UNWRAP], ids=["envelope", "flattened"])
 def test_existing_columns_get_the_numbers_and_text_that_they_got(sqlite: Target, transforms: dict[str, str]) -> None:
     sqlite.sql("CREATE TABLE t (id bigint PRIMARY KEY, at bigint, day bigint, raw text)")

@@ -189,6 +189,7 @@ def test_flattened_avro_has_dates_without_the_option(registry: str) -> None:
     assert results(records, Sale, "AvroConverter", None)[0].decode(Sale) == Sale(DAY, Decimal("1.5"))
 
 
+@pytest.mark.slow
 def test_a_flattened_delete_removes_its_row_without_the_option() -> None:
     read = results(encoded(changes({}, deletes=True), UNWRAP), dict, changes=None)
     assert [(record.key, record.value) for record in read] == [(b'{"id":7}', b'{"id":7}'), (b'{"id":7}', None)]

@@ -85,6 +85,7 @@ def test_plain_values_come_back(settings: dict[str, str]) -> None:
         assert repr(converter.decode(converter.encode(value, None)).value) == repr(value)
 
 
+@pytest.mark.slow
 @given(st.decimals(allow_nan=False, allow_infinity=False, places=3))
 def test_decimals_round_trip_through_json(value: Decimal) -> None:
     converter = JsonConverter({})

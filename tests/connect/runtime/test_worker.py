@@ -12,6 +12,7 @@ from tests.support.apps.connectors import written
 from tests.support.waiting import wait_until
 
 
+@pytest.mark.slow
 def test_no_record_is_lost_or_repeated_by_pause_stop_and_resume(rig: ConnectRig) -> None:
     rig.grow(10)
     with rig.worker() as worker:

@@ -111,6 +111,7 @@ CASES = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("layout", "seed"), CASES)
 def test_output_is_complete_after_a_crash_at_each_request_and_in_the_recovery(layout: str, seed: int) -> None:
     def trial(step: int, reached: list[int]) -> None:
@@ -137,6 +138,7 @@ def test_a_lost_request_or_response_needs_no_restart(layout: str) -> None:
     each_step(trial)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("layout", "seed"), [case for case in CASES if "no conditions" not in str(case)])
 def test_a_task_freezes_at_each_request_and_wakes_while_its_successor_works(layout: str, seed: int) -> None:
     def trial(step: int, reached: list[int]) -> None:

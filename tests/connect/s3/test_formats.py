@@ -96,6 +96,7 @@ def test_tombstones_are_written_as_keys() -> None:
         written(records, {})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("codec", "infix"),
     [("none", ""), ("snappy", ".snappy"), ("gzip", ".gz"), ("zstd", ".zstd"), ("brotli", ".br"), ("lz4", ".lz4")],

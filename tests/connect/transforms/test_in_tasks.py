@@ -124,6 +124,7 @@ def test_a_sink_commits_where_it_read_and_keeps_the_original_as_a_dead_letter(
     assert headers["__connect.errors.class.name"].endswith(b":by_remainder")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("steps", [("words",), ("words", "no_bad_word")], ids=["by the sink", "by a transform"])
 def test_a_sink_writes_no_part_of_a_rejected_message(
     rig: ConnectRig, sink: dict[str, str], steps: tuple[str, ...]

@@ -96,6 +96,7 @@ def test_connections_are_used_again(broker: InProcessBroker) -> None:
     kept.close()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("trusted_by", ["ssl.ca.location", "SSL_CERT_FILE"])
 def test_the_admin_client_trusts_the_same_ca_as_the_login(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, trusted_by: str

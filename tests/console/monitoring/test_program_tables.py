@@ -66,6 +66,7 @@ def read() -> Iterator[Read]:
         yield rows
 
 
+@pytest.mark.slow
 def test_a_table_and_its_totals_are_looked_up_and_sorted(read: Read) -> None:
     assert read("latest", key="boat-2") == [{"_key": "boat-2", "town": "Melnik", "price": "712"}]
     assert [row["_key"] for row in read("latest", sort="-price")] == ["boat-2", "boat-1", "boat-0"]

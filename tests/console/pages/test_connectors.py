@@ -30,6 +30,7 @@ def test_a_failed_task_shows_its_error_and_no_password(full: Full) -> None:
     assert full.web.get("/connectors/show?connector=nobody").status == 404
 
 
+@pytest.mark.slow
 def test_a_connector_is_paused_and_resumed(full: Full) -> None:
     client = ConnectClient(full.around.connect)
     for action, state in (("pause", "PAUSED"), ("resume", "RUNNING"), ("restart", "RUNNING")):
@@ -42,6 +43,7 @@ def test_a_connector_is_paused_and_resumed(full: Full) -> None:
     assert full.web.post("/connectors/act", {"connector": "reader", "action": "explode"}).status == 400
 
 
+@pytest.mark.slow
 def test_a_stopped_connector_can_begin_anew(full: Full) -> None:
     def act(action: str) -> str:
         return full.web.post("/connectors/act", {"connector": "reader", "action": action}).text
@@ -54,6 +56,7 @@ def test_a_stopped_connector_can_begin_anew(full: Full) -> None:
     wait_until(lambda: any(task.state == "RUNNING" for task in client.connector("reader").tasks))
 
 
+@pytest.mark.slow
 def test_a_connector_is_created_from_the_form(full: Full) -> None:
     assert "FileStreamSource" in full.web.get("/connectors/edit").text
     form = full.web.get("/connectors/edit?class=FileStreamSource")

@@ -101,6 +101,7 @@ def test_internal_topics_are_listed_only_on_request(connection: Connection) -> N
     assert "Topics 2 Partitions 2" in " ".join(overview.split())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("committed", "is_lagging"), [(0, True), (1, False)])
 def test_a_node_without_lag_is_not_lagging(
     connection: Connection, monkeypatch: pytest.MonkeyPatch, committed: int, is_lagging: bool

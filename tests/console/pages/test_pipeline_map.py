@@ -29,6 +29,7 @@ def test_the_parts_of_the_cluster_link_to_their_pages(full: Full) -> None:
     assert {full.web.client.get(html.unescape(link)).status_code for link in links} == {200}
 
 
+@pytest.mark.slow
 def test_an_error_leads_to_its_record_and_is_hidden_for_a_masked_topic(full: Full, tmp_path: Path) -> None:
     (tmp_path / "rules").write_text('[[mask]]\ntopics = ["picky"]\nvalue = true\n')
     record = 'href="/c/here/topics/picky/record?partition=0&amp;offset=1"'

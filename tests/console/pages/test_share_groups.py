@@ -95,6 +95,7 @@ def reset_and_delete(web, queue, member):
     assert web.get(f"/groups/show?group={queue.group}").status == 404
 
 
+@pytest.mark.slow
 def test_an_empty_group_is_reset_and_deleted(queue, web):
     reset_and_delete(web, queue, work(queue))
 

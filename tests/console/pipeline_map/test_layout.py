@@ -91,6 +91,7 @@ def test_avoidable_crossings_are_removed() -> None:
     assert crossings(graph.layers, graph.right) == 0
 
 
+@pytest.mark.slow
 def test_a_chain_is_one_row_even_if_it_is_very_long() -> None:
     names = [f"n{number}" for number in range(1200)]
     (drawing,) = layout(dict.fromkeys(names, 160), pairwise(names))

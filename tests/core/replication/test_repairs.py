@@ -205,6 +205,7 @@ def test_a_leader_checks_what_a_follower_keeps_rejecting(cluster: Cluster) -> No
     cluster.assert_repaired()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("role", ["leader", "follower"])
 def test_every_replica_keeps_tombstones_while_one_is_out_of_sync(cluster: Cluster, role: str) -> None:
     away = next(id for id in (1, 2, 3) if (id == cluster.state.leader) == (role == "leader"))

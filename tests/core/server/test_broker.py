@@ -333,6 +333,7 @@ def test_a_long_poll_does_not_hold_up_the_stop(tmp_path: Path) -> None:
         assert wire.closed_by_broker()
 
 
+@pytest.mark.slow
 def test_a_client_that_reads_no_responses_does_not_prevent_a_clean_stop(tmp_path: Path, monkeypatch) -> None:
     clock = MovedClock()
     with (

@@ -87,6 +87,7 @@ def postgresql() -> Iterator[PostgreSQL]:
     server.stop()
 
 
+@pytest.mark.slow
 def test_every_store_sees_the_mask_in_time_or_at_the_event(run: Run, keys: Path) -> None:
     async def case(logs: Any) -> None:
         clock = Clock()
@@ -127,6 +128,7 @@ def test_cached_keys_are_not_used_while_the_database_fails(keys: Path, monkeypat
     asyncio.run(main())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", [(KeyDatabase, "destroy"), (Ledger, "announce"), (KeyDatabase, "scrub")])
 def test_repeating_completes_an_interrupted_forget(keys: Path, step: tuple[type, str]) -> None:
     def die(*_: Any) -> None:
@@ -168,6 +170,7 @@ def test_a_wrong_database_raises_and_gets_no_key(keys: Path) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.slow
 def test_a_restored_backup_forgets_again_and_replaces_no_key(keys: Path, tmp_path: Path) -> None:
     async def main() -> None:
         log, backup, clock = MemoryLog(), tmp_path / "backup", Clock()

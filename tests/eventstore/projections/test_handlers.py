@@ -60,6 +60,7 @@ def test_async_handlers_work_with_blocking_and_asyncio_drivers(
     run(case)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("driver", "swallowed"), [(str, ()), (str, (asyncio.CancelledError,)), (asyncio_url, ())], ids=["a", "b", "c"]
 )

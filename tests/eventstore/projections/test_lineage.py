@@ -157,6 +157,7 @@ async def test_upcast_types_without_a_handler_do_not_stop_a_view(database: Engin
             await projected(journal(Paid, Noted), new, database)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rebuild", [False, True])
 @in_loop
 async def test_a_deletion_needs_a_handler_only_if_the_stream_was_applied(database: Engine, rebuild: bool) -> None:

@@ -107,6 +107,7 @@ def server(postgresql: PostgreSQL) -> Iterator[Engine]:
     engine.dispose()
 
 
+@pytest.mark.slow
 def test_an_interrupted_build_resumes_and_can_be_reverted(engine: Engine) -> None:
     async def case(store: Store) -> None:
         await ledger(1).run(store, engine, once=True)

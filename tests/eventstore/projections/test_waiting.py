@@ -27,6 +27,7 @@ from tests.support.apps.accounts import EVENTS, Deposited, Opened
 from tests.support.apps.event_store_connections import Run
 
 
+@pytest.mark.slow
 def test_transactions_are_waited_for_and_leave_no_lag(run: Run, tmp_path: Path) -> None:
     url = f"sqlite:///{tmp_path}/view.db"
 

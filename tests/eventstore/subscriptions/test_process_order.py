@@ -31,6 +31,7 @@ from tests.support.apps.subscription_trails import (
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.prove) for seed in range(2, 30))])
 def test_processes_keep_the_order_of_the_log_through_parking_and_redelivery(seed: int) -> None:
     async def case(store: Store) -> None:

@@ -43,6 +43,7 @@ def register(leadership: LeaderElection, subject: str) -> int:
     return int(leadership.write(lambda view: schema_changes.register(*view, subject, given)).id)
 
 
+@pytest.mark.slow
 def test_the_next_leader_continues_the_schema_ids(connection: Connection) -> None:
     with member(connection, "heirs", "http://first") as first:
         wait_until(lambda: first.leads, "the first one leads")

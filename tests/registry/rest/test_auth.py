@@ -117,6 +117,7 @@ def test_an_unreachable_cluster_fails_the_permission_check(guarded: Connection) 
     assert refused.value.code == 50001
 
 
+@pytest.mark.slow
 def test_the_rights_that_the_manual_names_are_enough(guarded: Connection) -> None:
     """docs/schemas/registry.md says what the registry's own user needs."""
     for line in (

@@ -9,6 +9,7 @@ import pytest
 from tests.support.registry.registry_api import Api
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("method", "path", "body", "code"),
     [

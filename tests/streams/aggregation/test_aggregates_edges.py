@@ -51,6 +51,7 @@ def test_a_retracted_float_leaves_no_rest_and_an_empty_group_is_deleted():
     assert totals == [0.1, 1e300, "Infinity", "NaN", 0.1, None]
 
 
+@pytest.mark.slow
 def test_sketches_keep_their_error_and_distinct_counts_write_only_new_values():
     app = App("app")
     rows = app.stream("in", value=Row).group_by("group")

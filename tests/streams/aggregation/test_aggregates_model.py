@@ -146,6 +146,7 @@ def test_aggregates_of_a_stream_equal_a_model(functions, is_windowed, seed):
     assert not driver.dropped
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seed_range("aggregate_seeds", test=1, prove=40))
 def test_a_chain_of_three_tables_equals_a_model(seed):
     app = App("app")

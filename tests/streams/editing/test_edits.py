@@ -66,6 +66,7 @@ def written(driver: TestDriver, field: str, topic: str = "out") -> list:
     return sorted((each.key.decode(), each.value and each.json()[field]) for each in driver.read(topic))
 
 
+@pytest.mark.slow
 def test_an_edited_filter_of_a_table_stops_until_a_rebuild_writes_the_differences() -> None:
     calls = []
     driver = started(large(0, calls))
@@ -357,6 +358,7 @@ def test_a_tombstone_goes_to_each_partition_that_has_the_row() -> None:
     assert [each.partition for each in driver.read("out") if each.value is None] == [0, 1, 2]
 
 
+@pytest.mark.slow
 def test_old_records_do_not_wait_behind_another_partition_in_a_rebuilt_lookup() -> None:
     def visits(limit: int) -> App:
         app = App("test")

@@ -179,6 +179,7 @@ def test_a_global_join_keeps_the_key_and_has_no_topics():
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("table", [App.table, App.global_table])
 def test_corrected_window_results_are_joined_and_retracted(table):
     app = App("app")

@@ -82,6 +82,7 @@ def test_records_wait_until_the_table_was_read() -> None:
     assert [record.json()["country"] for record in driver.read("joined")] == ["de"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("stays", "partitions"), [(False, 2), (True, 1)])
 def test_windows_behind_a_join_close_by_the_time_of_the_sources(stays: bool, partitions: int) -> None:
     app = App("test")

@@ -35,6 +35,7 @@ def test_a_field_matches_the_long_key_of_a_table(use: str) -> None:
         driver.send("boats", {}, key="7")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("key_format", "key_type", "key"),
     [
@@ -62,6 +63,7 @@ def test_a_key_that_its_format_cannot_hold_is_rejected(key_format: str, key: str
         TestDriver(app).send("in", {}, key=key)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_guid", [True, False])
 @pytest.mark.parametrize("form", REGISTRY_FORMATS)
 def test_schema_ids_may_be_in_headers(form: str, is_guid: bool) -> None:

@@ -158,6 +158,7 @@ def test_mistakes_are_found_when_the_program_is_built():
         numbers.map(same, concurrency=0)
 
 
+@pytest.mark.slow
 def test_the_loop_can_be_closed_from_its_own_thread():
     ended = threading.Event()
 

@@ -35,6 +35,7 @@ def output(driver, *seconds, user="ann"):
     return [record.json() for record in driver.read("out")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("emit", ["close", "update"])
 @pytest.mark.parametrize(
     ("window", "expected"), [(tumbling(TEN), [2]), (session(TEN), [2]), (sliding(TEN), [1, 2, 1])], ids=repr

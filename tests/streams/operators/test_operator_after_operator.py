@@ -70,6 +70,7 @@ def test_joined_results_are_stored_only_for_a_later_step_and_until_they_are_fina
     assert rows(driver) == [("all", 4)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_chained", [False, True])
 def test_a_lookup_waits_for_a_regrouped_table(is_chained):
     app = App("shop")

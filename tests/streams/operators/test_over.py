@@ -132,6 +132,7 @@ def test_filtering_the_best_integers_changes_no_result(direction, group_by, monk
     assert run(1) == run(10**9) != {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("memory_bytes", [1, 1 << 20])
 def test_a_deleted_row_makes_room_for_the_next_one(memory_bytes):
     app = App("shop")

@@ -130,6 +130,7 @@ def test_a_session_joins_the_records_near_its_last_one_or_warns(timestamp, time,
     assert ("timestamp='last_record'" in caplog.text) == (not pairs)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("window", "columns"), [(session(GAP), {}), (session(GAP), {"times": collect("at")}), (sliding(GAP), {})], ids=repr
 )

@@ -248,6 +248,7 @@ def test_stored_queues_and_ids_stay_readable():
     assert (stored[b"ik"], stored[b"e\x80\0\0\0\0\0\0\5k"]) == (bytes.fromhex("8000000000000005"), b"\x91\xc4\1k")
 
 
+@pytest.mark.slow
 def test_mistakes_are_found_when_the_program_is_built():
     app = App("app")
     events, texts = app.stream("a", value=Event), app.stream("b", value=str)

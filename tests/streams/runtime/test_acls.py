@@ -18,6 +18,7 @@ class View(msgspec.Struct):
     page: str
 
 
+@pytest.mark.slow
 def test_missing_rights_on_internal_and_dead_letter_topics_are_named(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

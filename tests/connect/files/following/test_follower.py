@@ -381,6 +381,7 @@ def test_a_line_that_is_too_long_comes_in_pieces_and_goes_on_after_a_restart() -
     assert drained(follower_of(files, [LOG], [], topic.positions())) == [b"x" * 7 + b"end", b"next"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("encoding", ["utf-8", "gb18030", "utf-16-le"])
 def test_no_piece_of_a_line_ends_within_a_character(encoding: str) -> None:
     files = MemoryFiles()

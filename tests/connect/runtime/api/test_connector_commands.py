@@ -35,6 +35,7 @@ def connector(rig, capsys, monkeypatch, tmp_path):
         listener.close()
 
 
+@pytest.mark.slow
 def test_a_connector_is_created_rewound_and_deleted(rig, connector, tmp_path):
     rig.grow(3)
     (tmp_path / "lines.json").write_text(json.dumps(rig.source()), "utf-16")
@@ -59,6 +60,7 @@ def test_a_connector_is_created_rewound_and_deleted(rig, connector, tmp_path):
     assert "connector list" in connector("status lines", Exit.NOT_FOUND)
 
 
+@pytest.mark.slow
 def test_status_shows_why_a_task_failed(rig, connector, tmp_path):
     (tmp_path / "lines.json").write_text(json.dumps(rig.source(file="absent.txt")))
     connector("create lines.json --stopped")

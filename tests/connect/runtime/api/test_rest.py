@@ -64,6 +64,7 @@ def state(api: Api, name: str) -> str:
     return str(api("GET", f"/connectors/{name}/status")[1]["tasks"][0]["state"])
 
 
+@pytest.mark.slow
 def test_a_connector_is_created_inspected_and_deleted(api: Api, rig: ConnectRig) -> None:
     config = rig.source()
     assert api("GET", "/connectors") == (200, [])
@@ -153,6 +154,7 @@ def test_the_offsets_of_a_source_are_changed(rig: ConnectRig, exactly_once: str)
         wait_until(lambda: len(rig.values()) == 9)
 
 
+@pytest.mark.slow
 def test_the_offsets_of_a_sink_are_changed(api: Api, rig: ConnectRig) -> None:
     api("POST", "/connectors", {"name": "lines", "config": rig.source()})
     api("POST", "/connectors", {"name": "out", "config": rig.sink()})

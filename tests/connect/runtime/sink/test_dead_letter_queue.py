@@ -70,6 +70,7 @@ def test_a_dead_letter_is_stored_before_the_sink_may_store_its_offset(
     assert calls[:2] == ["dead letters", "sink"]
 
 
+@pytest.mark.slow
 def test_small_dead_letters_fit_a_topic_with_a_low_size_limit(rig: ConnectRig) -> None:
     Admin(rig.connection).create_topic("dead", 1, 1, {"max.message.bytes": "2000"})
     producer = rig.connection.producer({})

@@ -24,6 +24,7 @@ from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 
+@pytest.mark.slow
 def test_records_reach_the_sink_once_across_a_worker_restart(rig: ConnectRig) -> None:
     rig.grow(500)
     with rig.worker() as worker:
@@ -129,6 +130,7 @@ def test_a_commit_waits_for_a_coordinator_that_moves(code: int, tries: int) -> N
     assert len(waits) == tries - 1
 
 
+@pytest.mark.slow
 def test_a_pattern_finds_a_topic_that_is_created_later(rig: ConnectRig) -> None:
     config = rig.sink(**{"topics.regex": "lines.*", "consumer.override.metadata.max.age.ms": "200"})
     del config["topics"]
@@ -154,6 +156,7 @@ class SlowUntilRevoked(JsonLines):
         self._delay_s = 0.0
 
 
+@pytest.mark.slow
 def test_once_does_not_end_during_a_rebalance(rig: ConnectRig) -> None:
     producer = rig.connection.producer({})
     for number in range(1000):

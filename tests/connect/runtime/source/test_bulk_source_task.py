@@ -35,6 +35,7 @@ def lives(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     return begun
 
 
+@pytest.mark.slow
 def test_lines_come_in_bulk_and_go_on_after_a_restart(rig: ConnectRig, lives: list[str]) -> None:
     for _ in range(3):
         rig.grow(5000)

@@ -83,6 +83,7 @@ def test_records_of_all_kinds_keep_their_order_and_parts(rig: ConnectRig) -> Non
     assert records[6].timestamp == 78
 
 
+@pytest.mark.slow
 def test_records_wait_for_room_in_the_producer_and_stay_in_order(rig: ConnectRig) -> None:
     rig.grow(3000)
     few = {"producer.override.queue.buffering.max.messages": "700", "producer.override.linger.ms": "0"}

@@ -49,6 +49,7 @@ def numbers(rig: ConnectRig) -> list[int]:
     return [int(value.strip(b'"')) for value in rig.values()]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "support"), [("Restorable", "enabled"), ("Restorable", "disabled"), ("RestorableInBulk", "enabled")]
 )
@@ -58,6 +59,7 @@ def test_a_new_worker_fails_with_the_stop_and_the_records_before_it_are_stored(r
     assert numbers(rig) == [0, 1, 2]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "expected"), [({"server": "two"}, [0, 1, 2, 3]), ({"anew": "true"}, [0, 1, 2, 0, 1, 2, 3])]
 )
@@ -69,6 +71,7 @@ def test_another_server_or_a_new_start_ends_the_stop_for_good(rig, change, expec
     assert len(stored_positions(rig.connection, "connect-offsets", "lines")) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("resets_all", prove_after_first([False, True]))
 def test_changing_the_offsets_ends_the_stop(rig, resets_all):
     stop_after_three_lines(rig)

@@ -44,6 +44,7 @@ def test_writers_who_take_numbers_in_advance_get_time() -> None:
     assert settling.is_over(set(), 5.0, 5.0)
 
 
+@pytest.mark.slow
 @given(st.data())
 def test_each_number_is_seen_once(data: st.DataObject) -> None:
     """Numbers are taken, then committed or rolled back in any order, while a reader looks now and then."""

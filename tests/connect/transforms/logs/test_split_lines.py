@@ -239,6 +239,7 @@ def stack_trace(frames: int) -> str:
     return head + "\tat com.shop.Tree.walk(Tree.java:12)\n" * frames + "Caused by: java.io.IOException: the root\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("joining", JOINING[1:])
 def test_a_filter_keeps_a_long_multiline_record_whole(joining: dict[str, str], tmp_path: Path) -> None:
     (tmp_path / "a").write_text(stack_trace(30_000) + "2026-01-05 10:11:13 INFO next\n")

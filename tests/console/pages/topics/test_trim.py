@@ -12,6 +12,7 @@ from tests.support.console.asgi_client import Web
 from tests.support.wire.topic_admin import make_topic
 
 
+@pytest.mark.slow
 def test_the_oldest_records_or_all_are_deleted(web: Web, broker: InProcessBroker) -> None:
     web.post("/topics", {"name": "trimmed", "partitions": "2", "replicas": ""})
     connection = Connection.build(f"127.0.0.1:{broker.port}", "")
@@ -39,6 +40,7 @@ def test_an_invalid_trim_is_rejected(web: Web) -> None:
     assert web.post("/topics/bare/trim", {"before": "all"}).status == 400
 
 
+@pytest.mark.slow
 def test_an_event_topic_needs_its_name(web: Web, broker: InProcessBroker) -> None:
     address = f"127.0.0.1:{broker.port}"
     make_topic(address, "history", 1, {"moldau.append.condition": "key-version"})

@@ -118,6 +118,7 @@ def forwarded(port: int, user: str, request: Any, version: int) -> Any:
     return codec.decoder(api.response, version)(data, start, len(data))[0]
 
 
+@pytest.mark.slow
 def test_credentials_of_a_deleted_tenant_do_not_become_ordinary_ones(
     site: Site, issuer: certificates.Site, ports: dict[str, int]
 ) -> None:

@@ -101,6 +101,7 @@ def delete_offsets(queue, wire):
     return errors(call(wire, delete.DeleteShareGroupOffsetsRequest(queue.group, topics)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("send", "on_group", "on_topic"),
     [

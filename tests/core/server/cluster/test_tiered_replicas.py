@@ -24,6 +24,7 @@ def world() -> Iterator[TieredWorld]:
         yield world
 
 
+@pytest.mark.slow
 def test_a_replica_that_returns_to_an_outdated_log_starts_from_the_bucket(world: TieredWorld) -> None:
     world.assign([LEADER, SPARE])
     world.wait("the follower is removed", lambda: FOLLOWER not in world.partition().replicas)
@@ -34,6 +35,7 @@ def test_a_replica_that_returns_to_an_outdated_log_starts_from_the_bucket(world:
     assert world.log_of(FOLLOWER).earliest_offset == 0 < world.log_of(FOLLOWER).start_offset
 
 
+@pytest.mark.slow
 def test_after_an_unclean_election_the_bucket_is_untouched_until_a_takeover(world: TieredWorld) -> None:
     ledger, objects = world.ledger, world.service.store.objects
     world.configure("min.insync.replicas", 1)
@@ -66,6 +68,7 @@ def test_after_an_unclean_election_the_bucket_is_untouched_until_a_takeover(worl
     assert json.loads(abandoned)["content"]["segments"][-1]["base_offset"] > shared
 
 
+@pytest.mark.slow
 def test_an_empty_replica_that_is_elected_uncleanly_waits_for_the_store() -> None:
     with closing(quiet_world()) as world:
         configs = {"internal.segment.bytes": 700, "min.insync.replicas": 1, "unclean.leader.election.enable": "true"}
@@ -95,6 +98,7 @@ def test_an_empty_replica_that_is_elected_uncleanly_waits_for_the_store() -> Non
         )
 
 
+@pytest.mark.slow
 def test_an_unclean_leader_ends_a_transaction_whose_marker_it_lacks_before_it_takes_records() -> None:
     with closing(quiet_world()) as world:
         configs = {"internal.segment.bytes": 700, "min.insync.replicas": 1, "unclean.leader.election.enable": "true"}

@@ -73,6 +73,7 @@ def topic(wire: Wire) -> Topic:
 # -- bytes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("version", range(4, 19))
 def test_stored_batches_come_back_in_every_version(wire: Wire, topic: Topic, version: int) -> None:
     part = fetch_one(wire, topic, version=version)
@@ -165,6 +166,7 @@ def test_a_fetch_without_wait_time_responds_at_once(wire: Wire, topic: Topic) ->
         assert seen(fetch_one(wire, topic, 3, max_wait_ms=wait_ms)) == Seen(0, 0, 3, 0, None, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("session", [False, True])
 @pytest.mark.parametrize("hurry", [{"max_wait_ms": 0}, {"max_wait_ms": LONG_MS, "min_bytes": 0}])
 def test_a_fetch_without_wait_time_still_gets_records_acknowledged_with_acks_1(

@@ -207,6 +207,7 @@ def test_the_replica_id_is_ignored(wire: Wire, topic: Topic) -> None:
 # -- the disk
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("isolation", [0, 1])
 @pytest.mark.parametrize(
     ("timestamp", "found"),

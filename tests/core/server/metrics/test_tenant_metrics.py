@@ -34,6 +34,7 @@ def use(site: Site) -> None:
             assert brokers.any.ask(request, CreateTopicsResponse).topics[0].error_code == code
 
 
+@pytest.mark.slow
 def test_usage_limits_and_rejections_are_exported_per_tenant(tmp_path: Path) -> None:
     with tenant_broker(tmp_path, {"moldau.metrics.principal": "User:root"}, names=()) as site:
         use(site)

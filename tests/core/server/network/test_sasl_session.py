@@ -117,6 +117,7 @@ def test_a_scram_login_needs_the_right_user_and_password(broker: InProcessBroker
             assert wire.closed_by_broker()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("prelude", ["nothing", "versions", "handshake", "expired", "expired, then handshake"])
 def test_any_other_api_before_the_login_closes_the_connection(broker: InProcessBroker, prelude: str) -> None:
     """Every API there is: but for SASL, and ApiVersions once, it ends the connection."""

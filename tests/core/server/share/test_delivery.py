@@ -137,6 +137,7 @@ def test_recreated_topics_are_read_from_their_start_despite_latest(queue):
         assert queue.member().fetch() == [(0, 3, 1)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("moved_by", ["acknowledgement", "reset"])
 def test_new_records_at_the_offsets_of_lost_ones_are_delivered(tmp_path, caplog, moved_by):
     data, earlier = tmp_path / "data", tmp_path / "earlier"
@@ -216,6 +217,7 @@ def test_the_offsets_of_a_recreated_topic_can_be_deleted(queue):
     assert queue.progress() is None
 
 
+@pytest.mark.slow
 def test_changes_of_the_leader_epoch_do_not_move_a_group_back(tmp_path):
     before, offset = None, 0
     for size in (2, 0, 0, 3, 0, 1):

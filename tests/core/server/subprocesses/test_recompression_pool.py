@@ -109,6 +109,7 @@ def test_a_process_that_hangs_is_ended(monkeypatch: pytest.MonkeyPatch) -> None:
     on_loop(test)
 
 
+@pytest.mark.slow
 def test_an_idle_process_is_ended(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(recompression_pool, "IDLE_S", 0.01)
 

@@ -115,6 +115,7 @@ def shared(site: Site, red: Wire) -> tuple[Topic, Topic]:
 # --- records
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("writing", "reading"), [(3, 4), (9, 12), (12, 13), (13, 17)])
 def test_the_same_name_is_a_different_topic(red: Wire, blue: Wire, root: Wire, writing: int, reading: int) -> None:
     name = new_name()

@@ -19,6 +19,7 @@ from tests.support.security.limited_user import advised, team_in
 from tests.support.workloads.transfer_writers import until_known
 
 
+@pytest.mark.slow
 def test_missing_rights_are_named(tmp_path: Path) -> None:
     """Moldau serves a topic without conditional append as Apache Kafka does."""
     with team_in(tmp_path) as team:

@@ -200,6 +200,7 @@ class ModelCart(pydantic.BaseModel):
     note: str | None = None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["msgpack", "avro", "protobuf", "json-schema"])
 @pytest.mark.parametrize(
     ("kind", "cart"),

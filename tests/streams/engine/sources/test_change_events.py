@@ -221,6 +221,7 @@ def test_a_lookup_uses_the_databases_times_whatever_the_lag(read: Any) -> None:
     assert [record.json()["town"] for record in driver.read("out")] == ["a", None, "b", "c", "c"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("busy", [0, 1])
 def test_a_replay_has_the_versions_around_several_truncates(busy: int) -> None:
     harbour = Harbour("lookup")

@@ -39,6 +39,7 @@ def results(app: App, *rows: tuple[int | None, str | None]) -> tuple[list[Any], 
     return [record.json()["r"] for record in driver.read("v")], [str(row.headers) for row in driver.read("failed")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("sql", "reason", "place"),
     [

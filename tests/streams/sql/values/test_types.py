@@ -45,6 +45,7 @@ VALUES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", VALUES)
 def test_values_survive_internal_topics_and_state_in_their_order(kind: str) -> None:
     rows = SampleRows({"v": (kind, VALUES[kind])}, "Europe/Prague")

@@ -234,6 +234,7 @@ def test_reading_needs_the_permission(tmp_path: Path) -> None:
         assert (response.stream_results, events(response)) == ([], [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("byte", [7, 80], ids=["offset", "record"])
 def test_a_damaged_batch_is_not_served(tmp_path: Path, byte: int) -> None:
     with InProcessBroker(tmp_path) as broker, broker.connect() as wire:
