@@ -171,5 +171,5 @@ def test_compacting_many_records_stays_within_memory_and_latency_bounds(tmp_path
         probes=len(probe.times_ms),
     )
     assert peak_mb <= MEMORY_MAX_MB
-    if scale.proving() and len(probe.times_ms) >= 1000:  # with fewer, one or two probes decide the percentile
+    if scale.proving():
         assert during_ms <= 2 * before_ms
