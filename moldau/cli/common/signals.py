@@ -1,7 +1,7 @@
 """Graceful shutdown of commands: SIGTERM and SIGHUP are treated like Ctrl-C.
 
 `ShutdownGuard` is for commands that may be blocked on a broker for minutes. The two context managers are for commands
-that must finish their cleanup.
+that must finish their cleanup. Commands with an event loop use `run_until_signal`.
 """
 
 from __future__ import annotations
@@ -11,12 +11,14 @@ import os
 import select
 import signal
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Coroutine, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from types import FrameType
-from typing import IO, Any, Self
+from typing import IO, Any, Self, TypeVar
 
 from moldau.worker.shutdown import signal_handler
+
+T = TypeVar("T")
 
 _INTERRUPTED = 130
 # The time for cleanup, so that Ctrl-C ends a command within one second.
@@ -35,8 +37,34 @@ def interrupted_by_signals() -> AbstractContextManager[None]:
     def interrupt(_number: int, _frame: object) -> None:
         raise KeyboardInterrupt
 
-    heeded = [each for each in (signal.SIGTERM, signal.SIGHUP) if signal.getsignal(each) is not signal.SIG_IGN]
-    return signal_handler(interrupt, heeded)
+    return signal_handler(interrupt, _termination_signals())
+
+
+def run_until_signal(work: Coroutine[Any, Any, T]) -> T:
+    """Run a coroutine and return its result. Ctrl-C, SIGTERM and SIGHUP cancel it, and then raise KeyboardInterrupt.
+
+    The signal handler itself must not raise: an exception inside the event loop's own code can drop a task's wakeup,
+    and the loop then waits for that task for ever. asyncio handles Ctrl-C, and raises at once only at the second one.
+    """
+    import asyncio  # commands without an event loop start faster without it
+
+    async def run() -> T:
+        task = asyncio.create_task(work)
+        for number in _termination_signals():
+            task.get_loop().add_signal_handler(number, task.cancel)
+        try:
+            return await task
+        except asyncio.CancelledError:
+            if task.cancelling():
+                raise KeyboardInterrupt from None
+            raise
+
+    return asyncio.run(run())
+
+
+def _termination_signals() -> list[signal.Signals]:
+    """Return SIGTERM and SIGHUP, without those that the process ignores."""
+    return [number for number in (signal.SIGTERM, signal.SIGHUP) if signal.getsignal(number) is not signal.SIG_IGN]
 
 
 @contextmanager

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 from collections import Counter
 from collections.abc import Awaitable, Callable
@@ -16,7 +15,7 @@ import msgspec
 from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import emit_object, emit_rows, message
-from moldau.cli.common.signals import interrupted_by_signals
+from moldau.cli.common.signals import run_until_signal
 from moldau.cli.services.eventstore_forget import forget
 from moldau.cli.services.eventstore_project import project, view_commands
 from moldau.cli.services.eventstore_subscriptions import SUBSCRIPTION_COMMANDS
@@ -53,8 +52,7 @@ for _command in SUBSCRIPTION_COMMANDS:
 
 
 def _with_log(log: TopicLog, work: Callable[[EventLog], Awaitable[T]]) -> T:
-    with interrupted_by_signals():
-        return asyncio.run(log.run(work))
+    return run_until_signal(log.run(work))
 
 
 @eventstore.command()

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
-
 import click
 
 from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.options import connection_options
 from moldau.cli.common.output import confirm, message
-from moldau.cli.common.signals import interrupted_by_signals
+from moldau.cli.common.signals import run_until_signal
 from moldau.client.config import Connection
 
 
@@ -52,5 +50,4 @@ def forget(connection: Connection, topic: str, subjects: tuple[str, ...], keys: 
         finally:
             await keyring.close()
 
-    with interrupted_by_signals():
-        asyncio.run(TopicLog(connection, topic, partitions=0).run(work))
+    run_until_signal(TopicLog(connection, topic, partitions=0).run(work))

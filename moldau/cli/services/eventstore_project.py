@@ -15,7 +15,7 @@ import click
 from moldau.cli.common.errors import TRACEBACK, CliError, Exit
 from moldau.cli.common.options import connection_options, option_group, output_option
 from moldau.cli.common.output import emit_rows, message
-from moldau.cli.common.signals import interrupted_by_signals
+from moldau.cli.common.signals import run_until_signal
 from moldau.cli.services.eventstore_subscriptions import find_store
 from moldau.cli.services.listener_options import listener_options
 from moldau.cli.services.user_objects import find_object
@@ -120,8 +120,8 @@ def project(
             listener = open_listener(host, port, status.routes(), connection, security, exposure=exposure)
             stack.enter_context(closing(listener)).start()
             message(f"{view.name} reports its status at {listener.url}/status")
-        with last_failure.recording(status.report), interrupted_by_signals():
-            asyncio.run(work())
+        with last_failure.recording(status.report):
+            run_until_signal(work())
         last_failure.forget()
     message(f"{view.name}: events read {status.report().events}")
     if count := status.report().parked:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
-import signal
 from collections.abc import Sequence
 from contextlib import AsyncExitStack, ExitStack
 from datetime import UTC, datetime
@@ -16,6 +14,7 @@ from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.options import DEFAULT_BOOTSTRAP, connection_options, option_group, output_option
 from moldau.cli.common.output import emit_rows, message
 from moldau.cli.common.platform_defaults import is_same_cluster, platform_use
+from moldau.cli.common.signals import run_until_signal
 from moldau.cli.services.listener_options import listener_options
 from moldau.cli.services.user_objects import find_object
 from moldau.client.config import Connection, split_address
@@ -103,10 +102,7 @@ def subscribe(
             stack.callback(listener.close)
             listener.start()
             message(f"{it.name} reports its status at {listener.url}/status")
-        try:
-            asyncio.run(_run(it, stores, status, once=modes["once"], skip_deleted=modes["skip_deleted"]))
-        except asyncio.CancelledError:
-            raise KeyboardInterrupt from None
+        run_until_signal(_run(it, stores, status, once=modes["once"], skip_deleted=modes["skip_deleted"]))
     message(f"{it.name}: events handled {status.events}")
     if status.newly_parked:
         hint = f"moldau eventstore parked {stores[0].topic} {it.name} lists them"
@@ -124,10 +120,6 @@ async def _run(
 ) -> None:
     from moldau.cli.common.readiness import notify_ready, notify_until_running
 
-    # Cancelling lets handlers finish and commits. KeyboardInterrupt would be raised in the middle of one.
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        if (task := asyncio.current_task()) is not None and signal.getsignal(number) is not signal.SIG_IGN:
-            asyncio.get_running_loop().add_signal_handler(number, task.cancel)
     async with AsyncExitStack() as stack:
         store, *targets = [await stack.enter_async_context(each) for each in stores]
         notify_until_running(status.report)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import io
 import os
 import signal
@@ -14,7 +15,13 @@ from contextlib import ExitStack
 
 import pytest
 
-from moldau.cli.common.signals import ShutdownGuard, check_pipe_open, deferred_interrupts, interrupted_by_signals
+from moldau.cli.common.signals import (
+    ShutdownGuard,
+    check_pipe_open,
+    deferred_interrupts,
+    interrupted_by_signals,
+    run_until_signal,
+)
 from tests.support.scale import only_in_prove
 
 
@@ -44,6 +51,34 @@ def _ctrl_c_raises() -> Iterator[None]:
     before = signal.signal(signal.SIGINT, signal.default_int_handler)
     yield
     signal.signal(signal.SIGINT, before)
+
+
+@pytest.mark.usefixtures("_ctrl_c_raises")
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_a_signal_cancels_a_coroutine_only_where_it_waits(number):
+    steps = []
+
+    async def work():
+        try:
+            signal.raise_signal(number)
+            steps.append("continued")
+            await asyncio.Event().wait()
+        finally:
+            await asyncio.sleep(0)
+            steps.append("cleaned up")
+
+    with pytest.raises(KeyboardInterrupt):
+        run_until_signal(work())
+    assert steps == ["continued", "cleaned up"]
+
+
+def test_a_cancellation_without_a_signal_is_not_reported_as_ctrl_c():
+    async def work():
+        raise asyncio.CancelledError
+
+    with pytest.raises((asyncio.CancelledError, KeyboardInterrupt)) as raised:
+        run_until_signal(work())
+    assert raised.type is asyncio.CancelledError
 
 
 def interrupt() -> None:
