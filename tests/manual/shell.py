@@ -111,10 +111,10 @@ class Shell:
     def interrupt(self):
         """Press Ctrl-C in the newest terminal."""
         job = self.background[-1]
-        assert job.process.poll() is None, f"`{job.command.text}` ended by itself"
+        assert job.process.poll() is None, f"this ended by itself:\n{job.transcript()}"
         os.killpg(job.process.pid, signal.SIGINT)
         status = job.wait()
-        assert status in (0, 130, -signal.SIGINT), f"`{job.command.text}` exited with {status} after Ctrl-C"
+        assert status in (0, 130, -signal.SIGINT), f"exit code {status} after Ctrl-C:\n{job.transcript()}"
         self._show(self.background.pop())
 
     def close(self):
