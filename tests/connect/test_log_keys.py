@@ -78,6 +78,27 @@ def test_a_source_marks_its_own_keys_only_where_fields_may_be_missing(
 
 
 @pytest.mark.parametrize(
+    ("value", "transforms"),
+    [
+        pytest.param(
+            {**LINE, "file": "/a.log"},
+            settings_of("MaskField$Value", {"fields": "file", "replacement": "hidden"}),
+            id="masked with its field",
+        ),
+        pytest.param({"n": 1}, HASH, id="hashed"),
+    ],
+)
+def test_a_source_marks_a_key_that_it_has_masked_or_hashed(value: dict[str, Any], transforms: dict[str, str]) -> None:
+    given = {"name": "file", "connector.class": "FileStreamSource", "file": "/a.log", "topic": "logs"}
+    config = validate_config(given | PARSED | transforms | {"key.converter": "StringConverter"}, WorkerSettings({}))
+    with config.open_converters({}):
+        conversion = SourceConversion(config, WorkerTask("file-0", lambda _: None, Backoff(1, 1)))
+        (record,), _ = conversion.convert([SourceRecord("logs", dict(value), "/a.log")])
+    assert record.key != b"/a.log"
+    assert log_header(record.key.decode()) in record.headers
+
+
+@pytest.mark.parametrize(
     ("key", "value", "marked_key", "documents"),
     [
         ("web1", {"n": 1}, "web1", 2),

@@ -16,6 +16,7 @@ from moldau.eventstore.logs.log import EncodedEvent
 from moldau.eventstore.logs.topic_log import TopicLog
 from tests.support.apps.event_store_connections import connection_to
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.security.certificates import OURS, authority, issued
 from tests.support.security.limited_user import advised, team_in
 from tests.support.wire.topic_admin import delete_records
 
@@ -76,6 +77,29 @@ def test_create_append_and_read_work_on_one_store(broker: str, capsys: pytest.Ca
     for limit, more in (2, True), (3, False):
         shown, told = said(capsys, 0, "read", "accounts", "--limit", str(limit), "--output", "ndjson", "-b", broker)
         assert (len(shown.splitlines()), "raise --limit" in told) == (limit, more)
+
+
+@pytest.mark.slow
+def test_create_logs_in_over_tls(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    keys, trusted = tmp_path / "keys.pem", tmp_path / "trusted.pem"
+    certificate = issued("broker", "127.0.0.1")
+    keys.write_bytes(certificate.key + certificate.certificate)
+    trusted.write_bytes(authority(OURS).certificate)
+    settings = {
+        "listeners": "SASL_SSL://127.0.0.1:0",
+        "ssl.keystore.type": "PEM",
+        "ssl.keystore.location": str(keys),
+        "sasl.enabled.mechanisms": "PLAIN",
+        "listener.name.sasl_ssl.plain.sasl.jaas.config": 'PlainLoginModule required user_alice="secret";',
+    }
+    login = tmp_path / "client.properties"
+    login.write_text(
+        f"security.protocol=SASL_SSL\nssl.ca.location={trusted}\n"
+        "sasl.mechanism=PLAIN\nsasl.username=alice\nsasl.password=secret\n"
+    )
+    with InProcessBroker(tmp_path / "broker", settings) as secured:
+        options = ["-b", f"127.0.0.1:{secured.port}", "--command-config", str(login)]
+        assert said(capsys, 0, "create", "accounts", *options)[1] == "accounts is ready for events\n"
 
 
 def test_project_keeps_a_view_up_to_date_and_reports_deleted_events(

@@ -379,6 +379,21 @@ def test_a_partition_that_is_taken_over_below_min_insync_replicas_can_be_read() 
     assert bench.read().value == 15
 
 
+def test_reads_wait_while_a_long_committed_state_is_loaded_in_slices() -> None:
+    bench = Bench(commits_by_itself=False)
+    for _ in range(2):
+        bench.log.append(batches.build([CoordinatorRecord(b"x" * LOAD_SLICE_BYTES, b"1")], 1))
+    bench.log.commit()
+    bench.log.append(batches.build([CoordinatorRecord(b"key", b"10")], 1))
+    bench.log.stalled = True
+    bench.lead()
+    reads = [bench.read(), bench.read()]
+    for _ in range(2):
+        assert not any(read.done for read in reads)
+        bench.turn()
+    assert [read.value for read in reads] == [2, 2]
+
+
 def test_timers_wait_while_the_log_takes_nothing() -> None:
     """Else the shard would be loaded again at every tick, for as long as too few replicas are in sync."""
     bench = Bench()

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
+
 import pytest
 
 from moldau.core.protocol import codec
@@ -10,9 +12,11 @@ from moldau.core.quorum import snapshot
 from moldau.core.quorum.entries import ControlType, LogEntry
 from moldau.core.quorum.quorum_state import ElectionState
 from moldau.core.quorum.raft import LogEnd, RaftRole
-from moldau.core.quorum.recovery import EPOCH_JUMP, Recovery, encode_rejoin, recovery_of
+from moldau.core.quorum.recovery import EPOCH_JUMP, OFFSET_JUMP, REJOIN_FILE, Recovery, encode_rejoin, recovery_of
 from moldau.core.quorum.voters import VoterSet
+from tests.core.quorum.test_fetcher import cluster, leader_of
 from tests.core.quorum.test_raft import HERE, replica
+from tests.support.simulation.quorum_simulation import DIRECTORY, Broken
 
 RECOVERY = Recovery(EPOCH_JUMP + 5, 5, 100)
 HEADER_SAMPLE = bytes.fromhex("0000 0000000000000007 03 904e04000f4245 914e0400000005 924e080000000000000064")
@@ -51,6 +55,24 @@ def test_a_voter_with_the_recovered_log_is_a_candidate() -> None:
 def test_a_snapshot_names_the_recovery(recovery: Recovery | None) -> None:
     content = b"".join(snapshot.encode(snapshot.SnapshotId(9, 1), VoterSet(()), [], 7, 7, recovery))
     assert recovery_of(next(snapshot.decode(content, "name"))) == recovery
+
+
+@pytest.mark.parametrize(
+    ("lost", "accepted", "halts"), [(0, None, False), (1, None, True), (1, 1, False), (2, 1, True)]
+)
+def test_a_replica_halts_before_it_loses_records_whose_loss_was_not_accepted(
+    lost: int, accepted: int | None, halts: bool
+) -> None:
+    node = leader_of(cluster(1))
+    epoch, end_offset = node.quorum.log_end()
+    recovery = Recovery(epoch + EPOCH_JUMP, epoch, end_offset - lost)
+    id = snapshot.SnapshotId(recovery.end_offset + OFFSET_JUMP, recovery.epoch)
+    content = b"".join(snapshot.encode(id, VoterSet(()), [], 7, 7, recovery))
+    if accepted is not None:
+        node.files.write_file(f"{DIRECTORY}/{REJOIN_FILE}", encode_rejoin(epoch, recovery.end_offset + accepted))
+    with pytest.raises(Broken, match="recover-quorum --rejoin") if halts else nullcontext():
+        node.quorum.halt_if_ahead_of_recovery(id, content)
+    assert node.quorum.halted is halts
 
 
 def test_stored_samples_stay_readable() -> None:

@@ -10,6 +10,7 @@ from unittest import mock
 
 import msgspec
 import pytest
+from sqlalchemy import Column, Integer, MetaData, NullPool, String, Table, create_engine, select
 
 from moldau.cli.common.errors import Exit
 from moldau.client.config import Connection
@@ -17,7 +18,7 @@ from moldau.client.errors import ReadStalled, Unreachable
 from moldau.client.reassignment.reassignments import list_reassignments, reassign
 from moldau.core.log.config import RESTORE_EPOCH, RESTORE_ID
 from moldau.core.log.remote.manifest import Manifest, decode
-from moldau.eventstore import Conflict, Decider, Store, StoreError, StreamDeleted, SyncStore
+from moldau.eventstore import Conflict, Decider, Projection, Store, StoreError, StreamDeleted, SyncStore
 from moldau.eventstore.cluster_watch import watching_cluster
 from moldau.eventstore.reading.partition_reader import PartitionReader
 from tests.support.brokers.threaded_broker import ThreadedBroker, ThreadedCluster
@@ -167,6 +168,21 @@ def test_a_reader_continues_after_a_position_whose_event_is_remote(broker, model
     broker.restart()
     with model.store() as store:
         assert [(read.stream, read.event.number) for read in store.read_all(after=position)] == model.events[11:]
+
+
+def test_a_projection_is_built_from_remote_events(tmp_path, model):
+    model.archive(60)
+    table = Table("notes", MetaData(), Column("stream", String(10)), Column("number", Integer))
+    view, url = Projection("notes", tables=[table]), f"sqlite:///{tmp_path}/view.db"
+
+    @view.on(Noted)
+    def noted(database, recorded):
+        database.execute(table.insert(), {"stream": recorded.stream, "number": recorded.event.number})
+
+    with model.store() as store:
+        store.run(view.run, url, once=True)
+    with create_engine(url, poolclass=NullPool).connect() as database:
+        assert list(map(tuple, database.execute(select(table).order_by(table.c.number)))) == model.events
 
 
 def test_a_lost_index_comes_from_the_chunks_if_its_copy_is_damaged(broker, model, folder):

@@ -216,6 +216,22 @@ def test_a_lookup_that_is_added_later_has_the_earlier_rows(is_filtered) -> None:
     assert written(driver, "cents") == [("b", 200)]
 
 
+def test_a_kept_lookup_gets_the_rows_that_were_unread_at_a_rebuild() -> None:
+    def visits(limit: int) -> App:
+        app = App("test")
+        accounts = app.table("in", value=Account)
+        app.stream("calls").join(accounts).filter(col("cents") > limit).group_all().aggregate("all", n=count())
+        app.stream("visits").join(accounts).to("out")
+        return app
+
+    driver = started(visits(0), partitions=1)
+    driver.put("in", Account("x", 500), key="e")
+    driver.restart(visits(100), rebuild=True)
+    driver.run()
+    driver.send("visits", {}, key="e")
+    assert written(driver, "cents") == [("e", 500)]
+
+
 def test_state_that_depends_on_the_clock_is_not_rebuilt() -> None:
     driver = started(totals(ttl=timedelta(hours=1)))
     with pytest.raises(StateMismatch, match=r"totals has ttl=.*Nothing was changed.*--keep-state.*reset"):

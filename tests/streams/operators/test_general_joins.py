@@ -122,6 +122,28 @@ def test_semi_and_anti_joins_of_streams_take_retractions(how: str) -> None:
     assert results(driver) == nested_loops(left, right, how)
 
 
+@pytest.mark.slow
+def test_a_semi_join_retracts_a_result_that_loses_its_row_or_its_last_partner() -> None:
+    def join(left: Stream, right: Stream) -> Stream:
+        return left.join(right.filter(col("n") >= 0), "k", how="semi", where=SMALLER, prefix="r_", ttl=None)
+
+    driver = TestDriver(program(join, tables=True))
+
+    def change(topic: str, **rows: Row | None) -> Counter[tuple[Any, ...]]:
+        for key, row in rows.items():
+            driver.put(topic, row, key=key)
+        driver.run()
+        return results(driver)
+
+    result = (1, 0, START)
+    assert change("l", matched=Row(1, 0), unmatched=Row(2, 0)) == {}
+    assert change("r", first=Row(1, 1), second=Row(1, 2)) == {result: 1}
+    assert change("r", first=None) == {}
+    assert change("r", second=None) == {result: -1}
+    assert change("r", first=Row(1, 1)) == {result: 1}
+    assert change("l", matched=None, unmatched=None) == {result: -1}
+
+
 def nearest(lefts: list[Row], rights: list[Row], by: str, comparison: str) -> Counter[Any]:
     rows: Counter[Any] = Counter()
     sign, least = 1 if ">" in comparison else -1, 0 if "=" in comparison else 1

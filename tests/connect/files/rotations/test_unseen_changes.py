@@ -12,11 +12,13 @@ import pytest
 from moldau.connect.files.checksums import ContentChecksums
 from moldau.connect.files.file_system import OsLogFiles
 from moldau.connect.files.following.follower import FileFollower
+from moldau.connect.files.generations import HEAD_BYTES
 from moldau.connect.files.positions import FilePosition
 from tests.connect.files.rotations.test_rotations import drain
 from tests.support.apps.followers import follower_of
 
 FIRST = "the first line of the program that is followed"
+BANNER = "#" * HEAD_BYTES
 
 
 class Folder:
@@ -79,6 +81,52 @@ def test_a_file_that_is_only_touched_or_only_copied_is_not_read_again(folder: Fo
     assert folder.read(2) == ["backup ok"]
     folder.write("a.log.1" if has_copy else "a.log", "backup ok\n", 3)
     assert folder.read(4, 5) == []
+
+
+def test_a_copy_that_lacks_the_last_lines_read_is_neither_read_nor_reported(folder: Folder) -> None:
+    folder.write("a.log", f"{BANNER}\none\ntwo\n", 1)
+    folder.start()
+    assert folder.read(2) == [BANNER, "one", "two"]
+    folder.write("a.log.1", f"{BANNER}\none\n", 3)
+    folder.write("a.log", "new\n", 4)
+    folder.start()
+    assert folder.read(5, 6, 100) == ["new"]
+    assert folder.follower is not None
+    assert folder.follower.notices.left_out == {}
+
+
+@pytest.mark.parametrize(
+    ("line", "modified_s", "original_modified_s", "is_read"),
+    [
+        pytest.param("one", 1, 1, False, id="a copy"),
+        pytest.param("six", 1, 1, True, id="only the banner is equal"),
+        pytest.param("one", 2, 1, True, id="newer than the original"),
+        pytest.param("one", 4, 4, True, id="newer than the last read"),
+    ],
+)
+def test_a_shorter_rotation_with_the_same_start_is_read_unless_it_is_an_older_copy(
+    folder: Folder, line: str, modified_s: int, original_modified_s: int, is_read: bool
+) -> None:
+    folder.write("a.log", f"{BANNER}\none\ntwo\n", 1)
+    folder.start()
+    assert folder.read(3) == [BANNER, "one", "two"]
+    folder.write("a.log.2.gz", f"{BANNER}\none\ntwo\n", original_modified_s)
+    folder.write("a.log.1", f"{BANNER}\n{line}\n", modified_s)
+    folder.write("a.log", "new\n", 5)
+    folder.start()
+    assert folder.read(6, 7, 100) == ([BANNER, line, "new"] if is_read else ["new"])
+
+
+def test_a_short_common_header_does_not_make_a_rotation_a_copy(folder: Folder) -> None:
+    folder.write("a.log", "header\n", 1)
+    folder.start()
+    assert folder.read(2) == ["header"]
+    folder.write("a.log", "header\none\ntwo\n", 3)
+    assert folder.read(4) == ["one", "two"]
+    folder.write("a.log.1", "header\nsix\n", 5)
+    folder.write("a.log", "new\n", 6)
+    folder.start()
+    assert folder.read(7, 8, 100) == ["header", "six", "new"]
 
 
 @pytest.mark.parametrize("restarts", [False, True])

@@ -7,8 +7,10 @@ import random
 import pytest
 from msgspec import structs
 
-from moldau.connect import Schema
+from moldau.connect import Schema, SinkRecord
 from moldau.connect.sql.sink.migrations import renamed_columns
+from moldau.connect.sql.sink.migrations.migrations_table import Moment, Step
+from moldau.connect.sql.sink.migrations.renames import Renamer
 from tests.connect.sql.conftest import Target, on_servers
 from tests.connect.sql.sink.migrating import FIXED, Copy, change, flattened, random_history
 from tests.connect.sql.sink.test_connector import UPSERT, run
@@ -27,6 +29,21 @@ def test_renamed_columns_and_keys_keep_their_values_also_for_a_lagging_task(targ
     finally:
         lagging.stop()
     assert copy.rows("n, b") == copy.rows() == [(1, "one"), (2, "two"), (3, "late")]
+
+
+@pytest.mark.parametrize(
+    ("content", "renamed"),
+    [
+        (b'{"id":1,"dropped":2}', b'{"n":1,"dropped":2}'),
+        (b'{"schema":{},"payload":{"id":1}}', b'{"n":1}'),
+        (b"Struct{id=1}", b"Struct{id=1}"),
+    ],
+)
+def test_the_headers_of_an_older_key_change_get_the_new_column_names(content: bytes, renamed: bytes) -> None:
+    steps = [Step("t", "id", "n", "1", Moment(5, 5)), Step("t", "dropped", None, "2", Moment(5, 5))]
+    headers = [(name, content) for name in ("__debezium.oldkey", "__debezium.newkey", "other")]
+    record = Renamer(steps, are_envelopes=False).renamed(SinkRecord("t", 0, 0, {"id": 3}, None, 1, headers), None)
+    assert dict(record.headers) == {"__debezium.oldkey": renamed, "__debezium.newkey": renamed, "other": content}
 
 
 @on_servers

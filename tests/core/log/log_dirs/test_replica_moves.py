@@ -8,12 +8,15 @@ from collections.abc import Callable
 import pytest
 
 from moldau.core.base.errors import Refusal
+from moldau.core.base.files import Files
 from moldau.core.log.config import PAGE_CACHE, SYNCED, DirectoryConfig, LogConfig
-from moldau.core.log.file_names import RECOVERY_POINTS_FILE
+from moldau.core.log.file_names import FIRST_COPY_FILE, RECOVERY_POINTS_FILE
 from moldau.core.log.log_dirs import replica_moves
+from moldau.core.log.log_dirs.replica_copy import FinalCopy, complete_move
 from moldau.core.log.log_dirs.startup import read_offsets
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.producer_state.state_manager import DuplicateBatch
+from moldau.core.log.remote.start_file import read_remote_start
 from tests.support.faults.crash_points import CrashTrigger, Stop, points_to_try
 from tests.support.log.log_batches import TIMESTAMP, Sender, make_batch
 from tests.support.log.log_rig import Heard, append, stored
@@ -299,6 +302,97 @@ def test_a_rename_that_fails_is_taken_back(pair: TwoDirectories) -> None:
     append(log, [b"goes on"], epoch=4)
     pair.tick()
     assert (home(pair), log.synced_offset) == ("/b", 11), "and tried again"
+
+
+def test_a_rename_that_cannot_be_undone_takes_the_source_offline(pair: TwoDirectories) -> None:
+    before = stored(fill(pair, 3))
+
+    def fail(_source: str, target: str) -> None:
+        if target.endswith("/orders-0"):
+            raise FULL
+
+    pair.files.before("rename", fail)
+    pair.move()
+    pair.settle()
+    assert pair.a.offline
+    pair.tick()
+    pair.files.heal()
+    pair.kill()
+    assert stored(pair.log()) == before
+
+
+def test_a_move_keeps_the_remote_start_and_the_mark_of_a_first_copy(pair: TwoDirectories) -> None:
+    log = fill(pair)
+    log.drop_segments(1)
+    pair.settle()
+    log.extend_to_remote(1, is_stored=True)
+    pair.disk.write_file(f"/a/orders-0/{FIRST_COPY_FILE}", b"")
+    pair.move()
+    pair.settle()
+    assert read_remote_start(pair.disk, "/b/orders-0") == (1, log.start_offset)
+    assert pair.disk.exists(f"/b/orders-0/{FIRST_COPY_FILE}")
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_a_move_that_is_cancelled_during_a_round_leaves_no_copy(
+    pair: TwoDirectories, monkeypatch: pytest.MonkeyPatch, fails: bool
+) -> None:
+    monkeypatch.setattr(replica_moves, "LAST_BYTES", 0)
+    fill(pair, 3)
+    pair.move()
+    pair.move(to="/a")
+    if fails:
+        pair.files.fail("open_write", FULL)
+    pair.copier.run()
+    pair.tick()
+    assert names(pair) == ["/a/orders-0"]
+
+
+@pytest.mark.parametrize(
+    ("operation", "last_bytes"), [("open_write", 0), ("make_directory", 0), ("make_directory", 10**6)]
+)
+def test_a_failed_copy_is_repeated(
+    pair: TwoDirectories, monkeypatch: pytest.MonkeyPatch, operation: str, last_bytes: int
+) -> None:
+    monkeypatch.setattr(replica_moves, "LAST_BYTES", last_bytes)
+    before = stored(fill(pair, 3))
+    pair.files.fail(operation, FULL)
+    pair.move()
+    pair.settle()
+    assert home(pair) == "/a"
+    pair.tick()
+    pair.crash()
+    assert (home(pair), stored(pair.log())) == ("/b", before)
+
+
+def test_a_repeated_request_keeps_the_progress_and_a_shutdown_stops_the_copy(
+    pair: TwoDirectories, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(replica_moves, "ROUND_BYTES", 100)
+    monkeypatch.setattr(replica_moves, "LAST_BYTES", 0)
+    fill(pair, 3)
+    pair.move()
+    pair.copier.run(1)
+    pair.move()
+    pair.moves.stop()
+    pair.tick()
+    pair.tick()
+    assert [move.size for move in pair.moves.to(pair.b)] == [200]
+
+
+def test_a_log_that_is_deleted_after_the_renames_leaves_no_files(
+    pair: TwoDirectories, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def complete_and_delete(files: Files, copy: FinalCopy) -> None:
+        complete_move(files, copy)
+        pair.directories.delete_log("orders", 0)
+
+    monkeypatch.setattr(replica_moves, "complete_move", complete_and_delete)
+    fill(pair, 3)
+    pair.move()
+    pair.settle()
+    pair.tick(10**6)
+    assert names(pair) == []
 
 
 def test_the_next_copy_round_waits_for_the_rate_limit() -> None:
