@@ -18,10 +18,11 @@ from moldau.streams import App, TestDriver
 from tests.support.scale import amount, seed_range
 from tests.support.sql_views import assert_same_rows
 
-pytestmark = pytest.mark.prove
+pytestmark = pytest.mark.external  # the queries are example programs
 
 EVENTS = amount("nexmark_events", test=1_000, prove=20_000)
 SEEDS = seed_range("nexmark_seeds", test=1, prove=4)
+Q2_EVENTS_MIN = 2_500  # fewer do not reach auction 1107, the first that q2 selects
 SECONDS = 60
 MIDNIGHT_MS = 1_700_006_400_000  # 2023-11-15, in the middle of the events
 END_MS = MIDNIGHT_MS + 3_600_000  # the time of the records that close all windows
@@ -174,10 +175,11 @@ def comparable(row):
 
 
 def seeded_run(app, query, seed):
+    events = max(EVENTS, Q2_EVENTS_MIN) if query == "q2" else EVENTS
     topics = generate(
-        EVENTS,
+        events,
         seed=seed,
-        per_second=EVENTS / SECONDS,
+        per_second=events / SECONDS,
         disorder_ms=GRACE // timedelta(milliseconds=1),
         begin_ms=MIDNIGHT_MS - SECONDS * 500,
     )

@@ -18,8 +18,9 @@ from pathlib import Path
 import pytest
 
 from tests.support.brokers.in_process import InProcessBroker
+from tests.support.scale import prove_after_first
 
-pytestmark = pytest.mark.prove
+pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).parents[2]
 APP = "tests.support.apps.wsgi_accounts:app"
@@ -71,18 +72,26 @@ def serving(broker: InProcessBroker, directory: Path, kind: str, at_import: str)
 @pytest.mark.parametrize(
     ("kind", "at_import"),
     [
-        ("gevent-early", "busy"),
-        ("gevent-early", "unused"),
-        ("gevent-early", "used"),
-        ("gevent-late", "busy"),
-        ("gevent-late", "unused"),
-        ("gevent-late", "used"),
-        ("uwsgi", "unused"),
-        ("uwsgi", "used"),
-        ("uwsgi-hooks", "busy"),
-        ("uwsgi-lazy", "busy"),
-        ("uwsgi-no-master", "used"),
-        ("uwsgi-threads", "used"),
+        *prove_after_first(
+            [
+                ("gevent-late", "busy"),
+                ("gevent-early", "busy"),
+                ("gevent-early", "unused"),
+                ("gevent-early", "used"),
+                ("gevent-late", "unused"),
+                ("gevent-late", "used"),
+            ]
+        ),
+        *prove_after_first(
+            [
+                ("uwsgi", "used"),
+                ("uwsgi", "unused"),
+                ("uwsgi-hooks", "busy"),
+                ("uwsgi-lazy", "busy"),
+                ("uwsgi-no-master", "used"),
+                ("uwsgi-threads", "used"),
+            ]
+        ),
     ],
 )
 def test_workers_run_calls_and_background_jobs(

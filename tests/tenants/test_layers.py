@@ -93,7 +93,6 @@ def has_offset(connection: Connection) -> bool:
     return Admin(connection).has_topic("connect-offsets") and bool(committed_values(connection, "connect-offsets"))
 
 
-@pytest.mark.prove
 def test_distributed_workers_of_two_tenants_can_use_the_same_names(site: Site, tmp_path: Path) -> None:
     """With the names of Kafka's sample configuration."""
     topics = {

@@ -63,7 +63,7 @@ def test_diff_export_and_apply_agree_on_the_declared_state(
     assert "- topic orders" in capsys.readouterr().out
 
 
-@pytest.mark.prove
+@pytest.mark.slow
 def test_an_export_makes_another_cluster_the_same(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

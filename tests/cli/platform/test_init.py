@@ -23,7 +23,6 @@ from tests.support.brokers.process import clean_environment
 from tests.support.brokers.threaded_broker import SMALL_INTERNAL_TOPICS
 from tests.support.cli.projects import MOLDAU, free_ports, running, wait_until_records_move
 from tests.support.cli.user_modules import in_project
-from tests.support.scale import only_in_prove
 
 # The report on each sample input.
 RESULTS = {
@@ -107,7 +106,9 @@ def test_a_new_project_passes_its_tests_and_the_check_of_its_parts(kind: str, tm
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("kind", ["events", *only_in_prove("logs", "streams")])
+@pytest.mark.parametrize(
+    "kind", ["events", *(pytest.param(kind, marks=pytest.mark.external) for kind in ("logs", "streams"))]
+)
 def test_a_new_project_shows_a_result(kind: str, tmp_path: Path) -> None:
     assert run(["init", kind, str(tmp_path)]) == Exit.OK
     small = [f"--set=broker.{name}=1" for name in SMALL_INTERNAL_TOPICS]

@@ -151,7 +151,7 @@ sys.stdin.read()
 """
 
 
-@pytest.mark.prove
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="the holder of a lock is found in /proc")
 def test_a_running_broker_is_named_to_a_second_run_and_ends_with_its_killed_quickstart(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -101,7 +101,7 @@ def test_a_coordinator_that_does_not_respond_causes_a_timeout(shared_connection,
         Admin(shared_connection).delete_group("stalled")
 
 
-@pytest.mark.prove
+@pytest.mark.slow
 def test_a_response_after_the_timeout_does_not_crash_the_process(tmp_path):
     command = [sys.executable, "-c", STALLED_BROKER, str(tmp_path)]
     done = subprocess.run(command, cwd=Path(__file__).parents[3], capture_output=True, text=True, check=False)

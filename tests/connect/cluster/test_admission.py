@@ -56,7 +56,6 @@ def test_a_config_topic_that_cannot_be_created_keeps_it_alone(rig: ConnectRig) -
     assert "replication" in reason_to_stay_alone(settings, rig.connection, ["lines"]).lower()
 
 
-@pytest.mark.prove
 def test_a_worker_whose_config_topic_cannot_be_created_runs_its_connectors_and_warns(
     rig: ConnectRig, tmp_path: Path
 ) -> None:

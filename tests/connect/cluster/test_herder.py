@@ -254,7 +254,6 @@ def test_a_worker_without_the_class_hides_its_secrets(
         assert (shown["type"], shown["config"]["pin"]) == ("unknown", "[hidden]")
 
 
-@pytest.mark.prove
 def test_a_stuck_task_shows_its_failure_between_restarts(rig: ConnectRig) -> None:
     rig.produce(b"1")
     released = threading.Event()

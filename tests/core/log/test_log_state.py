@@ -29,7 +29,7 @@ def foreign_writes(source: str) -> Iterator[str]:
                 yield text
 
 
-@pytest.mark.prove
+@pytest.mark.slow
 def test_no_module_writes_to_the_attributes_of_a_log() -> None:
     assert len(list(foreign_writes("log.offline = True; log.writes.size += 1; self._log.unsynced.clear()"))) == 3
     sources = {path: path.read_text() for path in Path(moldau.core.__file__).parent.rglob("*.py")}

@@ -145,7 +145,6 @@ def end_open_transactions(broker: MoldauBroker, names: Sequence[str]) -> None:
         confluent_kafka.Producer(settings).init_transactions(60)
 
 
-@pytest.mark.prove  # tests/core/offline/backup checks the rules, and tests/macos backs up a running process
 @pytest.mark.timeout(7200)
 def test_a_backup_under_load_restores_consistently(tmp_path: Path, result: Result) -> None:
     rounds = amount("backups", test=1, prove=20)

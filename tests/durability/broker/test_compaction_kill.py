@@ -15,7 +15,7 @@ from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
-pytestmark = pytest.mark.prove  # tests/core/log/cleaner/test_crashes.py crashes at every point
+pytestmark = pytest.mark.slow
 
 KILLS = scale.amount("compaction_kills", test=1, prove=40)
 KEYS = 400

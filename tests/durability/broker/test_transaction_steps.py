@@ -15,7 +15,6 @@ from moldau.core.protocol.messages.offset_fetch import (
     OffsetFetchResponse,
 )
 from tests.support.brokers.broker_under_test import chosen
-from tests.support.scale import only_in_prove
 from tests.support.wire import batches
 from tests.support.wire.connection import Wire
 from tests.support.wire.simple_requests import fetch_one, new_topic
@@ -26,7 +25,7 @@ SETTINGS = {"offsets.topic.num.partitions": "1", "transaction.state.log.num.part
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("new", [*only_in_prove(False), True], ids=["TV1", "TV2"])
+@pytest.mark.parametrize("new", [False, True], ids=["TV1", "TV2"])
 def test_a_broker_is_killed_after_every_step(tmp_path: Path, *, new: bool) -> None:
     with chosen(tmp_path, SETTINGS) as broker:
         with Wire(broker.host, broker.port) as wire:

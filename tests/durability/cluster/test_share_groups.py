@@ -1,4 +1,4 @@
-"""A share group on three nodes under kill -9 of workers, partition leaders and coordinators."""
+"""A share group under kill -9 of workers, partition leaders and coordinators."""
 
 import random
 import threading
@@ -9,7 +9,8 @@ from confluent_kafka import Producer
 
 from moldau.core.metadata.configs import dead_letters
 from tests.support.brokers import share_cluster
-from tests.support.brokers.cluster import Cluster
+from tests.support.brokers.cluster import Cluster, Nodes
+from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.share_cluster import PATIENCE_S, ROLES, SETTINGS
 from tests.support.scale import amount, proving
 from tests.support.waiting import wait_until
@@ -64,6 +65,16 @@ def wait_for_progress(workers, jobs):
     wait_until(has_progressed, "the workers make progress", timeout_s=PATIENCE_S)
 
 
+def check_all_jobs_finish(cluster, workers, jobs):
+    wait_until(lambda: share_cluster.lags(cluster) == {0: 0, 1: 0}, "every record is finished", timeout_s=PATIENCE_S)
+    history = workers.history()
+    letters = {int(value) for _, value in read_all(cluster.bootstrap, LETTERS, 1)[0]}
+    print(jobs.sent, "jobs,", len(letters), "dead letters,", len(history.jobs[ACCEPTED]), "confirmed acceptances")
+    assert history.repeated == set()
+    # An acceptance may be stored although a kill prevents its confirmation.
+    assert history.jobs[ACCEPTING] | letters == set(range(jobs.sent))
+
+
 def kill_nodes(cluster, number, workers, jobs):
     """Kill the node of one role. Later rounds also move the roles, and sometimes kill all nodes at once."""
     rng, roles = random.Random(number), (*ROLES, LETTERS)
@@ -84,7 +95,25 @@ def kill_nodes(cluster, number, workers, jobs):
         cluster.wait_in_sync(*place)
 
 
-@pytest.mark.prove  # tests/tenants/test_share_cluster.py and test_mixed_share_groups.py also use several nodes
+@pytest.mark.slow
+def test_a_killed_worker_and_a_killed_broker_lose_no_record_and_no_confirmation(tmp_path):
+    with MoldauBroker(tmp_path, SETTINGS | SHORT_SESSIONS) as broker:
+        cluster = Nodes({1: broker})
+        make_topic(broker.bootstrap, TOPIC, PARTITIONS)
+        make_topic(broker.bootstrap, LETTERS, configs={dead_letters.ENABLE: "true"})
+        share_cluster.configure(cluster, GROUP_SETTINGS)
+        with closing(Workers(broker.bootstrap, tmp_path / "journal", 1)) as workers:
+            with closing(Jobs(broker.bootstrap)) as jobs:
+                wait_for_progress(workers, jobs)
+                workers.replace_one()
+                broker.kill()
+                broker.start()
+                wait_for_progress(workers, jobs)
+            check_all_jobs_finish(cluster, workers, jobs)
+    assert "Traceback" not in broker.log_tail(1_000_000)
+
+
+@pytest.mark.prove  # the test above, on three nodes
 @pytest.mark.timeout(300 + 60 * ROUNDS)
 def test_every_record_is_accepted_or_a_dead_letter_and_a_confirmation_is_final(tmp_path):
     with Cluster(tmp_path, {**SETTINGS, **SHORT_SESSIONS, "min.insync.replicas": "2"}) as cluster:
@@ -101,15 +130,7 @@ def test_every_record_is_accepted_or_a_dead_letter_and_a_confirmation_is_final(t
                     workers.replace_one()
                     kill_nodes(cluster, number, workers, jobs)
                 wait_for_progress(workers, jobs)
-            wait_until(
-                lambda: share_cluster.lags(cluster) == {0: 0, 1: 0}, "every record is finished", timeout_s=PATIENCE_S
-            )
-            history = workers.history()
-        letters = {int(value) for _, value in read_all(cluster.bootstrap, LETTERS, 1)[0]}
-    print(jobs.sent, "jobs,", len(letters), "dead letters,", len(history.jobs[ACCEPTED]), "confirmed acceptances")
-    assert history.repeated == set()
-    # An acceptance may be stored although a kill prevents its confirmation.
-    assert history.jobs[ACCEPTING] | letters == set(range(jobs.sent))
+            check_all_jobs_finish(cluster, workers, jobs)
     assert not [id for id, node in cluster.nodes.items() if "Traceback" in node.log_tail(1_000_000)]
 
 

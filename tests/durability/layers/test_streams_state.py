@@ -22,12 +22,12 @@ from moldau.core.base.files import OsFiles
 from moldau.streams.state import snapshot_file
 from tests.conftest import Result
 from tests.support.brokers.broker_under_test import chosen
-from tests.support.scale import amount
+from tests.support.scale import amount, only_in_prove
 from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 from tests.support.workloads.producer_load import PATIENCE_S
 
-pytestmark = pytest.mark.prove  # tests/streams/state and test_state_restorer.py check the rules
+pytestmark = pytest.mark.slow
 
 PARTITIONS = 2
 CHANGED = 5_000  # of the groups, before each kill
@@ -69,7 +69,7 @@ class Sums:
         self._reader.close()
 
 
-@pytest.mark.parametrize("budget", [1 << 30, 1 << 20], ids=["memory", "spilled"])
+@pytest.mark.parametrize("budget", [*only_in_prove(1 << 30), 1 << 20], ids=["memory", "spilled"])
 def test_large_state_survives_kill_9_and_comes_back_from_snapshots(budget: int, tmp_path: Path, result: Result) -> None:
     groups = amount("stream_groups", test=30_000, prove=1_000_000)
     kills = amount("streams_state_kills", test=1, prove=50)

@@ -17,10 +17,11 @@ from moldau.streams.columnar.records import columns
 from tests.conftest import Result
 from tests.durability.layers.test_streams_memory import OVERHEAD_MB, SMALLEST_BUDGET_MB
 from tests.support.brokers.broker_under_test import chosen
-from tests.support.scale import amount
+from tests.support.scale import amount, only_in_prove
 from tests.support.wire.topic_admin import make_topic
 
-pytestmark = [pytest.mark.prove, pytest.mark.timeout(3600)]
+# The peak memory depends on the machine, like a limit of time.
+pytestmark = [pytest.mark.external, pytest.mark.timeout(3600)]
 
 PROGRAM = r"""
 import json, re, sys, time
@@ -64,7 +65,7 @@ def result_keys(bootstrap: str) -> list[bytes | None]:
     return keys
 
 
-@pytest.mark.parametrize("engine", ["partial", "stored"])
+@pytest.mark.parametrize("engine", ["partial", *only_in_prove("stored")])
 def test_a_large_window_closes_within_the_budget(engine: str, tmp_path: Path, result: Result) -> None:
     keys = amount("window_keys", test=300_000, prove=1_500_000)
     # Compile the kernels into their cache: the first run after an installation needs more memory.

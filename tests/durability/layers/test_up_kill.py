@@ -61,7 +61,19 @@ def test_killed_parts_are_restarted_and_end_with_a_killed_up(tmp_path):
         project.wait_for(lambda: not project.processes(), "end of all parts", while_running=False)
 
 
-@pytest.mark.prove
+def test_a_killed_registry_console_and_stream_program_are_restarted(tmp_path):
+    project = Project(tmp_path, f'{BROKER}{SERVERS}[topics.logs]\n[streams.errors]\napp = "jobs:app"', jobs=PROGRAM)
+    with project.cleaned_up():
+        project.start()
+        addresses = project.addresses
+        for part in ("registry", "console", "streams.errors"):
+            project.kill_part(part)
+        assert project.addresses == addresses
+        assert project.stop(signal.SIGKILL) == -signal.SIGKILL
+        project.wait_for(lambda: not project.processes(), "end of all parts", while_running=False)
+
+
+@pytest.mark.prove  # the kills of the tests above, in random order and under load
 def test_every_line_arrives_once_and_no_process_is_left(tmp_path):
     project = Project(tmp_path, BROKER + SERVERS + PIPELINE + SHORT_SESSION, jobs=PROGRAM)
     stopping = threading.Event()

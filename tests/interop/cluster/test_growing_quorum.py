@@ -32,7 +32,7 @@ from tests.support.workloads.producer_load import (
 )
 from tests.support.workloads.transaction_history import Outcome
 
-pytestmark = pytest.mark.prove  # test_join_and_leave.py has these steps without load
+pytestmark = pytest.mark.prove  # test_join_and_leave.py has these steps; test_cluster_faults.py kills voters under load
 
 TOPIC, PAYMENTS, GROUP, PARTITIONS = "orders", "payments", "readers", 3
 CONFIGS = {

@@ -111,6 +111,20 @@ def test_two_voters_join_and_the_active_controller_leaves_for_good(
     assert Confluent(connection.bootstrap).consume("orders", 1) == [b"before"]
 
 
+def test_a_voter_that_is_down_is_removed(tmp_path: Path, stack: ExitStack) -> None:
+    first = first_node(tmp_path / "a", stack)
+    connection = Connection.build(first.bootstrap, "")
+    kept, lost = (Node(tmp_path / name, "--join", first.bootstrap, voter=True) for name in "bc")
+    for node in (kept, lost):
+        stack.callback(node.kill)
+        node.start()
+    wait_until(lambda: voters(connection) == {1, 2, 3}, "all vote")
+    lost.stop()
+    wait_until(lambda: nodes(connection).away == {3}, "it is fenced")
+    assert run(["cluster", "leave", "3", "--yes", "-b", first.bootstrap]) == Exit.OK
+    assert voters(connection) == {1, 2}
+
+
 def test_a_node_whose_id_is_taken_before_it_registers_chooses_the_next(
     tmp_path: Path, stack: ExitStack, monkeypatch: pytest.MonkeyPatch
 ) -> None:

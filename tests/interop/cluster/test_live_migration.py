@@ -122,9 +122,7 @@ class Nodes:
         run_tool("org.apache.kafka.tools.ClusterTool", "unregister", "--bootstrap-server", left, "--id", str(id))
 
 
-@pytest.mark.parametrize(
-    "to_moldau", [True, pytest.param(False, marks=pytest.mark.prove)], ids=["to-moldau", "to-apache-kafka"]
-)
+@pytest.mark.parametrize("to_moldau", [True, False], ids=["to-moldau", "to-apache-kafka"])
 def test_a_cluster_migrates_under_load(tmp_path: Path, to_moldau: bool) -> None:
     requirements.need_peer()
     nodes = Nodes(tmp_path, to_moldau=to_moldau)

@@ -122,7 +122,7 @@ class Paid(msgspec.Struct, tag="Paid"):
 """
 
 
-@pytest.mark.prove  # tests/cli/platform has --watch and the terminal with scripted parts
+@pytest.mark.slow
 def test_a_terminal_shows_how_watch_rejects_a_mistake_and_applies_its_fix(tmp_path):
     section = '[subscriptions.mail]\nsubscription = "events:mail"\nstore = "events:store"'
     screen, terminal = pty.openpty()

@@ -42,7 +42,6 @@ from tests.support.brokers.cluster import CLUSTER_ID
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import free_port
 from tests.support.console.asgi_client import Web
-from tests.support.scale import only_in_prove
 from tests.support.security.certificates import Site, authority, issued
 from tests.support.waiting import wait_until
 
@@ -342,9 +341,7 @@ def console(connection: Connection, _directory: Path) -> Iterator[Check]:
         yield check
 
 
-@pytest.mark.parametrize(
-    "running", [produce_and_consume, registry, connectors, stream_program, event_store, *only_in_prove(console)]
-)
+@pytest.mark.parametrize("running", [produce_and_consume, registry, connectors, stream_program, event_store, console])
 def test_a_program_outlives_a_new_ca_and_a_new_client_certificate(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, running: Callable[..., AbstractContextManager[Check]]
 ) -> None:

@@ -188,7 +188,6 @@ def test_a_rebuild_fills_a_recreated_output(cluster) -> None:
     assert cluster.output("cents") == [("x", 200), ("z", 300)]
 
 
-@pytest.mark.prove
 def test_a_step_that_moves_across_a_lookup_applies_once_to_records_on_their_way(cluster) -> None:
     def doubled(*, before: bool) -> App:
         app = App("test")

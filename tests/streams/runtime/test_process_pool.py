@@ -70,7 +70,6 @@ def last_child(directory: Path) -> int:
     return int((directory / "children").read_text().split()[-1])
 
 
-@pytest.mark.prove
 def test_two_processes_share_the_work_one_status_and_one_exit(address: str, tmp_path: Path) -> None:
     http, admin = f"127.0.0.1:{free_port()}", Admin(Connection.build(address, ""))
 

@@ -23,6 +23,8 @@ from tests.support.wire.connection import Closed, Wire, frame
 from tests.support.wire.simple_requests import Topic, fetch_request, new_topic, produce, produce_request
 
 BATCH = make_batch()
+# Each event loop has its own flow control.
+on_both_loops = pytest.mark.parametrize("shared_server", ["uvloop", "asyncio"], indirect=True)
 
 SMALL = struct.pack(">hhih", 18, 0, 0, -1)  # ApiVersions v0, correlation id 0
 
@@ -53,6 +55,7 @@ def ask_without_reading(server: SessionServer, wire: Wire, wide: Topic) -> int:
 
 
 @pytest.mark.slow
+@on_both_loops
 def test_a_client_that_reads_no_responses_is_paused(server: SessionServer, wide: Topic) -> None:
     wire, other = server.connect(), server.connect()
     count = ask_without_reading(server, wire, wide)
