@@ -110,6 +110,7 @@ def test_distributed_workers_of_two_tenants_can_use_the_same_names(site: Site, t
             connection = site.connection(f"{name}/admin")
             wait_until(partial(has_offset, connection), "the offset is stored")
             assert committed_values(connection, "lines") == [name.encode()]
+            wait_until(worker.running_on, "the task's status is published")
             assert worker.running_on() == [worker.address]
             (offset,) = worker("GET", "/connectors/logs/offsets")[1]["offsets"]
             assert f"{name}.log" in json.dumps(offset)
