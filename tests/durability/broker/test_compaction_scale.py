@@ -1,6 +1,6 @@
 """A large compaction beside producers: what it leaves, how much memory it takes, what the producers notice of it.
 
-`make prove`: 10 million records with 2 million keys, in a process of at most 256 MB.
+`make prove`: up to 10 million records with 2 million keys, in a process of at most 256 MB.
 """
 
 from __future__ import annotations
@@ -35,7 +35,8 @@ from tests.support.wire.topic_admin import make_topic
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(3600), *scale.alone_in_prove()]
 
-RECORDS = scale.amount("compaction_records", test=50_000, prove=10_000_000)
+# `make prove` compares a 99th percentile, so its compaction must last for about a thousand probes.
+RECORDS = scale.amount("compaction_records", test=3_000_000 if scale.proving() else 50_000, prove=10_000_000)
 KEYS = RECORDS // 5
 MEMORY_MAX_MB = 256
 BEFORE_S = 20 if scale.proving() else 0
