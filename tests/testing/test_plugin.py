@@ -209,7 +209,7 @@ def test_it(moldau_broker, moldau_topic, moldau_producer, worker_id, n):
 """
 
 
-@pytest.mark.prove
+@pytest.mark.slow
 def test_under_pytest_xdist_each_worker_has_its_own(run: Run, tmp_path: Path) -> None:
     assert run(WORKERS, "-n", "2", "--dist", "each") == {"passed": 8}
     seen = [path.name.split("-")[1:] for path in tmp_path.glob("seen-*")]

@@ -129,7 +129,7 @@ def test_the_file_of_a_similar_worker_is_named(tmp_path: Path) -> None:
     assert file("2", "h").similar_files() == []
 
 
-@pytest.mark.prove
+@pytest.mark.slow
 def test_workers_with_the_default_group_keep_their_own(rig: ConnectRig, tmp_path: Path) -> None:
     bootstrap = rig.connection.bootstrap
     with WorkerProcess(tmp_path, bootstrap, QUICK) as one:

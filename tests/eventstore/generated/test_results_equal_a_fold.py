@@ -22,11 +22,11 @@ from tests.eventstore.generated.service import AMOUNTS, BALANCE, Release
 from tests.support import peer, requirements
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.brokers.restorable import RestorableBroker
-from tests.support.scale import amount, seed_range
+from tests.support.scale import amount, only_in_prove, seed_range
 
-pytestmark = pytest.mark.prove
+pytestmark = pytest.mark.slow
 
-SEEDS = seed_range("store_seeds", test=1, prove=100)
+SEEDS = seed_range("store_seeds", test=2, prove=100)
 STEPS = {"command": 20, "transfer": 6, "load": 7, "project": 5, "react": 3, "delete": 2, "interrupt": 2, "restore": 1}
 LENGTH = amount("store_length", test=1, prove=2)  # a run has this many times the STEPS
 SETTINGS = {
@@ -194,7 +194,7 @@ def balance(events):
 
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("seed", SEEDS)
-@pytest.mark.parametrize("kind", ["in-process", "moldau", "kafka"])
+@pytest.mark.parametrize("kind", ["in-process", *only_in_prove("moldau", "kafka")])
 def test_states_views_and_processes_equal_a_fold(kind, seed, tmp_path, result):
     if kind == "kafka":
         requirements.need_peer()

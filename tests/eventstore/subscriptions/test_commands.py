@@ -192,9 +192,10 @@ def test_each_transfer_ends_once_although_one_of_two_processes_is_killed(shop: S
             process.wait()
 
 
-@pytest.mark.prove
+@pytest.mark.slow
 def test_up_runs_a_subscription_and_waits_for_it_at_the_end(shop: Shop, tmp_path: Path) -> None:
     section = f'[subscriptions.notes]\nsubscription = "{shop.topic}:notes"\nstore = "{shop.topic}:store"\n'
+    section += '[up]\n"drain.timeout.ms" = 80000\n'  # a busy machine may need more than the default
     Path("platform.toml").write_text(f'bootstrap = "{shop.server}"\nstate = "state"\n{section}')
     with running([*MOLDAU, "up"], tmp_path, tmp_path / "state", {"PYTHONPATH": ROOT}) as addresses:
         port = int(addresses["subscriptions.notes"].rpartition(":")[2])

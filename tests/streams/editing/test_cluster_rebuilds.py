@@ -179,7 +179,6 @@ def test_a_view_keeps_the_partitions_of_its_input_if_it_has_as_many(cluster, par
         assert sorted(partition for partition, _ in reader.whole_topic("v", 60)) == [0, partitions - 1]
 
 
-@pytest.mark.prove
 def test_a_rebuild_fills_a_recreated_output(cluster) -> None:
     cluster.run(large(100))
     cluster.admin.delete_topic("out")

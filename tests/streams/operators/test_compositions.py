@@ -249,7 +249,7 @@ def feed(program, driver, partitions):
         driver.advance(timedelta(minutes=2))
 
 
-@pytest.mark.prove
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seed_range("compositions", test=2, prove=300))
 def test_a_chain_of_operators_equals_plain_loops(seed):
     rng = random.Random(seed)

@@ -122,7 +122,7 @@ def test_a_stream_join_equals_a_nested_loop(seed, monkeypatch):
         assert {key for key, value in stored.items() if value is not None} == {b"checkpoint", b"ks"}
 
 
-@pytest.mark.prove
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seed_range("join_seeds", test=1, prove=100))
 def test_windowed_results_are_joined_with_their_corrections(seed):
     random_, app = random.Random(seed), App("app")

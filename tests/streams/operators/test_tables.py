@@ -73,7 +73,7 @@ def test_table_joins_match_a_model_on_random_updates(seed):
         assert contents(driver, how) == {key: empty | left.get(key, {}) | right.get(key, {}) for key in keys}
 
 
-@pytest.mark.prove
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seed_range("table_seeds", test=1, prove=60))
 def test_joins_by_foreign_key_are_grouped_and_joined_again(seed):
     app = App("app")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import threading
 import time
@@ -194,6 +195,47 @@ def test_a_piece_that_timed_out_is_repeated_in_single_records_and_counters_go_on
     assert pieces_fed[: len(timed_out)] == [[offset] for offset in timed_out] != []
     assert running.engine is not None
     assert (running.engine.fed, running.engine.dropped) == ({"words": 60}, {"null-value": 30})
+
+
+@pytest.mark.slow
+def test_a_hung_async_call_keeps_no_transaction_open(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    started, released = threading.Event(), threading.Event()
+
+    async def fetch(number: int) -> int:
+        started.set()
+        while not released.is_set():
+            await asyncio.sleep(0.02)
+        return number
+
+    def build() -> App:
+        app = App("test")
+        numbers = app.stream("numbers", value=int)
+        numbers.to("copied")
+        numbers.map(fetch, concurrency=1, timeout=timedelta(hours=1)).to("fetched")
+        return app
+
+    def send(numbers: range) -> None:
+        for number in numbers:
+            producer.produce("numbers", str(number), "key")
+        assert producer.flush(60) == 0
+
+    def committed(topic: str) -> list[int]:
+        return [int(record.value or b"") for _, record in reader.whole_topic(topic, 60)]
+
+    monkeypatch.setattr("moldau.streams.operators.async_calls._STARTED_MAX", 1)  # 20 records are a backlog
+    with small_broker(tmp_path) as broker:
+        connection = Connection.build(f"127.0.0.1:{broker.port}", "")
+        for topic in ("numbers", "copied", "fetched"):
+            make_topic(connection.bootstrap, topic, 1)
+        producer = connection.producer({"enable.idempotence": True})
+        with BulkReader(connection) as reader, working(connection, build):
+            send(range(20))
+            wait_until(started.is_set)
+            send(range(20, 40))
+            wait_until(lambda: committed("copied") == list(range(40)))
+            assert committed("fetched") == []
+            released.set()
+            wait_until(lambda: committed("fetched") == list(range(40)))
 
 
 @pytest.mark.slow

@@ -53,7 +53,6 @@ def test_a_record_fails_exactly_where_duckdb_overflows_or_divides_by_zero(seed):
     assert written + driver.dropped.get("broken", 0) == len(events)
 
 
-@pytest.mark.prove
 @pytest.mark.parametrize("seed", seed_range("sql_edits", test=2, prove=1000))
 def test_a_rebuild_follows_a_random_edit(seed):
     rng, places = random.Random(seed), []

@@ -287,7 +287,6 @@ def test_transactions_dropped_records_and_retention_do_not_stop_a_sink(node: Nod
     assert node.rows() == [1, 3, 4]
 
 
-@pytest.mark.prove
 def test_an_s3_sink_stops_too_until_its_offsets_are_set(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(s3_memory.MemoryS3Sink, "store", store := MemoryStore())
     sink = {"name": "c", "connector.class": "tests.support.apps.s3_memory:MemoryS3Sink", "topics": "lines"}

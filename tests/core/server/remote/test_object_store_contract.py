@@ -17,6 +17,7 @@ from tests.support.scale import only_in_prove
 KEY = "topics/logs/id/0/manifest.json"
 MORE_THAN_A_PAGE = 1003
 WRITERS = 8
+REAL_BUCKETS = [pytest.param(kind, marks=pytest.mark.external) for kind in ("s3-kms", "s3-locked")]
 
 
 @pytest.fixture(scope="module")
@@ -36,7 +37,7 @@ def use_kms(monkeypatch):
     monkeypatch.setenv("AWS_SSE_KMS_KEY_ID", KMS_KEY)
 
 
-@pytest.fixture(params=["folder", "fake-s3", *only_in_prove("s3", "s3-kms", "s3-locked")])
+@pytest.fixture(params=["folder", "fake-s3", *REAL_BUCKETS, *only_in_prove("s3")])
 def open_store(request, tmp_path, monkeypatch):
     """Opens a client for a prefix. All clients of a test share one folder or bucket."""
     if request.param == "folder":
@@ -190,8 +191,7 @@ def test_an_unusable_folder_is_not_taken_for_an_empty_one(tmp_path):
             send()
 
 
-@pytest.mark.slow
-@pytest.mark.prove
+@pytest.mark.external
 @pytest.mark.parametrize(
     ("settings", "message"),
     [
@@ -208,8 +208,7 @@ def test_an_unusable_bucket_is_not_taken_for_an_empty_one(server, settings, mess
         assert SECRET_KEY not in str(raised.value)
 
 
-@pytest.mark.slow
-@pytest.mark.prove
+@pytest.mark.external
 def test_an_etag_is_the_md5_digest_only_without_kms(server, monkeypatch):
     digest = f'"{hashlib.md5(b"x", usedforsecurity=False).hexdigest()}"'
     assert BucketStore(remote_config(server.url)).replace("plain.json", b"x", None) == digest
