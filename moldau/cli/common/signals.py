@@ -37,34 +37,41 @@ def interrupted_by_signals() -> AbstractContextManager[None]:
     def interrupt(_number: int, _frame: object) -> None:
         raise KeyboardInterrupt
 
-    return signal_handler(interrupt, _termination_signals())
+    return signal_handler(interrupt, _not_ignored(signal.SIGTERM, signal.SIGHUP))
 
 
 def run_until_signal(work: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine and return its result. Ctrl-C, SIGTERM and SIGHUP cancel it, and then raise KeyboardInterrupt.
 
     The signal handler itself must not raise: an exception inside the event loop's own code can drop a task's wakeup,
-    and the loop then waits for that task for ever. asyncio handles Ctrl-C, and raises at once only at the second one.
+    and the loop then waits for that task for ever. A second Ctrl-C ends the process at once.
     """
     import asyncio  # commands without an event loop start faster without it
 
-    async def run() -> T:
-        task = asyncio.create_task(work)
-        for number in _termination_signals():
-            task.get_loop().add_signal_handler(number, task.cancel)
+    signalled = False
+
+    def cancel(number: int, _frame: object) -> None:
+        nonlocal signalled
+        if signalled and number == signal.SIGINT:
+            os._exit(_INTERRUPTED)  # a user's handler that blocks cannot be cancelled
+        signalled = True
+        loop.call_soon_threadsafe(task.cancel)
+
+    with asyncio.Runner() as runner:
+        loop = runner.get_loop()
+        task = loop.create_task(work)
         try:
-            return await task
+            with signal_handler(cancel, _not_ignored(*_STOP_SIGNALS)):
+                return loop.run_until_complete(task)
         except asyncio.CancelledError:
-            if task.cancelling():
+            if signalled:
                 raise KeyboardInterrupt from None
             raise
 
-    return asyncio.run(run())
 
-
-def _termination_signals() -> list[signal.Signals]:
-    """Return SIGTERM and SIGHUP, without those that the process ignores."""
-    return [number for number in (signal.SIGTERM, signal.SIGHUP) if signal.getsignal(number) is not signal.SIG_IGN]
+def _not_ignored(*numbers: int) -> list[int]:
+    """Return the signals that the process does not ignore. An ignored one must stay so, as `nohup` requires."""
+    return [number for number in numbers if signal.getsignal(number) is not signal.SIG_IGN]
 
 
 @contextmanager
@@ -116,9 +123,7 @@ class ShutdownGuard:
         self._thread = threading.Thread(target=self._watch, name="ending", daemon=True)
         self._thread.start()
         self._wakeup_before = signal.set_wakeup_fd(self._writer, warn_on_full_buffer=False)
-        # An ignored signal stays ignored, as `nohup` requires.
-        heeded = [each for each in _STOP_SIGNALS if signal.getsignal(each) != signal.SIG_IGN]
-        self._before = {number: signal.signal(number, self._note) for number in heeded}
+        self._before = {number: signal.signal(number, self._note) for number in _not_ignored(*_STOP_SIGNALS)}
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:

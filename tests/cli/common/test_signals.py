@@ -72,6 +72,21 @@ def test_a_signal_cancels_a_coroutine_only_where_it_waits(number):
     assert steps == ["continued", "cleaned up"]
 
 
+@pytest.mark.usefixtures("_ctrl_c_raises")
+def test_a_second_ctrl_c_ends_a_process_whose_event_loop_is_blocked(monkeypatch):
+    exit_codes = []
+    monkeypatch.setattr(os, "_exit", exit_codes.append)
+
+    async def work():
+        signal.raise_signal(signal.SIGINT)
+        signal.raise_signal(signal.SIGTERM)
+        assert exit_codes == []
+        signal.raise_signal(signal.SIGINT)
+
+    run_until_signal(work())
+    assert exit_codes == [130]
+
+
 def test_a_cancellation_without_a_signal_is_not_reported_as_ctrl_c():
     async def work():
         raise asyncio.CancelledError
