@@ -17,9 +17,13 @@ FROM_IMPORT = re.compile(r"from ((?:moldau|tests|bench|tools)[\w.]*) import (\([
 # Such a module imports others by a computed name: its neighbours, or the modules of a package that it imports.
 IMPORTS_NEIGHBOURS = re.compile(r"import_module\(f\"(?:\{__|moldau|tests)")
 IMPORTS_PACKAGES = re.compile(r"\b(?:import_all|iter_modules)\(")
+COMPUTED_NAME = re.compile(r"f\"(moldau(?:\.\w+)+)\.\{")  # it can be any module of that package
 RUNS_THE_COMMAND = re.compile(r"-m\W+moldau[\"']")
 # The settings of all tests.
-AFFECT_EVERYTHING = ("pyproject.toml", "requirements/", "tests/support/plugins/")
+AFFECT_EVERYTHING = ("pyproject.toml", "requirements/", "tests/conftest.py", "tests/support/plugins/")
+# Nearly every test imports these, and through them the whole package. But they need it only to start processes, which
+# unit tests do not do.
+NOT_FOLLOWED = ("tests/conftest.py", "tests/support/brokers/fork_server.py", "tests/support/brokers/moldau_broker.py")
 # These tests read the repository as files.
 ALWAYS = ("tests/test_", "tests/manual/", "tests/deploy/")
 
@@ -62,7 +66,7 @@ def _changed_modules(path: str, sources: list[str]) -> list[str]:
 def _users_of_modules(root: Path, sources: list[str], changed: set[str]) -> dict[str, set[str]]:
     paths = {_module_name(path): path for path in [*changed, *sources] if path.endswith(".py")}
     users: dict[str, set[str]] = defaultdict(set)
-    for source in sources:
+    for source in set(sources) - set(NOT_FOLLOWED):
         for used in _used_modules(source, (root / source).read_text(encoding="utf-8"), paths):
             users[used].add(source)
     return users
@@ -76,6 +80,8 @@ def _used_modules(source: str, text: str, paths: dict[str, str]) -> Iterator[str
         names.add("moldau.__main__")
     named = {paths[name] for name in names if name in paths}
     yield from named
+    for package in COMPUTED_NAME.findall(text):
+        yield from _below(package.replace(".", "/"), paths.values())
     if IMPORTS_NEIGHBOURS.search(text):
         yield from _below(str(PurePosixPath(source).parent), paths.values())
     if IMPORTS_PACKAGES.search(text):
@@ -95,4 +101,7 @@ def _module_name(path: str) -> str:
 
 def _git(root: Path, *arguments: str) -> list[str]:
     command = ["git", "-c", "core.quotePath=false", *arguments]
-    return subprocess.run(command, cwd=root, check=True, stdout=subprocess.PIPE, text=True).stdout.splitlines()
+    done = subprocess.run(command, cwd=root, check=False, stdout=subprocess.PIPE, text=True)
+    if done.returncode:
+        raise SystemExit("The changes cannot be listed. Run this in a git clone, and name one of its commits in SINCE.")
+    return done.stdout.splitlines()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import subprocess
+from pathlib import Path
 
 import pytest
 
@@ -54,6 +55,18 @@ def project(tmp_path_factory):
 )
 def test_a_change_selects_the_tests_that_depend_on_it(project, changed, expected):
     assert affected_tests(project, [changed]) == expected
+
+
+@pytest.mark.slow
+def test_a_changed_connector_of_this_repository_selects_its_users_and_not_the_log():
+    selected = affected_tests(Path(__file__).parents[2], ["moldau/connect/files/sink.py"])
+    assert "tests/connect/runtime/test_misplaced_settings.py" in selected  # it loads the connector by name
+    assert "tests/core/log/test_partition_schedules.py" not in selected
+
+
+def test_an_unknown_commit_is_reported(project):
+    with pytest.raises(SystemExit, match="SINCE"):
+        changed_files(project, "mian")
 
 
 def test_edited_and_new_files_count_as_changed(project):
