@@ -34,7 +34,7 @@ def files(*suffixes: str) -> list[Path]:
         ["git", "ls-files", "--cached", "--others", "--exclude-standard"], cwd=ROOT, capture_output=True, text=True
     )
     if listed.returncode != 0:
-        pytest.skip("not a git checkout")
+        pytest.fail(f"This test needs a git clone of the repository: {listed.stderr}", pytrace=False)
     paths = (ROOT / line for line in listed.stdout.splitlines())
     return sorted({path for path in paths if path.suffix in suffixes and path.exists()})
 

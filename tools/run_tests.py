@@ -12,9 +12,11 @@ import os
 import re
 import shlex
 import shutil
+import signal
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from collections import Counter
 from collections.abc import Iterator
@@ -38,8 +40,12 @@ FOLDERS = (
 ALONE_MARK = re.compile(r"\bmark\.alone\b|\balone_in_prove\(")
 COSTS = Path("build/test-costs")
 SHOWN_FILES = 15
+SHOWN_FAILURES = 20
+HASH_SEED = os.environ.get("PYTHONHASHSEED", "0")
 NO_TESTS = 5  # pytest's exit status if a folder has no test of the tiers
 PROGRESS_LINE = re.compile(r"^[.sxXFE]+ *(\[ *\d+%\])?\n", re.MULTILINE)
+
+interrupted = threading.Event()
 
 
 class Job(NamedTuple):
@@ -75,6 +81,8 @@ def main() -> int:
         files = affected_tests(Path.cwd(), changed_files(Path.cwd(), arguments.changed_since))
         print(f"{len(files)} test files can be affected by the changes since {arguments.changed_since}")
 
+    # Ctrl-C also reaches the running jobs. Their reports say what they were doing, so wait for them.
+    signal.signal(signal.SIGINT, interrupt)
     # Concurrent runs of pytest would delete each other's default temporary folder.
     scratch = Path(tempfile.mkdtemp(prefix="moldau-"))
     scratch.chmod(0o755)  # some tests run servers as other users
@@ -87,12 +95,20 @@ def main() -> int:
     costs = read_costs(scratch)
     report(costs, COSTS / f"{arguments.tiers}.tsv")
     if failed:
+        for test in [cost.test for cost in costs if cost.outcome == "failed"][:SHOWN_FAILURES]:
+            print(f"failed or unfinished: PYTHONHASHSEED={HASH_SEED} .venv/bin/pytest {shlex.quote(test)}")
         print(f"FAILED: {', '.join(failed)}. The temporary files of failed tests are in {scratch}.")
     else:
         shutil.rmtree(scratch, ignore_errors=True)
     counts = Counter(cost.outcome for cost in costs)
     print(f"{counts['passed']} passed, {counts['failed']} failed, {counts['skipped']} skipped")
-    return 1 if failed else 0
+    return 130 if interrupted.is_set() else int(bool(failed))
+
+
+def interrupt(_number: int, _frame: object) -> None:
+    """Start no further job, and let the next Ctrl-C end this process."""
+    interrupted.set()
+    signal.signal(signal.SIGINT, signal.SIG_DFL)
 
 
 def split(files: list[str] | None) -> Iterator[tuple[str, list[str]]]:
@@ -128,8 +144,7 @@ def run_jobs(jobs: list[Job]) -> list[str]:
         slots.put(f"{number + 1}/{count}")
     print(f"jobs: {len(jobs)}, at most {count} at once", flush=True)
     failed = []
-    pool = ThreadPoolExecutor(count)
-    try:
+    with ThreadPoolExecutor(count) as pool:
         for future in as_completed([pool.submit(run_job, job, slots) for job in jobs]):
             job, status, output, seconds = future.result()
             if status == NO_TESTS and "pytest" in job.command:
@@ -140,18 +155,18 @@ def run_jobs(jobs: list[Job]) -> list[str]:
             )
             if status != 0:
                 failed.append(job.name)
-    finally:
-        pool.shutdown(cancel_futures=True)  # after Ctrl-C, which also reaches the running jobs
     return failed
 
 
 def run_job(job: Job, slots: SimpleQueue[str]) -> Outcome:
     """Run a job in a free slot, which gives it ports of its own."""
+    if interrupted.is_set():
+        return Outcome(job, NO_TESTS, "", 0)
     slot, started = slots.get(), time.monotonic()
     try:
         # A file instead of a pipe, which a process that a test leaves behind would keep open.
         with tempfile.TemporaryFile("w+", errors="replace") as output:
-            variables = {"PYTHONHASHSEED": "0", **os.environ, "TEST_SLOT": slot}
+            variables = {**os.environ, "PYTHONHASHSEED": HASH_SEED, "TEST_SLOT": slot}
             status = subprocess.call(job.command, env=variables, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
             output.seek(0)
             return Outcome(job, status, PROGRESS_LINE.sub("", output.read()), time.monotonic() - started)

@@ -43,6 +43,7 @@ def wait_until(
         state: Returns what explains a timeout, for example a status that `condition` fetches anew each time.
         timeout_s: How long to wait before AssertionError is raised.
     """
+    __tracebackhide__ = True
     wait = _Wait(condition, what, state, timeout_s)
     while not (value := condition()):
         time.sleep(wait.next_pause_s())
@@ -57,6 +58,7 @@ async def async_wait_until(
     timeout_s: float = TIMEOUT_S,
 ) -> T:
     """Wait like `wait_until`, but let the event loop run. `condition` may be a coroutine function."""
+    __tracebackhide__ = True
     wait = _Wait(condition, what, state, timeout_s)
     while True:
         value = condition()

@@ -42,14 +42,16 @@ def test_long(postgresql): ...
 """
 
 
-def run_tests(project, files, *arguments):
+def run_tests(project, files, *arguments, **variables):
     (project / "pytest.ini").write_text(SETTINGS)
     for name, source in files.items():
         (project / name).parent.mkdir(parents=True, exist_ok=True)
         (project / name).write_text(HEADER + source)
-    variables = {"PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "TMPDIR": str(project)}
+    variables |= {"PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "TMPDIR": str(project)}
     command = [sys.executable, "-m", "tools.run_tests", *arguments]
-    done = subprocess.run(command, cwd=project, env=os.environ | variables, capture_output=True, text=True)
+    done = subprocess.run(
+        command, cwd=project, env=os.environ | variables, capture_output=True, text=True, process_group=0
+    )
     return done.returncode, done.stdout + done.stderr, sorted((project / "ran").read_text().split())
 
 
@@ -82,12 +84,25 @@ def test_skips(): pytest.skip("not here")
 def test_needs(): requirements.need("sh")
 """
     files = {"tests/test_failing.py": failing, "tests/core/test_crash.py": "def test_crash(): os._exit(9)"}
+    files["tests/cli/test_skipped_file.py"] = "pytest.importorskip('no_such_module')"
+    files["tests/client/test_expected.py"] = "@pytest.mark.xfail\ndef test_expected(): assert False"
     status, output, _ = run_tests(tmp_path, files, "unit", "--beside", "false")
     *_, failed_jobs, counts = output.splitlines()
-    assert (status, counts) == (1, "0 passed, 3 failed, 0 skipped"), output
+    assert (status, counts) == (1, "0 passed, 6 failed, 0 skipped"), output
     assert sorted(failed_jobs.partition(".")[0].removeprefix("FAILED: ").split(", ")) == [
         "false",
         "tests",
+        "tests/cli",
+        "tests/client",
         "tests/core",
     ]
     assert "the cause in the log" in output
+    assert "pytest tests/core/test_crash.py::test_crash\n" in output
+
+
+def test_ctrl_c_reports_the_running_job_and_starts_no_other(tmp_path):
+    hanging = "import signal, time\ndef test_hangs(): os.killpg(0, signal.SIGINT); time.sleep(100)"
+    files = {"tests/core/test_hanging.py": hanging, "tests/test_later.py": "def test_later(): ..."}
+    status, output, ran = run_tests(tmp_path, files, "unit", JOBS="1")
+    assert (status, ran) == (130, ["test_hangs"]), output
+    assert "pytest tests/core/test_hanging.py::test_hangs\n" in output

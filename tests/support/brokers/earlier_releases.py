@@ -8,8 +8,6 @@ import tempfile
 from contextlib import suppress
 from pathlib import Path
 
-import pytest
-
 from tests.support import requirements
 
 REPOSITORY = Path(__file__).parents[3]
@@ -37,7 +35,7 @@ def source_of(commit: str, directory: Path, *folders: str) -> Path:
 def _unpack(commit: str, directory: Path, folders: tuple[str, ...]) -> Path:
     packed = subprocess.run(["git", "archive", commit, "moldau", *folders], cwd=REPOSITORY, capture_output=True)
     if packed.returncode != 0:
-        pytest.skip(f"{requirements.MISSING}commit {commit}, since this checkout has no history")
+        requirements.unavailable(f"commit {commit}, which `git fetch --unshallow` adds to a shallow clone")
     target = directory / commit
     target.mkdir(parents=True)
     subprocess.run(["tar", "x", "-C", str(target)], input=packed.stdout, check=True)

@@ -11,8 +11,6 @@ import signal
 import subprocess
 from pathlib import Path
 
-import pytest
-
 from tests.support import requirements
 from tests.support.brokers.moldau_broker import MoldauBroker
 from tests.support.waiting import wait_until
@@ -90,7 +88,7 @@ class TracedBroker(MoldauBroker):
         if "attached" not in line:
             self._strace.wait(10)
             # Not a failure even where peers are required: the same test runs with the faults inside `Files`.
-            pytest.skip(f"{requirements.MISSING}ptrace ({line.strip()})")
+            requirements.unavailable(f"ptrace ({line.strip()})")
         # The threads of the broker are attached one after the other; all of them before the fault counts.
         wait_until(lambda: all(_traced(int(thread)) for thread in os.listdir(f"/proc/{self.pid}/task")))
 

@@ -35,11 +35,17 @@ class CostRecorder:
     @pytest.hookimpl(wrapper=True, tryfirst=True)
     def pytest_runtest_protocol(self, item: pytest.Item) -> Generator[None, object, object]:
         cpu_before, wall_before, self._outcome = _cpu_seconds(), time.monotonic(), "passed"
-        try:
-            return (yield)
-        finally:
-            cpu_s, wall_s = _cpu_seconds() - cpu_before, time.monotonic() - wall_before
-            self._file.write(f"{cpu_s:.3f}\t{wall_s:.3f}\t{self._outcome}\t{item.nodeid}\n")
+        line_start = self._file.tell()
+        self._file.write(f"0\t0\tfailed\t{item.nodeid}\n")  # this line stays if the process ends during the test
+        result = yield
+        cpu_s, wall_s = _cpu_seconds() - cpu_before, time.monotonic() - wall_before
+        self._file.seek(line_start)
+        self._file.write(f"{cpu_s:.3f}\t{wall_s:.3f}\t{self._outcome}\t{item.nodeid}\n")
+        return result
+
+    def pytest_collectreport(self, report: pytest.CollectReport) -> None:
+        if not report.passed:
+            self._file.write(f"0\t0\t{report.outcome}\t{report.nodeid}\n")
 
     def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
         if not report.passed and self._outcome != "failed":

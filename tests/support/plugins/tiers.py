@@ -74,10 +74,25 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Turn a skip in `make test` into a failure, so that a green run on Linux means the same everywhere."""
     report = yield
-    is_selected_by_tier = item.config.getoption("tiers") != TIERS
-    if report.skipped and is_selected_by_tier and sys.platform == "linux" and tier_of(item) in ("unit", "slow"):
+    if tier_of(item) in ("unit", "slow"):
+        _reject_skip(report, item.config)
+    return report
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_make_collect_report(
+    collector: pytest.Collector,
+) -> Generator[None, pytest.CollectReport, pytest.CollectReport]:
+    report = yield
+    if "external" not in collector.config.getoption("tiers"):
+        _reject_skip(report, collector.config)
+    return report
+
+
+def _reject_skip(report: pytest.TestReport | pytest.CollectReport, config: pytest.Config) -> None:
+    """Turn a skip in `make test` into a failure, so that a green run on Linux means the same everywhere."""
+    if report.skipped and config.getoption("tiers") != TIERS and sys.platform == "linux":
         report.outcome = "failed"
         report.longrepr = f"`make test` skips nothing. Mark the test `external`, or remove its cause: {report.longrepr}"
-    return report
+        vars(report).pop("wasxfail", None)  # pytest's exit status ignores a failure that has this attribute
