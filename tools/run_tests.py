@@ -100,6 +100,8 @@ def main() -> int:
         print(f"FAILED: {', '.join(failed)}. The temporary files of failed tests are in {scratch}.")
     else:
         shutil.rmtree(scratch, ignore_errors=True)
+    if interrupted.is_set():
+        print("INTERRUPTED: the jobs and tests that were running count as failed, and the remaining jobs did not run.")
     counts = Counter(cost.outcome for cost in costs)
     print(f"{counts['passed']} passed, {counts['failed']} failed, {counts['skipped']} skipped")
     return 130 if interrupted.is_set() else int(bool(failed))

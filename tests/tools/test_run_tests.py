@@ -106,3 +106,4 @@ def test_ctrl_c_reports_the_running_job_and_starts_no_other(tmp_path):
     status, output, ran = run_tests(tmp_path, files, "unit", JOBS="1")
     assert (status, ran) == (130, ["test_hangs"]), output
     assert "pytest tests/core/test_hanging.py::test_hangs\n" in output
+    assert "INTERRUPTED" in output
