@@ -118,7 +118,8 @@ class Attempts:
             try:
                 await asyncio.wait_for(self._stopped.wait(), timeout_s)
             except TimeoutError:
-                logger.warning("subscription %s: %d unfinished events will repeat", self._run.name, self._running)
+                text = "subscription %s: unfinished events: %d. They will repeat, and later events may repeat too"
+                logger.warning(text, self._run.name, self._running)
 
     async def _attempt(self, call: Call) -> BaseException | None:
         async with self._run.slots:
