@@ -89,9 +89,11 @@ def main() -> int:
     jobs = [Job(command, shlex.split(command)) for command in arguments.beside]
     options = [f"--tiers={arguments.tiers}", *shlex.split(arguments.pytest)]
     jobs += [pytest_job(folder, [*options, "-m", "not alone", *paths], scratch) for folder, paths in split(files)]
-    failed = run_jobs(jobs)
+    # Tests with processes wait most of their time, so a core needs several jobs. External servers compute more.
+    jobs_per_core = 3 if "external" in arguments.tiers else 4
+    failed = run_jobs(jobs, int(os.environ.get("JOBS") or min(jobs_per_core * (os.cpu_count() or 1), 12)))
     if "external" in arguments.tiers:
-        failed += run_jobs([pytest_job("alone", [*options, "-m", "alone", *files_with_alone_tests()], scratch)])
+        failed += run_jobs([pytest_job("alone", [*options, "-m", "alone", *files_with_alone_tests()], scratch)], 1)
     costs = read_costs(scratch)
     report(costs, COSTS / f"{arguments.tiers}.tsv")
     if failed:
@@ -137,10 +139,8 @@ def folder_of(path: str) -> str:
     return max((folder for folder in FOLDERS if path.startswith(f"{folder}/")), key=len)
 
 
-def run_jobs(jobs: list[Job]) -> list[str]:
-    """Run the jobs, print the output of each when it ends, and return the names of those that failed."""
-    # Three jobs for each core, because tests with processes wait more than half of their time.
-    count = int(os.environ.get("JOBS") or min(3 * (os.cpu_count() or 1), 12))
+def run_jobs(jobs: list[Job], count: int) -> list[str]:
+    """Run `count` jobs at once, print the output of each when it ends, and return the names of those that failed."""
     slots: SimpleQueue[str] = SimpleQueue()
     for number in range(count):
         slots.put(f"{number + 1}/{count}")
