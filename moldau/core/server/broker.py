@@ -210,8 +210,7 @@ class BrokerServer:
             self._image_changed(self.controller.image, MetadataImage())
         self._check_partitions()
         await self.listeners.open_for_clients()
-        self.member.lifecycle.ready()
-        await wait_for_pending(self.member.lifecycle.unfenced)
+        await self.member.unfence_broker()
 
     @property
     def _restored_file(self) -> str:

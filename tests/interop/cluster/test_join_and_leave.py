@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -16,6 +17,7 @@ from moldau.client.admin.configs import broker_config_sources
 from moldau.client.admin.quorum import nodes, quorum, unregister_broker
 from moldau.client.config import Connection
 from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.quorum.fetcher import QuorumFetcher
 from moldau.core.server.cluster.departure import LEFT_FILE, NOTICED_FILE
 from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER
 from tests.support.brokers.moldau_broker import MoldauBroker
@@ -87,7 +89,8 @@ def test_two_voters_join_and_the_active_controller_leaves_for_good(
     assert run(["cluster", "leave", "1", "--yes", "--throttle", "50MB", "-b", first.bootstrap]) == Exit.OK
     assert first.wait(90) == 0
     assert "node 1 has left its cluster" in first.log_tail()
-    assert voters(connection) == set(nodes(connection).brokers) == {2, 3}
+    assert voters(connection) == {2, 3}
+    wait_until(lambda: set(nodes(connection).brokers) == {2, 3}, "a follower has the new metadata too")
     first.launch()  # as by a service manager
     assert first.wait(90) == 0
     assert run(["cluster", "leave", "1", "-b", connection.bootstrap]) == Exit.OK
@@ -109,6 +112,21 @@ def test_two_voters_join_and_the_active_controller_leaves_for_good(
     assert not (new[0].data_dir / NOTICED_FILE).exists()
     assert not next(each.value for each in Admin(connection).broker_configs(leaving) if "cordoned" in each.name)
     assert Confluent(connection.bootstrap).consume("orders", 1) == [b"before"]
+
+
+def test_a_ready_node_lists_itself_although_its_metadata_arrives_late(tmp_path, stack, monkeypatch):
+    on_response = QuorumFetcher._on_response
+
+    def delayed(*arguments):
+        asyncio.get_running_loop().call_later(0.3, on_response, *arguments)
+
+    monkeypatch.setattr(QuorumFetcher, "_on_response", delayed)
+    first = first_node(tmp_path / "a", stack)
+    node = Node(tmp_path / "b", "--join", first.bootstrap, **{"broker.heartbeat.interval.ms": "4000"})
+    stack.callback(node.kill)
+    node.start()
+    listed = nodes(Connection.build(node.bootstrap, ""))
+    assert listed.brokers.keys() - listed.away == {1, 2}
 
 
 def test_a_voter_that_is_down_is_removed(tmp_path: Path, stack: ExitStack) -> None:
@@ -143,7 +161,7 @@ def test_a_node_whose_id_is_taken_before_it_registers_chooses_the_next(
     stack.callback(fast.kill)
     slow.start()
     assert "another node has just joined with the id 2" in slow.log_path.read_text()
-    found = nodes(Connection.build(slow.bootstrap, ""))
+    found = nodes(Connection.build(first.bootstrap, ""))
     assert ({id: port for id, (_, port) in found.brokers.items()}, found.away) == (
         {1: first.port, 2: fast.port, 3: slow.port},
         frozenset(),

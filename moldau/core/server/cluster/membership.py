@@ -34,7 +34,7 @@ from moldau.core.protocol.schema import schema_of
 from moldau.core.replication.leader_lease import LeaderLease, lease_duration_ms
 from moldau.core.server.authorization.guards import install_guards
 from moldau.core.server.cluster import join_state
-from moldau.core.server.cluster.broker_lifecycle import BrokerLifecycleManager
+from moldau.core.server.cluster.broker_lifecycle import CATCH_UP_MS, BrokerLifecycleManager
 from moldau.core.server.cluster.controller_channel import ControllerLocator, LocalController, NodeToControllerChannel
 from moldau.core.server.cluster.controller_registration import ControllerRegistrationManager
 from moldau.core.server.cluster.departure import Departure
@@ -315,6 +315,20 @@ class ClusterMembership:
                     "`moldau cluster alter %d --reset %s` removes it",
                     *(name, value, node_id, node_id, name),
                 )
+
+    async def unfence_broker(self) -> None:
+        """Ask to be unfenced, and wait until this broker's own metadata shows that.
+
+        The controller's response can arrive before the record, and until then clients are not told of this broker.
+        The wait for the record ends after one heartbeat interval, because the broker may have been fenced again.
+        """
+        self.lifecycle.ready()
+        await wait_for_pending(self.lifecycle.unfenced)
+        for _ in range(self._configs.cluster.heartbeat_interval_ms // CATCH_UP_MS):
+            broker = self._controller.image.brokers.get(self._configs.broker.node_id)
+            if broker is None or not broker.fenced:
+                return
+            await asyncio.sleep(CATCH_UP_MS / 1000)
 
     async def leave(self, allowed_ms: int) -> None:
         """Controlled shutdown: move this broker's leaderships to other brokers, then stop taking part in the quorum."""
