@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shutil
 from pathlib import Path
 
 import pytest
@@ -117,7 +116,7 @@ def test_a_directory_that_goes_away_takes_its_partitions_offline_and_no_others(t
         for index in range(PARTITIONS):
             assert produce(wire, Place(topic, index), large).error_code == 0
         in_b = [index for index in range(PARTITIONS) if (tmp_path / "b" / f"{topic.name}-{index}").is_dir()]
-        shutil.rmtree(tmp_path / "b")
+        (tmp_path / "b").rename(tmp_path / "gone")  # in one step, because the broker may be creating a file in it
         # What is open stays writable; the next segment cannot be made.
         codes = [produce(wire, Place(topic, in_b[0]), large).error_code for _ in range(3)]
         assert codes[-1] == storage
