@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
+from typing import NamedTuple
 
 from moldau.security.acl import AclOperation
 
@@ -135,6 +136,19 @@ class MemberDescription:
         return (self.anchor or topic, partition) in self.assignment
 
 
+class ShareCounts(NamedTuple):
+    """Running counts of a share group's records. They restart at 0 with a new leader, or after a reset of the group.
+
+    `redelivered`: deliveries after a record's first. `expired`: locks that ended without an acknowledgement.
+    `rejected`: records that a member rejected, or that reached the delivery limit.
+    """
+
+    accepted: int = 0
+    redelivered: int = 0
+    expired: int = 0
+    rejected: int = 0
+
+
 @dataclass(frozen=True, slots=True)
 class GroupDescription:
     """A group. `state` is Kafka's, in lower case. `kind`: classic, consumer (KIP-848), share or streams.
@@ -144,7 +158,8 @@ class GroupDescription:
     Of a share group, `committed` has the start offsets: all records before them are finished. `share_lag` has every
     partition that the group has state for, with its unfinished offsets, or None if the broker does not know them.
     `offsets_problem` says why some or all of its offsets could not be read. `share_configs` has its own configs, or is
-    None if they could not be read.
+    None if they could not be read. Only `all_groups` fills `share_counts`. It omits partitions whose leader does not
+    respond or runs Apache Kafka.
     """
 
     name: str
@@ -160,6 +175,7 @@ class GroupDescription:
     share_lag: Mapping[PartitionKey, int | None] = field(default_factory=dict)
     offsets_problem: str = ""
     share_configs: Mapping[str, str] | None = None
+    share_counts: Mapping[PartitionKey, ShareCounts] = field(default_factory=dict)
 
     @property
     def partitions(self) -> list[PartitionKey]:

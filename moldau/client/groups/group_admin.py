@@ -9,12 +9,13 @@ from __future__ import annotations
 import time
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from moldau.client.config import Connection
 from moldau.client.errors import COORDINATOR_NOT_READY, NotFound, Unreachable, UnsupportedApi, raise_for_error
 from moldau.client.groups.group_configs import own_group_configs
+from moldau.client.groups.in_flight import GROUPS_MAX, InFlight, records_in_flight
 from moldau.client.model import GroupDescription, MemberDescription, PartitionKey, is_authorized
 from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.broker_pool import GROUP_KEY, BrokerPool, find_coordinator
@@ -70,8 +71,6 @@ CONSUMER_PROTOCOL_TYPE = "consumer"
 # Request versions that name topics instead of using their ids. OffsetFetch 8 also takes several groups.
 _BY_NAME = 8
 _COMMIT_BY_NAME = 9
-# Groups per request, so that no request keeps a broker busy for long.
-GROUPS_MAX = 100
 COORDINATOR_TRIES, COORDINATOR_WAIT_S = 20, 0.25
 _ASSIGNMENT_VERSION = 3  # the newest one that we know; later ones only add fields
 _CLASSIC_MEMBER = 0  # a member type of ConsumerGroupDescribe
@@ -83,6 +82,7 @@ class GroupsResult:
 
     groups: dict[str, GroupDescription]
     silent: dict[int, str]
+    in_flight: dict[str, InFlight] = field(default_factory=dict)  # of each share group
 
 
 def all_groups(brokers: BrokerPool) -> GroupsResult:
@@ -101,7 +101,9 @@ def all_groups(brokers: BrokerPool) -> GroupsResult:
                 groups.update(_describe_listed(brokers.node(node_id), node_id, listed))
         except Unreachable as error:
             silent[node_id] = str(error)
-    return GroupsResult(dict(sorted(groups.items())), silent)
+    in_flight = records_in_flight(brokers, (group for group in groups.values() if group.kind == SHARE), silent)
+    groups.update({name: replace(groups[name], share_counts=held.counts) for name, held in in_flight.items()})
+    return GroupsResult(dict(sorted(groups.items())), silent, in_flight)
 
 
 def one_group(brokers: BrokerPool, name: str) -> GroupDescription:

@@ -1,16 +1,15 @@
-"""Asks the partitions' leaders for the records in flight of share groups. Apache Kafka's brokers do not report them."""
+"""Asks the partitions' leaders for share groups' records in flight and counters. Apache Kafka does not report them."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from typing import NamedTuple
 
-from moldau.client.admin.metadata import all_topics
+from moldau.client.admin.metadata import topic_metadata
 from moldau.client.errors import Unreachable, UnsupportedApi
-from moldau.client.groups.group_admin import GROUPS_MAX, SHARE
 from moldau.client.groups.group_configs import ACCEPTS_DEAD_LETTERS
-from moldau.client.model import GroupDescription, PartitionKey
+from moldau.client.model import GroupDescription, PartitionKey, ShareCounts
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.batching import batched
 from moldau.core.protocol.messages.describe_share_group_offsets import (
@@ -20,6 +19,8 @@ from moldau.core.protocol.messages.describe_share_group_offsets import (
     DescribeShareGroupOffsetsResponse,
 )
 
+# Groups per request, so that no request keeps a broker busy for long.
+GROUPS_MAX = 100
 BLOCKED_HINT = f"check that the dead-letter topic exists, has {ACCEPTS_DEAD_LETTERS}=true and can be written"
 
 
@@ -28,6 +29,12 @@ class InFlight(NamedTuple):
 
     locked: dict[PartitionKey, int | None]
     blocked: dict[PartitionKey, int]
+    counts: dict[PartitionKey, ShareCounts]
+
+    @property
+    def total_counts(self) -> ShareCounts | None:
+        """The sums of all partitions that have reported counts; None if none has."""
+        return ShareCounts(*map(sum, zip(*self.counts.values(), strict=True))) if self.counts else None
 
     @property
     def total(self) -> int | None:
@@ -36,26 +43,34 @@ class InFlight(NamedTuple):
 
 
 def records_in_flight(
-    brokers: BrokerPool, leaders: Mapping[PartitionKey, int], groups: Iterable[GroupDescription]
+    brokers: BrokerPool, groups: Iterable[GroupDescription], silent: Collection[int] = ()
 ) -> dict[str, InFlight]:
-    """Return an entry for each of the share groups among `groups`."""
-    result = {group.name: InFlight(dict.fromkeys(group.partitions), {}) for group in groups if group.kind == SHARE}
+    """Return an entry for each of these share groups. The brokers in `silent` are not asked."""
+    result = {group.name: InFlight(dict.fromkeys(group.partitions), {}, {}) for group in groups}
+    leaders = _leaders(brokers, {topic for in_flight in result.values() for topic, _ in in_flight.locked})
     by_leader: dict[int, dict[str, dict[str, list[int]]]] = {}
     for name, in_flight in result.items():
         for topic, index in in_flight.locked.keys() & leaders.keys():
             by_leader.setdefault(leaders[topic, index], {}).setdefault(name, {}).setdefault(topic, []).append(index)
-    for leader, led in by_leader.items():
+    for leader in by_leader.keys() - set(silent):
         with suppress(Unreachable, UnsupportedApi):
-            for some in batched(led.items(), GROUPS_MAX):
+            for some in batched(by_leader[leader].items(), GROUPS_MAX):
                 _add(brokers.node(leader).ask(_request(some), DescribeShareGroupOffsetsResponse), result)
     return result
 
 
 def blocked_dead_letters(brokers: BrokerPool, groups: Iterable[GroupDescription]) -> dict[str, dict[PartitionKey, int]]:
     """The dead letters that cannot be written, by share group and partition. Groups without any are omitted."""
-    topics = all_topics(brokers).values()
-    leaders = {(topic.name, part.id): part.leader for topic in topics for part in topic.partitions if part.leader >= 0}
-    return {name: held.blocked for name, held in records_in_flight(brokers, leaders, groups).items() if held.blocked}
+    return {name: held.blocked for name, held in records_in_flight(brokers, groups).items() if held.blocked}
+
+
+def _leaders(brokers: BrokerPool, topics: Collection[str]) -> dict[PartitionKey, int]:
+    return {
+        (topic.name or "", part.partition_index): part.leader_id
+        for topic in (topic_metadata(brokers, sorted(topics)).topics if topics else ())
+        for part in topic.partitions
+        if part.leader_id >= 0
+    }
 
 
 def _request(groups: Iterable[tuple[str, dict[str, list[int]]]]) -> DescribeShareGroupOffsetsRequest:
@@ -68,10 +83,12 @@ def _request(groups: Iterable[tuple[str, dict[str, list[int]]]]) -> DescribeShar
 
 def _add(response: DescribeShareGroupOffsetsResponse, result: Mapping[str, InFlight]) -> None:
     for group in response.groups:
-        locked, blocked = result[group.group_id]
+        in_flight = result[group.group_id]
         for topic in group.topics:
             for part in topic.partitions:
+                key = (topic.topic_name, part.partition_index)
                 if part.locked_records >= 0:
-                    locked[topic.topic_name, part.partition_index] = part.locked_records
+                    in_flight.locked[key] = part.locked_records
+                    in_flight.counts[key] = ShareCounts(part.accepted, part.redelivered, part.expired, part.rejected)
                 if part.blocked_dead_letters:
-                    blocked[topic.topic_name, part.partition_index] = part.blocked_dead_letters
+                    in_flight.blocked[key] = part.blocked_dead_letters

@@ -20,7 +20,7 @@ from moldau.client.consumer.record_counts import MeterKey, RecordMeter
 from moldau.client.diagnostics.remote_health import RemoteProblem, grouped_problems
 from moldau.client.errors import Unreachable, UnsupportedApi
 from moldau.client.groups.group_admin import all_groups
-from moldau.client.groups.in_flight import InFlight, records_in_flight
+from moldau.client.groups.in_flight import InFlight
 from moldau.client.groups.lag import GroupLag, LagReader
 from moldau.client.model import LATEST, is_authorized
 from moldau.client.net.broker_pool import BrokerPool
@@ -120,7 +120,7 @@ class ClusterMonitor:
                 self._quorum,
                 tuple(rates),
                 internal,
-                records_in_flight(brokers, state.leaders, groups.groups.values()),
+                groups.in_flight,
                 self._remote_problems,
             )
             self._remember(seen, began_s)

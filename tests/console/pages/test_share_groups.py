@@ -111,7 +111,7 @@ def test_apache_kafka_has_everything_but_records_in_flight(apache_kafka):
 
 
 @pytest.mark.slow
-def test_records_in_flight_need_describe_on_the_group_and_topic_of_the_own_tenant(tmp_path):
+def test_records_in_flight_need_describe_on_the_group_and_topic_of_the_own_tenant(tmp_path, monkeypatch):
     with (
         tenant_broker(tmp_path, SETTINGS | LONG_LOCKS, ("red", "blue")) as site,
         Queue(SimpleNamespace(connect=lambda: site.wire("red/admin"))) as queue,
@@ -127,10 +127,13 @@ def test_records_in_flight_need_describe_on_the_group_and_topic_of_the_own_tenan
         work(queue)
         with BrokerPool(site.connection("red/admin")) as brokers:
             group = one_group(brokers, queue.group)
+        # Users who may not describe the topic must reach its leader too.
         leaders = {(queue.topic.name, 0): group.coordinator}
         for user, count in {"red/both": 3, "red/group": None, "red/topic": None, "blue/admin": None}.items():
-            with BrokerPool(site.connection(user)) as brokers:
-                assert records_in_flight(brokers, leaders, [group])[queue.group].total == count, user
+            with BrokerPool(site.connection(user)) as brokers, monkeypatch.context() as patch:
+                patch.setattr("moldau.client.groups.in_flight._leaders", lambda *_: leaders)
+                in_flight = records_in_flight(brokers, [group])[queue.group]
+            assert (in_flight.total, in_flight.total_counts) == (count, count and (1, 0, 0, 1)), user
         for user, prefix, text in (
             ("red/admin", "", "In flight 3 Dead letters 1 in dlq.jobs"),
             ("red/both", "", "In flight 3 Dead letters unknown"),

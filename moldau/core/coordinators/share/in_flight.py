@@ -11,6 +11,7 @@ share coordinator; nothing is rolled back, because a leader that cannot store it
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import groupby, takewhile
@@ -112,6 +113,7 @@ class InFlightRecords:
         self.changes: list[OffsetRange] = []
         self.next_expiry_ms = LONG_MAX  # no lock ends earlier
         self.exhausted = 0  # how many records have run out of deliveries
+        self.totals: Counter[str] = Counter()  # records that were accepted, redelivered, expired and rejected
         self._runs: list[_Run] = []
         self._available_from = start_offset  # no earlier offset is AVAILABLE
         for first, last, state, deliveries in stored:
@@ -176,6 +178,8 @@ class InFlightRecords:
                 if run.state != AVAILABLE:
                     continue
                 self._set_state(run, ACQUIRED)
+                if run.deliveries:
+                    self.totals["redelivered"] += run.last - run.first + 1
                 run.deliveries += 1
                 self._lock(run, demand.member_id, now_ms)
                 if previous == (run.unit, run.first - 1, run.deliveries):
@@ -334,7 +338,9 @@ class InFlightRecords:
             elif run.state == ACQUIRED:
                 self.next_expiry_ms = min(self.next_expiry_ms, run.deadline_ms)
         self._advance()
-        return locked - self.counts[ACQUIRED]
+        expired = locked - self.counts[ACQUIRED]
+        self.totals["expired"] += expired
+        return expired
 
     # Records that are not delivered again
 
@@ -383,11 +389,14 @@ class InFlightRecords:
             self._finish(run, AVAILABLE)
 
     def _fail(self, run: _Run) -> None:
+        self.totals["rejected"] += run.last - run.first + 1
         self._finish(run, ARCHIVING if self.settings.dead_letter_topic else ARCHIVED)
 
     def _finish(self, run: _Run, state: int) -> None:
         """End a delivery, and note the change for the coordinator."""
         self._set_state(run, state)
+        if state == ACKNOWLEDGED:
+            self.totals["accepted"] += run.last - run.first + 1
         stored = AVAILABLE if state == ARCHIVING else state
         self.changes.append(OffsetRange(run.first, run.last, stored, run.deliveries))
 

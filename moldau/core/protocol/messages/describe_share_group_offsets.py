@@ -47,6 +47,10 @@ class DescribeShareGroupOffsetsResponsePartition:
     # Only for `in_flight_only`, and only from the partition's leader.
     locked_records: int = int64(default=-1, tag=EXTENSION_TAGS_FROM)
     blocked_dead_letters: int = int64(tag=EXTENSION_TAGS_FROM + 1)
+    accepted: int = int64(tag=EXTENSION_TAGS_FROM + 2)
+    redelivered: int = int64(tag=EXTENSION_TAGS_FROM + 3)
+    expired: int = int64(tag=EXTENSION_TAGS_FROM + 4)
+    rejected: int = int64(tag=EXTENSION_TAGS_FROM + 5)
 
 
 @struct

@@ -2,7 +2,8 @@
 
 Deviations: the start offset includes the latest acknowledgement, where Kafka's is one write behind. An unavailable
 share coordinator is an error of the partition, where Kafka returns -1.
-Extension: with the tagged field 10000, a leader returns the records in flight of the named partitions, and no offsets.
+Extension: with the tagged field 10000, a leader returns the records in flight and the delivery counters of the named
+partitions, and no offsets.
 """
 
 from __future__ import annotations
@@ -53,17 +54,22 @@ def describe_share_group_offsets(
 
 
 def _in_flight(ctx: RequestContext, asked: messages.DescribeShareGroupOffsetsRequestGroup) -> Group:
-    active = ctx.services.share.sessions.groups.get(asked.group_id)
+    sessions = ctx.services.share.sessions
+    active = sessions.groups.get(asked.group_id)
 
     def describe(topic: str, index: int) -> Part:
         partition = ctx.replicas.get(topic, index)
         if partition is None:
             return Part(index, UNSET)
         loaded = None if active is None else active.partitions.get((partition.topic_id, index))
-        if loaded is None or loaded.error is not None:
-            return Part(index, UNSET, locked_records=0)
-        locked = loaded.records.counts[ACQUIRED]
-        return Part(index, UNSET, locked_records=locked, blocked_dead_letters=loaded.blocked_dead_letters)
+        part = Part(index, UNSET, locked_records=0)
+        if loaded is not None and loaded.error is None:
+            part.locked_records = loaded.records.counts[ACQUIRED]
+            part.blocked_dead_letters = loaded.blocked_dead_letters
+        if totals := sessions.env.totals.get(SharePartitionKey(asked.group_id, partition.topic_id, index)):
+            part.accepted, part.redelivered = totals["accepted"], totals["redelivered"]
+            part.expired, part.rejected = totals["expired"], totals["rejected"]
+        return part
 
     topics = [
         Topic(topic.topic_name, partitions=[describe(topic.topic_name, index) for index in topic.partitions])

@@ -257,6 +257,16 @@ SHARE_IN_FLIGHT = gauge(
     _SHARE,
 )
 SHARE_LOCKED = gauge("moldau_sharegroup_locked_records", "Records that members hold now.", _SHARE)
+SHARE_ACCEPTED = counter("moldau_sharegroup_accepted_records_total", "Records that members accepted.", _SHARE)
+SHARE_REDELIVERED = counter(
+    "moldau_sharegroup_redelivered_records_total", "Deliveries after a record's first one.", _SHARE
+)
+SHARE_EXPIRED_LOCKS = counter("moldau_sharegroup_expired_locks_total", "Records whose lock expired.", _SHARE)
+SHARE_REJECTED = counter(
+    "moldau_sharegroup_rejected_records_total",
+    "Records that a member rejected, or that reached share.delivery.count.limit.",
+    _SHARE,
+)
 SHARE_EXPIRED = counter(
     "kafka_server_sharepartitionmetrics_acquisitionlocktimeout_total", "Records whose lock expired, in all groups."
 )

@@ -32,6 +32,12 @@ _COUNTERS = {
     "deleted": names.SHARE_DELETED,
     "dead_letters": names.SHARE_DEAD_LETTERS,
 }
+_GROUP_COUNTERS = {
+    "accepted": names.SHARE_ACCEPTED,
+    "redelivered": names.SHARE_REDELIVERED,
+    "expired": names.SHARE_EXPIRED_LOCKS,
+    "rejected": names.SHARE_REJECTED,
+}
 
 
 class ShareMetrics:
@@ -56,6 +62,7 @@ class ShareMetrics:
         yield from self._groups()
         yield from self._totals()
         yield from self._in_flight()
+        yield from self._deliveries()
         yield from self._lag()
 
     def _groups(self) -> Iterator[str]:
@@ -87,6 +94,12 @@ class ShareMetrics:
         yield from _lines(names.SHARE_IN_FLIGHT, spans)
         locked = ((series, records.counts[ACQUIRED]) for series, records in selected.items())
         yield from _lines(names.SHARE_LOCKED, locked)
+
+    def _deliveries(self) -> Iterator[str]:
+        selected: dict[_Series, Counter[str]] = {}
+        yield from self._select(list(self._services.share.sessions.env.totals.items()), selected)
+        for event, metric in _GROUP_COUNTERS.items():
+            yield from _lines(metric, ((series, totals[event]) for series, totals in selected.items()))
 
     def _lag(self) -> Iterator[BodyPiece]:
         selected: dict[_Series, ShareState] = {}

@@ -51,6 +51,7 @@ class ShareServices:
         view: ConfigView,
     ) -> None:
         clock, call_soon = env.clock, env.soon
+        self._replicas = replicas
         self.counters: Counter[str] = Counter()
         self.coordinator = ShareCoordinator(config, clock, call_soon)
         self.persister = StatePersister(self.coordinator, controller, replicas, clock, config.state_timeout_ms)
@@ -69,3 +70,8 @@ class ShareServices:
         self.coordinator.image = image
         self.sessions.on_image(image)
         self._lost_state.on_image(image)
+        totals = self.sessions.env.totals
+        for key in list(totals):
+            topic = image.topics_by_id.get(key.topic_id)
+            if topic is None or topic.partitions[key.partition].leader != self._replicas.node_id:
+                del totals[key]

@@ -100,6 +100,7 @@ class ShareSessions:
 
     def unload(self, group_id: str, place: TopicIdPartition) -> None:
         """Its stored state has been reset or deleted."""
+        self.env.totals.pop(SharePartitionKey(group_id, *place), None)
         if share_partition := self._group(group_id).partitions.get(place):
             share_partition.close(NOT_LEADER)
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Protocol
 
@@ -65,7 +65,11 @@ class ShareFetchWaiter(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class ShareEnvironment:
-    """What all share-partitions of a broker use. `counters` counts records by event, for metrics."""
+    """What all share-partitions of a broker use. `counters` counts records by event, for metrics.
+
+    `totals` has each share-partition's own counts. They outlive its sessions, or a worker that keeps crashing would
+    leave no trace.
+    """
 
     clock: Clock
     call_soon: Callable[[Callable[[], None]], object]
@@ -73,6 +77,7 @@ class ShareEnvironment:
     persister: StatePersister
     dead_letter_topics: DeadLetterTopics
     counters: Counter[str]
+    totals: dict[SharePartitionKey, Counter[str]] = field(default_factory=dict)
 
 
 class SharePartition:
@@ -318,6 +323,7 @@ class SharePartition:
             return
         records = InFlightRecords(self.records.settings, start_offset, ranges_of(state.state_batches))
         if records.end_offset <= known_end:
+            records.totals = self._env.totals.setdefault(self.key, records.totals)
             self.records, self._is_current = records, True
             self._state_epoch, self._stored_start = state.state_epoch, state.start_offset
         elif self.partition.would_skip_damage(known_end):

@@ -2,6 +2,9 @@
 
 import pytest
 
+from moldau.client.config import Connection
+from moldau.client.groups.group_admin import all_groups, delete_group
+from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.coordinators.share.in_flight import ACCEPT, REJECT, RELEASE, RENEW
 from moldau.core.protocol.messages import create_partitions, delete_records
 from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
@@ -12,6 +15,8 @@ from tests.support.deploy.metrics_scrape import Samples, samples
 from tests.support.waiting import wait_until
 from tests.support.wire.share_member import call
 from tests.support.wire.simple_requests import new_topic
+
+GROUP_COUNTERS = (names.SHARE_ACCEPTED, names.SHARE_REDELIVERED, names.SHARE_EXPIRED_LOCKS, names.SHARE_REJECTED)
 
 
 @pytest.fixture
@@ -50,6 +55,22 @@ def test_a_working_group_is_counted_and_keeps_its_lag_without_members(queue):
     assert samples(queue.broker).labels_of(names.SHARE_LAG.name) == []
 
 
+@pytest.mark.slow
+def test_a_groups_counters_outlive_its_members_and_end_with_the_group(queue):
+    for first, kinds in ((0, [ACCEPT, REJECT]), (2, [ACCEPT, ACCEPT])):
+        member = queue.member()
+        member.fetch()
+        assert member.acknowledge(first, first + 1, *kinds) == 0
+        member.leave()
+        member.wire.close()
+        wait_until(lambda: not samples(queue.broker).labels_of(names.SHARE_LOCKED.name), "the leader drops the group")
+    assert values(queue, *GROUP_COUNTERS) == [3, 4, 0, 1]
+    with BrokerPool(Connection.build(f"127.0.0.1:{queue.broker.port}", "")) as brokers:
+        assert all_groups(brokers).groups[queue.group].share_counts == {(queue.topic.name, 0): (3, 4, 0, 1)}
+        delete_group(brokers, queue.group)
+    assert samples(queue.broker).labels_of(names.SHARE_ACCEPTED.name) == []
+
+
 def test_a_partition_that_is_added_while_no_member_runs_has_a_lag(queue):
     queue.member().leave()
     topics = [create_partitions.CreatePartitionsTopic(queue.topic.name, 2, None)]
@@ -68,6 +89,7 @@ def test_expired_dropped_and_deleted_records_are_counted(queue):
         assert member.fetch(wait_ms=600_000) == [(0, 5, delivery)]
     counters = (names.SHARE_EXPIRED, names.SHARE_EXHAUSTED, names.SHARE_DROPPED)
     wait_until(lambda: values(queue, *counters) == [12, 6, 6], "both locks have expired")
+    assert values(queue, *GROUP_COUNTERS) == [0, 6, 12, 6]
     queue.produce(2, 1)
     topics = [delete_records.DeleteRecordsTopic(queue.topic.name, [delete_records.DeleteRecordsPartition(0, 8)])]
     call(queue.wire, delete_records.DeleteRecordsRequest(topics, 30_000))
@@ -98,6 +120,6 @@ def test_hidden_names_and_partitions_beyond_the_limit_are_left_out(queue):
     before = Samples(scrape(0)).get(names.SERIES_LEFT_OUT.name)
     member.fetch()
     assert member.acknowledge(0, 0, ACCEPT) == 0
-    assert Samples(scrape(0)).get(names.SERIES_LEFT_OUT.name) == before + 2
+    assert Samples(scrape(0)).get(names.SERIES_LEFT_OUT.name) == before + 3
     for name in (queue.group, queue.topic.name):
         assert name not in scrape(100, hidden=name)
