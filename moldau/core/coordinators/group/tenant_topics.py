@@ -3,6 +3,7 @@
 - A KIP-848 group gains or loses a shared topic's partitions at its next assignment after the share changes.
 - Offsets in a shared topic belong to the reader's group. After the share ends they are hidden, and they expire like
   those of any topic that the group no longer reads.
+- An operator sees full topic names in a group's offsets and assignments, so tools show its lag.
 - An operator can manage a tenant's group under its full name, but should not consume in it. Regular expressions and the
   migration to KIP-848 would read the operator's topic names as the tenant's.
 

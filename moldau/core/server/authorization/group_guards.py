@@ -7,7 +7,7 @@ from typing import Any
 
 from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError
 from moldau.core.coordinators.group.classic.subscription import CONSUMER
-from moldau.core.coordinators.group.tenant_topics import prefix_of
+from moldau.core.coordinators.group.consumer.consumer_protocol import with_stored_names
 from moldau.core.coordinators.pending_results import gather_pending, map_pending
 from moldau.core.protocol.codec import decoder
 from moldau.core.protocol.messages.consumer_protocol import ConsumerProtocolAssignment, ConsumerProtocolSubscription
@@ -47,6 +47,7 @@ from moldau.core.server.dispatch.api_registry import Handler
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.handlers.find_coordinator import SHARE, SHARE_SINCE
 from moldau.security.acl import AclOperation, AclResourceType
+from moldau.security.tenants.tenant import owner_of
 
 DENIED = ErrorCode.GROUP_AUTHORIZATION_FAILED
 TOPIC_DENIED = ErrorCode.TOPIC_AUTHORIZATION_FAILED
@@ -194,7 +195,10 @@ def list_groups(handler: Handler, ctx: RequestContext, request: ListGroupsReques
 
 
 def describe_groups(handler: Handler, ctx: RequestContext, request: DescribeGroupsRequest, version: int) -> Any:
-    """DESCRIBE on each group. Subscriptions and assignments with unauthorized topics are omitted."""
+    """DESCRIBE on each group. Subscriptions and assignments with unauthorized topics are omitted.
+
+    An operator gets the assignments of a tenant's group with full topic names, like the group's offsets.
+    """
     ask = AccessCheck(ctx)
     rows = [DescribedGroup(DENIED, None, name) for name in request.groups if not ask.group(AclOperation.DESCRIBE, name)]
     denied = {row.group_id for row in rows}
@@ -206,11 +210,16 @@ def describe_groups(handler: Handler, ctx: RequestContext, request: DescribeGrou
                 if not each.error_code:
                     each.authorized_operations = ask.operations(AclResourceType.GROUP, each.group_id)
         for each in answer.groups:
-            prefix = prefix_of(ctx.image, each.group_id)
+            owner = owner_of(ctx.image.tenants, each.group_id)
+            prefix = "" if owner is None else owner.prefix
             for member in each.members if each.protocol_type == CONSUMER else ():
                 if not _may_read(ask, member.member_metadata, ConsumerProtocolSubscription, prefix):
                     member.member_metadata = b""
-                if not _may_read(ask, member.member_assignment, ConsumerProtocolAssignment, prefix):
+                if owner is not None and ctx.tenant is None:
+                    member.member_assignment = with_stored_names(member.member_assignment, ctx.image, owner)
+                if not _may_read(
+                    ask, member.member_assignment, ConsumerProtocolAssignment, prefix if ctx.tenant else ""
+                ):
                     member.member_assignment = b""
         answer.groups += rows
         return answer

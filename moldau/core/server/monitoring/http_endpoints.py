@@ -17,6 +17,7 @@
 from __future__ import annotations
 
 import json
+import logging
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING
@@ -42,6 +43,8 @@ if TYPE_CHECKING:
     from moldau.core.server.dispatch.services import BrokerServices
     from moldau.core.server.network.connections import ConnectionManager
     from moldau.core.server.network.tls_listeners import TlsListeners
+
+log = logging.getLogger("moldau.server")
 
 JSON = "application/json"
 
@@ -72,6 +75,7 @@ class MonitoringEndpoints:
             },
         )
         self._caught_up = False
+        self._has_hidden_names = False
         self.endpoint: ListenerAddress | None = None
         self.lost: Callable[[Partition], None] = self._exporter.lost
 
@@ -115,11 +119,18 @@ class MonitoringEndpoints:
         return reasons
 
     def _sees(self, kind: AclResourceType, name: str) -> bool:
-        """Whether `moldau.metrics.principal` may see a topic or group name."""
-        authorizer = self._services.authorizer
-        return authorizer is None or NameVisibility(authorizer, self._services.config.metrics_principal, "").sees(
-            kind, name
-        )
+        """Return whether `moldau.metrics.principal` may see a name. Warn of the first hidden topic or group."""
+        authorizer, principal = self._services.authorizer, self._services.config.metrics_principal
+        if authorizer is None or NameVisibility(authorizer, principal, "").sees(kind, name):
+            return True
+        if kind != AclResourceType.CLUSTER and not self._has_hidden_names:
+            self._has_hidden_names = True
+            log.warning(
+                "The metrics omit the topics and groups that %s may not describe, so no alert covers their lag. "
+                "Set moldau.metrics.principal to a user who may describe the cluster.",
+                principal,
+            )
+        return False
 
     def _metrics(self) -> MonitoringResponse:
         return MonitoringResponse(200, self._exporter.pieces(), CONTENT_TYPE)

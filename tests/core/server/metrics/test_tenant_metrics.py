@@ -66,6 +66,18 @@ def test_the_metrics_principal_and_limit_select_the_exported_tenants(
         assert not [labels for name in page.kinds for labels in page.labels_of(name) if "blue" in str(labels)]
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(("settings", "warnings"), [({}, 1), ({"moldau.metrics.principal": "User:root"}, 0)])
+def test_the_log_says_once_why_metrics_are_hidden(
+    tmp_path: Path, settings: dict[str, str], warnings: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    with tenant_broker(tmp_path, settings, names=()) as site:
+        use(site)
+        samples(site.server)
+        samples(site.server)
+    assert sum("Set moldau.metrics.principal" in message for message in caplog.messages) == warnings
+
+
 def test_an_operators_requests_name_the_tenants_that_they_concern(tmp_path: Path) -> None:
     log = tmp_path / "audit"
     with tenant_broker(tmp_path / "data", {"moldau.audit.dir": str(log)}) as site, BrokerPool(site.root) as brokers:

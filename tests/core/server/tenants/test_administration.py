@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from moldau.client.admin import acls, tenants, users
+from moldau.client.groups.group_admin import CLASSIC, describe_group
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.metadata.image.metadata_image import ResourceType
 from moldau.core.protocol import codec
@@ -18,7 +19,11 @@ from moldau.core.protocol.messages import incremental_alter_configs as alter
 from moldau.core.protocol.messages import offset_commit as commit
 from moldau.core.protocol.messages.consumer_group_describe import ConsumerGroupDescribeRequest
 from moldau.core.protocol.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest
-from moldau.core.protocol.messages.consumer_protocol import ConsumerProtocolSubscription
+from moldau.core.protocol.messages.consumer_protocol import (
+    AssignedPartitions,
+    ConsumerProtocolAssignment,
+    ConsumerProtocolSubscription,
+)
 from moldau.core.protocol.messages.create_delegation_token import CreatableRenewers, CreateDelegationTokenRequest
 from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest
 from moldau.core.protocol.messages.delete_groups import DeleteGroupsRequest
@@ -34,7 +39,7 @@ from moldau.core.protocol.messages.list_config_resources import ListConfigResour
 from moldau.core.protocol.messages.list_groups import ListGroupsRequest
 from moldau.core.protocol.messages.offset_delete import OffsetDeleteRequest
 from moldau.core.protocol.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
-from moldau.core.protocol.messages.sync_group import SyncGroupRequest
+from moldau.core.protocol.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
 from moldau.core.protocol.schema import schema_of
 from moldau.core.server.quotas.client_quotas import ClientQuotaManager
 from moldau.core.server.quotas.rates import QuotaConfig
@@ -124,6 +129,25 @@ def test_a_shared_topic_is_in_a_group_only_while_it_is_shared(ask: Admins) -> No
     assert offsets(ask, BLUE, "readers") == offsets(ask, BLUE, "readers", 10) == {}
     assert (described().subscribed_topic_names, described().assignment.topic_partitions) == (["sales"], [])
     assert beat(member_epoch=joined.member_epoch).assignment.topic_partitions == []
+
+
+def test_a_classic_assignment_has_the_readers_topic_names(ask: Admins) -> None:
+    def assigned(user: str, group: str) -> list[str]:
+        (member,) = describe_group(ask.site.connection(user), group, CLASSIC).members
+        return [topic for topic, _ in member.assignment]
+
+    assignment = ConsumerProtocolAssignment([AssignedPartitions("sales", [0]), AssignedPartitions("t", [0])])
+    data = b"\0\0" + codec.encoder(ConsumerProtocolAssignment, 0)(assignment)
+    protocols = [JoinGroupRequestProtocol("range", b"")]
+    joined = ask(BLUE, JoinGroupRequest("billing", 60_000, 60_000, protocol_type="consumer", protocols=protocols), 3)
+    assignments = [SyncGroupRequestAssignment(joined.member_id, data)]
+    ask(BLUE, SyncGroupRequest("billing", joined.generation_id, joined.member_id, assignments=assignments), 3)
+    tenants.share_topic(ask.site.root, "red", "t", "blue", "sales")
+    try:
+        assert assigned(ROOT, "blue.billing") == ["blue.t", "red.t"]
+        assert assigned(BLUE, "billing") == ["sales", "t"]
+    finally:
+        tenants.unshare_topic(ask.site.root, "red", "t", "blue")
 
 
 def test_a_classic_members_bytes_come_back_unchanged(ask: Admins) -> None:

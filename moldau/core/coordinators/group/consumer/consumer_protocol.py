@@ -62,6 +62,19 @@ def write_assignment(partitions: Partitions, image: MetadataImage, version: int,
     return _VERSION.pack(version) + codec.encoder(ConsumerProtocolAssignment, version)(message)
 
 
+def with_stored_names(assignment: bytes, image: MetadataImage, tenant: Tenant) -> bytes:
+    """Rewrite an assignment in a tenant's group with the names that operators use. Return b"" if it is invalid."""
+    try:
+        version, message = version_of(assignment), read(ConsumerProtocolAssignment, assignment)
+    except CorruptData:
+        return b""
+    for assigned in message.assigned_partitions:
+        # Other names stay, because a member without a tenant sends full names.
+        if (stored := tenant.stored_topic(assigned.topic)) in image.topics_by_name:
+            assigned.topic = stored
+    return _VERSION.pack(version) + codec.encoder(ConsumerProtocolAssignment, version)(message)
+
+
 def _by_id(topics: list[tuple[str, list[int]]], image: MetadataImage) -> Partitions:
     found: dict[bytes, frozenset[int]] = {}
     for name, partitions in topics:
