@@ -24,9 +24,9 @@ from collections.abc import Callable
 from functools import cache, lru_cache
 from typing import Any
 
-from moldau.connect.onigmo.character_sets import members, posix_class
 from moldau.connect.pattern_cost import safe_length
 from moldau.connect.settings import BadSettings, Setting
+from moldau.core.base.character_sets import members, posix_class
 from moldau.core.base.extras import install_command
 
 logger = logging.getLogger(__name__)

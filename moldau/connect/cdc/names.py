@@ -6,6 +6,8 @@ import re
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from moldau.core.base.java_regex import compile_java
+
 # A comma inside braces is a quantifier's, and one after a backslash is literal.
 _SEPARATOR = re.compile(r"(?<!\\),(?![0-9]*\})")
 _NOT_IN_TOPIC = re.compile(r"[^a-zA-Z0-9._-]")
@@ -27,25 +29,22 @@ class Patterns:
     def __init__(self, listed: str | Iterable[str] | None) -> None:
         """Raises ValueError."""
         parts = _SEPARATOR.split(listed) if isinstance(listed, str) else listed or ()
-        self._patterns = [_compiled(part.strip()) for part in parts if part.strip()]
+        sources = filter(None, map(str.strip, parts))
+        self._patterns = {source: compile_java(source, ignore_case=True, unicode=True) for source in sources}
 
     def __bool__(self) -> bool:
         return bool(self._patterns)
 
     def match(self, name: str) -> bool:
-        return any(pattern.fullmatch(name) for pattern in self._patterns)
+        return any(pattern.fullmatch(name) for pattern in self._patterns.values())
 
     def spells_out(self, name: str) -> bool:
         """Whether a pattern matches a dotted name, and ends with its last part rather than a wildcard."""
         last = name.rpartition(".")[2].lower()
-        return any(pattern.fullmatch(name) and pattern.pattern.lower().endswith(last) for pattern in self._patterns)
-
-
-def _compiled(pattern: str) -> re.Pattern[str]:
-    try:
-        return re.compile(pattern, re.IGNORECASE)
-    except re.error as error:
-        raise ValueError(f"{pattern!r} is not a regular expression: {error}") from None
+        return any(
+            pattern.fullmatch(name) and source.removesuffix(r"\E").lower().endswith(last)
+            for source, pattern in self._patterns.items()
+        )
 
 
 class Selection(NamedTuple):

@@ -17,8 +17,8 @@ import re
 import string
 from dataclasses import dataclass, field
 
-from moldau.connect.onigmo import character_sets as sets
-from moldau.connect.onigmo.character_sets import Ranges
+from moldau.core.base import character_sets as sets
+from moldau.core.base.character_sets import Ranges
 
 _DELIMITED = re.compile(r"/(.+)/([imx]*)", re.DOTALL)
 _REPEAT = re.compile(r"(?P<sign>[*+?])(?P<mode>[?+]?)|\{[0-9]+\}|\{(?:[0-9]+,[0-9]*|,[0-9]+)\}\??")

@@ -25,15 +25,17 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
 from moldau.client.config import from_java
 from moldau.client.connector_secrets import hide_value
+from moldau.client.declarative.items import INTERNAL_TOPICS
 from moldau.connect.connector import Connector, SourceConnector, stop_unstarted
 from moldau.connect.converters import Converter
+from moldau.connect.patterns import DEFAULT_TIMEOUT_MS
 from moldau.connect.runtime.misplaced_settings import misplaced_settings
 from moldau.connect.runtime.plugins import find
 from moldau.connect.runtime.source import topic_creation
@@ -41,6 +43,7 @@ from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.connect.settings import BadSettings, Setting, checking, collecting, declared, parse_settings, under
 from moldau.connect.transforms import registry
 from moldau.connect.transforms.chain import Chain
+from moldau.connect.transforms.java.regex import compile_pattern
 from moldau.core.base import config_providers
 from moldau.core.base.options import HIDDEN
 
@@ -154,8 +157,9 @@ class SinkSettings(_CommonSettings):
         "topics.regex",
         str,
         None,
-        doc="The topics to read, as a regular expression of the whole name. Groups that begin with `(?` are not "
-        "supported. New topics are found within `consumer.override.metadata.max.age.ms`, by default 10000.",
+        doc="The topics to read, as a Java regular expression of the whole name. It never matches Kafka's internal "
+        "topics or the sink's dead letter topic. "
+        "New topics are found within `consumer.override.metadata.max.age.ms`, by default 10000.",
     )
     dead_letters = Setting(
         "errors.deadletterqueue.topic.name", str, None, doc="The topic that receives skipped records."
@@ -181,6 +185,13 @@ class SinkSettings(_CommonSettings):
         "`skipped_repeated_rows`, unless the sink replaces rows by their key. The SQL sinks decide for each "
         "table.",
     )
+
+    def topic_filter(self) -> Callable[[str], bool]:
+        """Return a test of whether the sink reads a topic. Raise BadSettings if `topics.regex` is invalid."""
+        if self.pattern is None:
+            return lambda topic: topic in self.topics
+        pattern = compile_pattern("topics.regex", self.pattern, DEFAULT_TIMEOUT_MS)
+        return lambda topic: topic not in (*INTERNAL_TOPICS, self.dead_letters) and bool(pattern.fullmatch(topic))
 
 
 @dataclass(frozen=True)
@@ -384,7 +395,9 @@ def _check_combination(settings: SourceSettings | SinkSettings, worker: WorkerSe
         if settings.support == "required" and worker.exactly_once == "disabled":
             return {"exactly.once.support": "it is required, but the worker has exactly.once.source.support=disabled"}
         return {}
-    problems = {}
+    problems: dict[str, str] = {}
+    with collecting(problems):
+        settings.topic_filter()
     if bool(settings.topics) == (settings.pattern is not None):
         problems["topics"] = "a sink needs either topics or topics.regex"
     if settings.dead_letters is not None and settings.tolerance == "none":

@@ -7,7 +7,6 @@ the connector itself does not start.
 from __future__ import annotations
 
 import logging
-import re
 import time
 from collections.abc import Iterator
 from contextlib import closing
@@ -131,13 +130,10 @@ def _of_sink(config: ConnectorConfig, connection: Connection, timeout_s: float) 
 
 def _messages(config: ConnectorConfig, connection: Connection, timeout_s: float) -> Iterator[Message]:
     assert isinstance(config.common, SinkSettings)
-    pattern = config.common.pattern
+    pattern, is_read = config.common.pattern, config.common.topic_filter()
     topics = Admin(connection).topics(config.common.topics) if pattern is None else Admin(connection).topics()
     unread = {
-        (topic.name, partition)
-        for topic in topics
-        if pattern is None or re.fullmatch(pattern, topic.name)
-        for partition in range(len(topic.partitions))
+        (topic.name, partition) for topic in topics if is_read(topic.name) for partition in range(len(topic.partitions))
     }
     overrides = {name: value for name, value in config.client.items() if name != MAX_POLL_RECORDS}
     fixed = {

@@ -20,10 +20,20 @@ from moldau.client.connector_secrets import secret_values
 from moldau.connect import converters
 from moldau.connect.converters import Converter
 from moldau.connect.runtime.plugins import find
-from moldau.connect.settings import BadSettings, Secret, Setting, declared, parse_settings, password_names, under
+from moldau.connect.settings import (
+    BadSettings,
+    Secret,
+    Setting,
+    checking,
+    declared,
+    parse_settings,
+    password_names,
+    under,
+)
 from moldau.connect.transforms.registry import chain_passwords
 from moldau.core.base import config_providers
 from moldau.core.base.errors import ConfigError, MoldauError
+from moldau.core.base.java_regex import compile_java
 from moldau.security.redaction import Redactor
 from moldau.worker.listener import ListenerSecurity
 from moldau.worker.rest import JSON_DEPTH_CEILING, JSON_DEPTH_MAX
@@ -291,7 +301,11 @@ def _providers(given: Mapping[str, str]) -> config_providers.ConfigProviders:
             raise BadSettings({key: f"must be one of {', '.join(_PROVIDERS.values())}, not {kind!r}"})
         texts[key] = config_providers.PACKAGE + kind
         parameter = "allowlist.pattern" if kind == _PROVIDERS["env"] else "allowed.paths"
-        known |= {key, f"config.providers.{name}.param.{parameter}"}
+        setting = f"config.providers.{name}.param.{parameter}"
+        known |= {key, setting}
+        if kind == _PROVIDERS["env"]:
+            with checking(setting):
+                compile_java(given.get(setting, "").strip())
     if unknown := given.keys() - known:
         raise BadSettings(dict.fromkeys(sorted(unknown), "no provider of config.providers has this setting"))
     return config_providers.ConfigProviders(texts, os.environ, strict=True)

@@ -12,7 +12,6 @@ is then found as a difference.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
@@ -88,7 +87,7 @@ class Route:
         assert isinstance(sink.common, SinkSettings)
         self.listed_topics: Sequence[str] = sink.common.topics
         self.reached_topics: set[str] = set()
-        self._pattern = sink.common.pattern
+        self._is_read = sink.common.topic_filter()
         self._chains = source.make_chain(), sink.make_chain()
         self._options = options
         capture, writer = source.make(), sink.make()
@@ -153,7 +152,7 @@ class Route:
         return structs.replace(record, key=key, key_schema=key_schema, value=value, value_schema=value_schema)
 
     def _reads(self, topic: str) -> bool:
-        return topic in self.listed_topics if self._pattern is None else bool(re.fullmatch(self._pattern, topic))
+        return self._is_read(topic)
 
     def _flat(self, record: Record, offset: int) -> Written:
         flat = _sink_record(record, offset)

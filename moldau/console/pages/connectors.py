@@ -15,6 +15,7 @@ from starlette.responses import Response
 
 from moldau.client.connect_rest import ConnectClient, ConnectorStatus, ConnectRejected, connector_topics, sink_group
 from moldau.client.consumer.record_counts import total_count
+from moldau.client.declarative.items import INTERNAL_TOPICS
 from moldau.client.errors import NotFound
 from moldau.console.errors import PageError, input_errors, parse_id
 from moldau.console.forms.connector_form import config_of, fields, redacted_config
@@ -24,6 +25,7 @@ from moldau.console.page import ConsolePage, PageContext
 from moldau.console.pages.topics.listing import load_topics
 from moldau.console.rendering.tables import paginate
 from moldau.console.services import cached_connectors, connect, visible_connectors
+from moldau.core.base.java_regex import compile_java
 from moldau.security.acl import AclOperation
 
 PAGE = ConsolePage("/connectors", "Connectors")
@@ -138,10 +140,11 @@ def subscribed(config: Mapping[str, str], topics: Collection[str]) -> list[str]:
     """Those of `topics` that a sink with this configuration reads."""
     named = {each.strip() for each in config.get("topics", "").split(",")}
     try:
-        pattern = re.compile(config.get("topics.regex", ""))
-    except re.error:  # a Java worker accepts expressions that Python does not
+        pattern = compile_java(config.get("topics.regex", ""))
+    except ValueError:  # a Java worker accepts a few expressions that Moldau does not
         return []
-    return [topic for topic in topics if topic in named or pattern.fullmatch(topic)]
+    omitted = {*INTERNAL_TOPICS, config.get("errors.deadletterqueue.topic.name")}
+    return [topic for topic in topics if topic in named or (topic not in omitted and pattern.fullmatch(topic))]
 
 
 def _without_error_messages(found: ConnectorStatus) -> ConnectorStatus:

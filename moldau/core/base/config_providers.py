@@ -18,6 +18,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from moldau.core.base.errors import ConfigError
+from moldau.core.base.java_regex import compile_java
 from moldau.core.base.properties import decode_properties, parse_properties
 from moldau.core.base.text import decode_text
 
@@ -76,7 +77,11 @@ class ConfigProviders:
         if class_name == f"{PACKAGE}EnvVarConfigProvider":
             if self._strict and path:
                 raise ConfigError(f"variables have no path: write ${{{name}:NAME}}")
-            if not re.fullmatch(self._texts.get(f"{KEY}.{name}.param.allowlist.pattern", ".*").strip(), key):
+            try:
+                allowlist = compile_java(self._texts.get(f"{KEY}.{name}.param.allowlist.pattern", ".*").strip())
+            except ValueError as error:
+                raise ConfigError(f"allowlist.pattern: {error}") from None
+            if not allowlist.fullmatch(key):
                 raise ConfigError(f"{key} does not match allowlist.pattern")
             return self._environment.get(key)
         given = class_name or "one without a class"

@@ -67,6 +67,15 @@ def test_unsupported_settings_are_rejected_by_name(more: dict[str, str], name: s
     assert why in problems({**SOURCE, **more})[name]
 
 
+def test_an_invalid_topic_pattern_is_rejected() -> None:
+    assert "nothing to repeat" in problems({**SINK, "topics": "", "topics.regex": "*.orders"})["topics.regex"]
+
+
+def test_an_invalid_allowlist_of_variables_is_rejected() -> None:
+    name = "config.providers.env.param.allowlist.pattern"
+    assert "missing )" in problems(SINK, {name: "("})[name]
+
+
 def test_conflicting_settings_are_rejected() -> None:
     dead = "errors.deadletterqueue.topic.name"
     assert "topics" in problems({**SINK, "topics": ""})

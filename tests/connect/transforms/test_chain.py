@@ -30,7 +30,7 @@ MINE = "python:tests.support.apps.transform_functions:"
         ("Cast$Value", {"spec": "a:long"}, "spec", "a:long is not FIELD:TYPE"),
         ("Flatten$Key", {"delimeter": "_"}, "delimeter", "did you mean delimiter?"),
         ("RegexRouter", {"regex": "(.*)", "replacement": "$2"}, "replacement", "has no group $2"),
-        ("RegexRouter", {"regex": "[a-z&&[^b]]", "replacement": "x"}, "regex", "not supported"),
+        ("RegexRouter", {"regex": r"\X", "replacement": "x"}, "regex", "not supported"),
         ("TimestampRouter", {"timestamp.format": "%Y-%m-%dT"}, "timestamp.format", "single quotes"),
         ("Filter", {"predicate": "p"}, "predicate", "not listed in `predicates`"),
         ("Filter", {"negate": "true"}, "negate", "no predicate"),

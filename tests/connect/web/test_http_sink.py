@@ -6,7 +6,6 @@ import json
 import random
 import ssl
 import subprocess
-import sys
 import threading
 from decimal import Decimal
 from pathlib import Path
@@ -248,14 +247,6 @@ def test_a_client_certificate_is_loaded_from_each_store_format(tmp_path: Path, f
 
 def in_a_worker(server: WebServer, **more: str) -> dict[str, str]:
     return {"name": "out", "connector.class": "HttpSink", "topics": "lines", "http.api.url": server.url, **more}
-
-
-@pytest.mark.slow
-@pytest.mark.skipif(sys.platform != "linux", reason="other builds of the consumer have another regex engine")
-def test_a_pattern_that_the_consumer_cannot_compile_is_named(rig: ConnectRig, server: WebServer) -> None:
-    rig.produce(b"1")
-    config = in_a_worker(server, **{"topics": "", "topics.regex": "l(?!x).*"})
-    assert "topics.regex: the consumer cannot compile l(?!x).*" in rig.once(config).trace
 
 
 @pytest.mark.slow

@@ -103,4 +103,5 @@ def test_a_sink_subscribes_by_name_or_by_pattern() -> None:
     topics = ["a", "ab", "b"]
     assert subscribed({"topics": "a, b, gone"}, topics) == ["a", "b"]
     assert subscribed({"topics.regex": "a.+"}, topics) == ["ab"]
+    assert subscribed({"topics.regex": r"a\p{Lower}+"}, topics) == ["ab"]
     assert subscribed({"topics.regex": "("}, topics) == []

@@ -27,6 +27,10 @@ def providers(**parameters: str) -> ConfigProviders:
     return ConfigProviders(texts, {"PORT": "9092", "HOME": "/root"})
 
 
+def test_the_allowlist_has_javas_syntax() -> None:
+    assert providers(env_allowlist_pattern=r"P\p{Upper}+").expanded("${env:PORT}") == "9092"
+
+
 def test_file_directory_and_environment_references_are_expanded(tmp_path: Path) -> None:
     (tmp_path / "tls.properties").write_text("# a comment\nkey.password = s3cret\n")
     (tmp_path / "token").write_text("abc")

@@ -23,6 +23,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.connect.settings import BadSettings, under
 from moldau.core.base.errors import ErrorCode
+from moldau.core.base.java_regex import compile_java
 
 _PREFIX = "topic.creation."
 _DEFAULT = "default"
@@ -104,9 +105,9 @@ def _group(name: str, given: Mapping[str, str], defaults: tuple[int, int], probl
     patterns: dict[str, list[re.Pattern[str]]] = {"include": [], "exclude": []}
     for key, found in patterns.items():
         try:
-            found += map(re.compile, _items(own.pop(key, "")))
-        except re.error as error:
-            problems[f"{name}.{key}"] = f"not a list of regular expressions: {error}"
+            found += map(compile_java, _items(own.pop(key, "")))
+        except ValueError as error:
+            problems[f"{name}.{key}"] = str(error)
     return _Group(patterns["include"], patterns["exclude"], numbers[0], numbers[1], own)
 
 

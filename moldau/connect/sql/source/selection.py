@@ -16,16 +16,14 @@ from itertools import chain
 from typing import NamedTuple
 
 from moldau.connect.sql.database import KEYS_TABLE_PREFIX, OWN_TABLES, Database, TableName
+from moldau.core.base.java_regex import compile_java
 
 ColumnMapping = Sequence[tuple[re.Pattern[str], list[str]]]
 
 
 def patterns(texts: Iterable[str]) -> list[re.Pattern[str]]:
-    """Raises ValueError."""
-    try:
-        return [re.compile(text) for text in texts]
-    except re.error as error:
-        raise ValueError(f"{error.pattern!r} is not a regular expression: {error}") from None
+    """Compile expressions for the names of tables. Raise ValueError if one is invalid."""
+    return [compile_java(text, unicode=True) for text in texts]
 
 
 def column_mapping(entries: Iterable[str]) -> ColumnMapping:

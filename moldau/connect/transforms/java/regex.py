@@ -1,6 +1,11 @@
-"""Regular expressions and replacement strings have Java's syntax.
+r"""Regular expressions in the settings of Kafka Connect and Debezium match as in Java.
 
-Unicode properties, nested character classes, and flags after the beginning are rejected.
+- Validation rejects `\G`, `\X`, scripts and blocks such as `\p{IsGreek}`, a reference to a later group, and a
+  lookbehind of varying length. Alternatives such as `(?<!-dlq|-retry)` may differ in length.
+- Python's syntax, such as `(?P<name>...)`, and POSIX classes such as `[[:digit:]]` work too.
+- In lists of tables and columns, `\w` and ignoring case cover all of Unicode, so that a mask for `\w+` does not miss
+  `straße`. Begin with `(?-U)` for Java's default, which is ASCII.
+- A replacement has Java's syntax: `$1` and `${name}` are groups, and a backslash escapes the next character.
 """
 
 from __future__ import annotations
@@ -9,58 +14,18 @@ import re
 from functools import lru_cache
 
 from moldau.connect.patterns import Pattern
-from moldau.connect.settings import BadSettings, checking
+from moldau.connect.settings import checking
+from moldau.core.base.java_regex import compile_java
 
-_CLASSES = {
-    "Lower": "a-z",
-    "Upper": "A-Z",
-    "Alpha": "a-zA-Z",
-    "Digit": "0-9",
-    "Alnum": "a-zA-Z0-9",
-    "XDigit": "0-9a-fA-F",
-    "Punct": r"!-/:-@\[-`{-~",
-    "Graph": "!-~",
-    "Print": " -~",
-    "Blank": r" \t",
-    "Space": r"\s",
-    "ASCII": r"\0-\x7f",
-}
-_ANCHORS = {r"\z": r"\Z", r"\Z": r"(?=\n?\Z)"}
-_TOKEN = re.compile(r"\\Q.*?(?:\\E|\Z)|\\p\{\w+\}|\\k<\w+>|\\.|\(\?<(?=[a-zA-Z])|\[\^?\]?|&&|.", re.DOTALL)
 _REFERENCE = re.compile(r"\\(?P<escaped>.)|\$\{(?P<name>\w+)\}|\$(?P<number>[0-9]+)|(?P<text>[^\\$]+)|.", re.DOTALL)
 _CACHE_SIZE = 10_000
 
 
 def compile_pattern(setting: str, pattern: str, timeout_ms: int) -> Pattern:
-    """Raises BadSettings for `setting`, also for Java syntax that Python would read differently."""
-    try:
-        return Pattern(setting, _translated(pattern), timeout_ms, re.ASCII)
-    except re.error as error:
-        raise BadSettings({setting: f"invalid regular expression: {error.msg}"}) from None
-
-
-def _translated(pattern: str) -> str:
-    parts, in_class = [], False
-    for token in _TOKEN.findall(pattern):
-        part = token
-        if token.startswith(r"\Q"):
-            part = re.escape(token[2:].removesuffix(r"\E"))
-        elif token.startswith(r"\p{"):
-            if token[3:-1] not in _CLASSES:
-                raise re.error(f"{token} is not supported")
-            part = _CLASSES[token[3:-1]] if in_class else f"[{_CLASSES[token[3:-1]]}]"
-        elif in_class:
-            if token == "&&" or token.startswith("["):
-                raise re.error("nested character classes are not supported")
-            in_class = token != "]"
-        elif token.startswith("["):
-            in_class = True
-        elif token.startswith(r"\k<"):
-            part = f"(?P={token[3:-1]})"
-        else:
-            part = "(?P<" if token == "(?<" else _ANCHORS.get(token, token)
-        parts.append(part)
-    return "".join(parts)
+    """Compile an expression in Java's syntax, with a time limit. Raise BadSettings for `setting`."""
+    with checking(setting):
+        compiled = compile_java(pattern)
+    return Pattern(setting, compiled.pattern, timeout_ms, compiled.flags)
 
 
 class Rewriter:

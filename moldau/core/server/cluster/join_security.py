@@ -28,6 +28,7 @@ _NAMES = frozenset(
         *("authorizer.class.name", "super.users", "allow.everyone.if.no.acl.found", "connections.max.reauth.ms"),
         *(PROTOCOL_MAP, "inter.broker.listener.name", "security.inter.broker.protocol"),
         *(REMOTE_KEYS, "moldau.remote.storage.s3.secret.access.key"),
+        "moldau.metrics.principal",  # without it, the node exports no lag for the groups that it coordinates
     }
 )
 

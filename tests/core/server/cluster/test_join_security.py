@@ -28,6 +28,11 @@ def test_security_settings_are_copied_and_secrets_are_named() -> None:
     )
 
 
+def test_a_node_copies_the_metrics_principal() -> None:
+    settings = {"moldau.metrics.principal": "User:operator"}
+    assert security_to_join(settings, "CONTROLLER").settings == settings
+
+
 def test_a_node_needs_neither_the_key_of_another_node_nor_secrets_of_listeners_that_it_lacks() -> None:
     inside, outside = (f"listener.name.{name}.plain.sasl.jaas.config" for name in ("inside", "outside"))
     settings = {"ssl.keystore.location": "/a.pem", "ssl.keystore.type": "PEM"}
