@@ -24,8 +24,7 @@ def process(path: bytes) -> AcknowledgeType:
         return AcknowledgeType.REJECT  # another attempt cannot help
     except OSError as error:
         log.warning("released: %s", error)
-        stopping.wait(1)  # the broker delivers a released record again at once
-        return AcknowledgeType.RELEASE
+        return AcknowledgeType.RELEASE  # it returns after the group's backoff
     return AcknowledgeType.ACCEPT
 
 
@@ -34,7 +33,7 @@ def work() -> None:
         "bootstrap.servers": os.environ["MOLDAU_BOOTSTRAP"],
         "group.id": "hashers",
         "share.acknowledgement.mode": "explicit",
-        "max.poll.records": 1,  # leave the next batch to another worker
+        "max.poll.records": 1,  # all jobs of a poll must be done before their lock expires
         "fetch.wait.max.ms": 10,  # brokers are asked in turn, so one without jobs must not hold up the others
     }
     with ShareConsumer(settings) as consumer:  # it is not thread-safe, so each worker has its own

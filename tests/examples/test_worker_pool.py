@@ -18,7 +18,7 @@ def test_every_job_is_done_or_becomes_a_dead_letter(tmp_path):
     data = tmp_path / "data"
     with running([sys.executable, "-m", "moldau", "up"], EXAMPLE, data, {"PLATFORM_DATA": str(data)}) as addresses:
         moldau = Shell(addresses["bootstrap"])
-        moldau("produce", "files", "-X", "batch.num.messages=1", stdin=b"workers.py\n.\nmissing.txt\n")
+        moldau("produce", "files", stdin=b"workers.py\n.\nmissing.txt\n")
         deliveries = {
             letter["value"]: header["value"]
             for letter in moldau.json("consume", "dlq.files", "-n", "2")

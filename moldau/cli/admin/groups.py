@@ -22,7 +22,7 @@ from moldau.client.config import Connection
 from moldau.client.errors import NotFound, UnsupportedApi
 from moldau.client.groups.group_admin import CONSUMER, SHARE, SHARE_GROUPS_DISABLED
 from moldau.client.groups.group_configs import SHARE_PREFIXES, alter_group_configs, describe_group_configs
-from moldau.client.groups.in_flight import BLOCKED_HINT, blocked_dead_letters
+from moldau.client.groups.in_flight import BLOCKED_HINT, records_in_flight
 from moldau.client.groups.lag import PartitionLag, unread_records
 from moldau.client.groups.offset_reset import (
     OffsetBounds,
@@ -45,6 +45,7 @@ from moldau.client.model import GroupDescription, MemberDescription, PartitionKe
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import KafkaError
 from moldau.core.base.text import decode_text
+from moldau.core.protocol.share_texts import EXPIRED_LOCKS_HINT
 
 _Ranges = tuple[dict[PartitionKey, int], dict[PartitionKey, int]]  # start offsets and end offsets
 _RangeLookup = Callable[[Sequence[PartitionKey]], _Ranges]
@@ -89,6 +90,7 @@ def describe(connection: Connection, output: str, name: str) -> None:
     A share group's lag counts the records that are waiting or in flight, also aborted ones unless the group is
     read_committed. While some records after the start offset are finished, it can include markers and compacted
     offsets. In JSON, the start offset is named committed. Dead letters that cannot be written cause a warning.
+    Each partition's leader counts accepted, redelivered and rejected records and expired locks. A new one starts at 0.
 
     \b
     Example:
@@ -472,10 +474,12 @@ def group_details(connection: Connection, cluster: Admin, name: str) -> dict[str
 
 def _share_details(connection: Connection, item: GroupDescription) -> dict[str, Any]:
     with BrokerPool(connection) as brokers:
-        blocked = blocked_dead_letters(brokers, [item]).get(item.name, {})
+        in_flight = records_in_flight(brokers, [item])[item.name]
+    counts = in_flight.total_counts
     return {
         "offsets_problem": item.offsets_problem or None,
-        "blocked_dead_letters": {_text(key): count for key, count in sorted(blocked.items())},
+        "blocked_dead_letters": {_text(key): count for key, count in sorted(in_flight.blocked.items())},
+        "deliveries": None if counts is None else {**counts._asdict(), "delayed": sum(in_flight.delayed.values())},
     }
 
 
@@ -547,6 +551,14 @@ def _group_lines(item: dict[str, Any]) -> Iterator[str]:
         yield ""
     elif item["offsets"]:
         yield from table(("topic", "partition", "committed", "end", "lag", "member"), item["offsets"])
+        yield ""
+    if counts := item.get("deliveries"):
+        yield (
+            f"Accepted {counts['accepted']}  redelivered {counts['redelivered']}  rejected {counts['rejected']}  "
+            f"expired locks {counts['expired']}  waiting for a retry {counts['delayed']}"
+        )
+        if counts["expired"]:
+            yield EXPIRED_LOCKS_HINT
         yield ""
     if item["members"]:
         own = ("protocol", "epoch", "target") if item["type"] == CONSUMER else ()

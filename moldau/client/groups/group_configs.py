@@ -18,7 +18,7 @@ ISOLATION_LEVEL = "share.isolation.level"
 DEAD_LETTER_TOPIC = "errors.deadletterqueue.topic.name"
 DEAD_LETTER_COPY = "errors.deadletterqueue.copy.record.enable"
 ACCEPTS_DEAD_LETTERS = "errors.deadletterqueue.group.enable"  # a config of the topic
-SHARE_PREFIXES = ("share.", "errors.deadletterqueue.")  # of the configs that apply to share groups
+SHARE_PREFIXES = ("share.", "moldau.share.", "errors.deadletterqueue.")  # of the configs that apply to share groups
 
 
 def configured_groups(brokers: BrokerPool) -> list[str]:

@@ -30,6 +30,7 @@ class InFlight(NamedTuple):
     locked: dict[PartitionKey, int | None]
     blocked: dict[PartitionKey, int]
     counts: dict[PartitionKey, ShareCounts]
+    delayed: dict[PartitionKey, int]  # records that wait for the end of their retry backoff
 
     @property
     def total_counts(self) -> ShareCounts | None:
@@ -46,7 +47,7 @@ def records_in_flight(
     brokers: BrokerPool, groups: Iterable[GroupDescription], silent: Collection[int] = ()
 ) -> dict[str, InFlight]:
     """Return an entry for each of these share groups. The brokers in `silent` are not asked."""
-    result = {group.name: InFlight(dict.fromkeys(group.partitions), {}, {}) for group in groups}
+    result = {group.name: InFlight(dict.fromkeys(group.partitions), {}, {}, {}) for group in groups}
     leaders = _leaders(brokers, {topic for in_flight in result.values() for topic, _ in in_flight.locked})
     by_leader: dict[int, dict[str, dict[str, list[int]]]] = {}
     for name, in_flight in result.items():
@@ -89,6 +90,7 @@ def _add(response: DescribeShareGroupOffsetsResponse, result: Mapping[str, InFli
                 key = (topic.topic_name, part.partition_index)
                 if part.locked_records >= 0:
                     in_flight.locked[key] = part.locked_records
+                    in_flight.delayed[key] = part.delayed_records
                     in_flight.counts[key] = ShareCounts(part.accepted, part.redelivered, part.expired, part.rejected)
                 if part.blocked_dead_letters:
                     in_flight.blocked[key] = part.blocked_dead_letters

@@ -72,6 +72,18 @@ def test_lag_leaves_out_records_that_were_finished_out_of_order(moldau, queue):
     assert (node.lag, node.detail) == (2, "share group, 1 member")
 
 
+@pytest.mark.slow
+def test_expired_locks_are_logged_and_described(moldau, queue, caplog):
+    queue.configure({"share.record.lock.duration.ms": 1000, "moldau.share.retry.backoff.ms": 300_000})
+    queue.produce(5)
+    queue.member().fetch()
+    warning = f"{queue.topic.name}-0: the locks of 5 records expired after 1000 ms"
+    wait_until(lambda: warning in caplog.text, "the broker has warned")
+    moldau(f"group describe {queue.group}")
+    assert "expired locks 5  waiting for a retry 5" in moldau.out
+    assert "max.poll.records" in moldau.out
+
+
 def test_a_group_is_changed_only_without_members(moldau, queue):
     queue.produce(5)
     member = queue.member()

@@ -2,7 +2,7 @@
 
     AVAILABLE -> ACQUIRED -> ACKNOWLEDGED                  accepted
         ^           |  +---> (ARCHIVING ->) ARCHIVED       rejected, or out of deliveries
-        +-----------+                                      released, or its lock expired
+        +-(DELAYED)-+                                      released, or its lock expired
 
 They are kept as runs of offsets in the same state, without holes. A change applies at once and is collected for the
 share coordinator; nothing is rolled back, because a leader that cannot store its changes loads the state again.
@@ -27,6 +27,7 @@ from moldau.core.coordinators.share.state import (
     ARCHIVING,
     AVAILABLE,
     COMPLETE,
+    DELAYED,
     OffsetRange,
     merge,
 )
@@ -99,7 +100,7 @@ class _Run:
     deliveries: int
     unit: _Unit
     member_id: str = ""
-    deadline_ms: int = 0
+    deadline_ms: int = 0  # of its lock or its backoff
     is_rejected: bool = False
 
 
@@ -109,12 +110,13 @@ class InFlightRecords:
     def __init__(self, settings: GroupSettings, start_offset: int, stored: Iterable[OffsetRange] = ()) -> None:
         self.settings = settings
         self.start_offset = self.end_offset = start_offset
-        self.counts = [0] * (ARCHIVED + 1)
+        self.counts = [0] * (DELAYED + 1)
         self.changes: list[OffsetRange] = []
-        self.next_expiry_ms = LONG_MAX  # no lock ends earlier
+        self.next_expiry_ms = LONG_MAX  # no lock or backoff ends earlier
         self.exhausted = 0  # how many records have run out of deliveries
         self.totals: Counter[str] = Counter()  # records that were accepted, redelivered, expired and rejected
         self._runs: list[_Run] = []
+        self._can_join = False  # whether a delivery has ended since the last `_join_finished`
         self._available_from = start_offset  # no earlier offset is AVAILABLE
         for first, last, state, deliveries in stored:
             self._extend(first - 1, AVAILABLE)
@@ -135,6 +137,8 @@ class InFlightRecords:
 
     def next_offset(self) -> int | None:
         """The first offset that can be acquired; None while too many records are in flight."""
+        if self._can_join and len(self._runs) >= self.settings.share_partition_max_record_locks:
+            self._join_finished()
         for run in self._available() if self.counts[AVAILABLE] else ():
             self._available_from = run.first
             return run.first
@@ -150,7 +154,11 @@ class InFlightRecords:
             if left <= 0 and run.unit is not unit:
                 break
             left, last, unit = left - (run.last - run.first + 1), run.last, run.unit
-        return self.end_offset + left - 1 if left > 0 and self._room() > 0 else last
+        if left > 0 and self._room() > 0:
+            last = self.end_offset + left - 1
+        if self.settings.share_retry_backoff_ms:  # any number of finished records can follow a delayed one
+            return min(last, self._available_from + self.settings.share_partition_max_record_locks)
+        return last
 
     def acquire(self, demand: Demand, batches: Sequence[LogBatch], now_ms: int) -> list[AcquiredRecords]:
         """Lock records for a member. `batches` were read from `next_offset` on."""
@@ -274,7 +282,7 @@ class InFlightRecords:
                     elif kind == RENEW:
                         self._lock(run, member_id, now_ms)
                     elif kind == RELEASE:
-                        self._release(run)
+                        self._release(run, now_ms)
                     elif kind == REJECT:
                         run.is_rejected = True
                         self._fail(run)
@@ -321,21 +329,24 @@ class InFlightRecords:
     def holds_locks(self, member_id: str) -> bool:
         return any(run.state == ACQUIRED and run.member_id == member_id for run in self._runs)
 
-    def release_all(self, member_id: str) -> None:
+    def release_all(self, member_id: str, now_ms: int) -> None:
         """The member's session has ended."""
         for run in self._runs:
             if run.state == ACQUIRED and run.member_id == member_id:
-                self._release(run)
+                self._release(run, now_ms)
         self._advance()
 
     def expire(self, now_ms: int) -> int:
-        """Release the records whose locks have ended, and return their number."""
+        """End the locks and backoffs that are due, and return the number of records whose lock has expired."""
         locked = self.counts[ACQUIRED]
         self.next_expiry_ms = LONG_MAX
         for run in self._runs:
             if run.state == ACQUIRED and run.deadline_ms <= now_ms:
-                self._release(run)
-            elif run.state == ACQUIRED:
+                self._release(run, now_ms)
+            elif run.state == DELAYED and run.deadline_ms <= now_ms:
+                self._available_from = min(self._available_from, run.first)
+                self._set_state(run, AVAILABLE)
+            elif run.state in (ACQUIRED, DELAYED):
                 self.next_expiry_ms = min(self.next_expiry_ms, run.deadline_ms)
         self._advance()
         expired = locked - self.counts[ACQUIRED]
@@ -380,10 +391,15 @@ class InFlightRecords:
         run.member_id, run.deadline_ms = member_id, now_ms + self.settings.share_record_lock_duration_ms
         self.next_expiry_ms = min(self.next_expiry_ms, run.deadline_ms)
 
-    def _release(self, run: _Run) -> None:
+    def _release(self, run: _Run, now_ms: int) -> None:
         if run.deliveries >= self.settings.share_delivery_count_limit:
             self.exhausted += run.last - run.first + 1
             self._fail(run)
+        elif backoff_ms := self.settings.share_retry_backoff_ms:
+            doubled_ms = backoff_ms << (max(1, run.deliveries) - 1)
+            run.deadline_ms = now_ms + min(doubled_ms, self.settings.share_retry_backoff_max_ms)
+            self.next_expiry_ms = min(self.next_expiry_ms, run.deadline_ms)
+            self._finish(run, DELAYED)
         else:
             self._available_from = min(self._available_from, run.first)
             self._finish(run, AVAILABLE)
@@ -397,7 +413,8 @@ class InFlightRecords:
         self._set_state(run, state)
         if state == ACKNOWLEDGED:
             self.totals["accepted"] += run.last - run.first + 1
-        stored = AVAILABLE if state == ARCHIVING else state
+        self._can_join = True
+        stored = state if state in COMPLETE else AVAILABLE
         self.changes.append(OffsetRange(run.first, run.last, stored, run.deliveries))
 
     def _set_state(self, run: _Run, state: int) -> None:
@@ -409,7 +426,25 @@ class InFlightRecords:
     # The runs
 
     def _room(self) -> int:
-        return self.settings.share_partition_max_record_locks - (self.end_offset - self.start_offset)
+        """Return how many new records may be read.
+
+        Kafka counts all offsets from the oldest unfinished one, so one delayed record would soon stop the others. With
+        a backoff, the limit applies to the unfinished records, and also to the runs, which bounds the stored state.
+        """
+        limit, span = self.settings.share_partition_max_record_locks, self.end_offset - self.start_offset
+        if self.settings.share_retry_backoff_ms and len(self._runs) < limit:
+            return limit - span + self.counts[ACKNOWLEDGED] + self.counts[ARCHIVED]
+        return limit - span
+
+    def _join_finished(self) -> None:
+        """Join adjacent finished runs that the coordinator stores as one range."""
+        joined = self._runs[:1]
+        for run in self._runs[1:]:
+            if run.state in COMPLETE and (run.state, run.deliveries) == (joined[-1].state, joined[-1].deliveries):
+                joined[-1].last = run.last
+            else:
+                joined.append(run)
+        self._runs, self._can_join = joined, False
 
     def _budget(self, max_records: int) -> int:
         """Without room, the records in flight can still be delivered again."""

@@ -17,6 +17,7 @@ ACQUIRED: Final = 1  # never stored
 ACKNOWLEDGED: Final = 2
 ARCHIVING: Final = 3  # waits for its dead letter; stored as AVAILABLE, since Kafka 4.3 would never finish it
 ARCHIVED: Final = 4
+DELAYED: Final = 5  # not Kafka's: waits for the end of its retry backoff; stored as AVAILABLE
 COMPLETE: Final = frozenset((ACKNOWLEDGED, ARCHIVED))
 
 UNSET: Final = -1  # a start offset, a count or an epoch

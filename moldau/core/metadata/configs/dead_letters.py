@@ -2,6 +2,7 @@
 
 Apache Kafka 4.3 does not know these settings. Its brokers would skip failed records, and its controllers would drop the
 settings from snapshots. So none can be set while it has nodes here, and those cannot join while a group has a topic.
+Moldau's own group settings cannot be set in such a cluster either.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from typing import NamedTuple
 from moldau.core.base.errors import ErrorCode, Refusal, some_of
 from moldau.core.base.options import CLUSTER_WIDE, MIB, int32_option, option, parse, table
 from moldau.core.log.config import LogConfig
+from moldau.core.metadata.configs.resource_configs import MOLDAU_GROUP_PREFIXES
 from moldau.core.metadata.features import moldau_controllers
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
 from moldau.core.metadata.topics.placement_constraints import DEAD_LETTER_PREFIX, is_moldau_broker
@@ -113,7 +115,7 @@ def records_for_kept_groups(image: MetadataImage, tenant: Tenant) -> list[Config
 
 def mixed_cluster_problem(image: MetadataImage, keys: Iterable[str], voters: Collection[int] = ()) -> str | None:
     """Why these settings cannot be set in this cluster, or None. Stopped nodes count, because they can return."""
-    key = next((key for key in keys if key.startswith(DEAD_LETTER_PREFIX)), None)
+    key = next((key for key in keys if key.startswith((DEAD_LETTER_PREFIX, *MOLDAU_GROUP_PREFIXES))), None)
     if key is None:
         return None
     nodes = [f"broker {id}" for id, broker in sorted(image.brokers.items()) if not is_moldau_broker(broker)]

@@ -14,6 +14,9 @@ from moldau.core.base.durations import reset_duration_ms
 from moldau.core.base.errors import ConfigError, ErrorCode, Refusal
 from moldau.core.base.options import Option, int32_option, option, parse, table
 
+# The prefixes of the group configs that only Moldau has.
+MOLDAU_GROUP_PREFIXES = ("moldau.share.retry.", "moldau.share.acquire.")
+
 _HOUR_MS = 3_600_000
 _MATCHED = frozenset(
     (
@@ -83,6 +86,22 @@ class GroupSettings:
         "share.renew.acknowledge.enable",
         True,
         doc="Whether members of share groups may extend the lock of a record.",
+    )
+    share_retry_backoff_ms: int = _number(
+        "moldau.share.retry.backoff.ms",
+        0,
+        "How long a released record waits for its second delivery. The time doubles with each further delivery.",
+        0,
+    )
+    share_retry_backoff_max_ms: int = _number(
+        "moldau.share.retry.backoff.max.ms", 300_000, "The longest time that a released record waits."
+    )
+    share_acquire_mode: str = option(
+        "moldau.share.acquire.mode",
+        "batch_optimized",
+        choices=("batch_optimized", "record_limit"),
+        doc="With record_limit, no member gets more than its max.poll.records, even from a larger batch. "
+        "This is the Java client's share.acquire.mode for all clients. It does not apply to compacted topics.",
     )
     dead_letter_topic: str = option(
         "errors.deadletterqueue.topic.name",

@@ -17,7 +17,13 @@ from moldau.core.metadata.configs.config_view import (
 from moldau.core.metadata.configs.resource_configs import client_metrics_options, group_options
 
 # Group configs without a broker-level default.
-_UNNAMED_BY_BROKERS = ("share.auto.offset.reset", "share.isolation.level", "share.renew.", "errors.deadletterqueue.")
+_UNNAMED_BY_BROKERS = (
+    "share.auto.offset.reset",
+    "share.isolation.level",
+    "share.renew.",
+    "errors.deadletterqueue.",
+    "moldau.",
+)
 
 
 def group_entries(own: Mapping[str, str], brokers: Iterable[ConfigEntry] = ()) -> list[ConfigEntry]:

@@ -51,6 +51,7 @@ class DescribeShareGroupOffsetsResponsePartition:
     redelivered: int = int64(tag=EXTENSION_TAGS_FROM + 3)
     expired: int = int64(tag=EXTENSION_TAGS_FROM + 4)
     rejected: int = int64(tag=EXTENSION_TAGS_FROM + 5)
+    delayed_records: int = int64(tag=EXTENSION_TAGS_FROM + 6)
 
 
 @struct

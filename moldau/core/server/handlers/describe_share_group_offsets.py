@@ -18,7 +18,7 @@ from moldau.core.coordinators.group.share.group import ShareGroup
 from moldau.core.coordinators.group.share.topic_state import TopicIdPartition
 from moldau.core.coordinators.pending_results import gather_pending, map_pending, when_complete, with_weight
 from moldau.core.coordinators.share.operations import SUMMARIZE
-from moldau.core.coordinators.share.state import ACQUIRED, UNSET, SharePartitionKey
+from moldau.core.coordinators.share.state import ACQUIRED, DELAYED, UNSET, SharePartitionKey
 from moldau.core.protocol.messages import describe_share_group_offsets as messages
 from moldau.core.protocol.messages import read_share_group_state_summary as summary
 from moldau.core.protocol.messages.describe_share_group_offsets import (
@@ -65,6 +65,7 @@ def _in_flight(ctx: RequestContext, asked: messages.DescribeShareGroupOffsetsReq
         part = Part(index, UNSET, locked_records=0)
         if loaded is not None and loaded.error is None:
             part.locked_records = loaded.records.counts[ACQUIRED]
+            part.delayed_records = loaded.records.counts[DELAYED]
             part.blocked_dead_letters = loaded.blocked_dead_letters
         if totals := sessions.env.totals.get(SharePartitionKey(asked.group_id, partition.topic_id, index)):
             part.accepted, part.redelivered = totals["accepted"], totals["redelivered"]

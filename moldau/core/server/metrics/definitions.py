@@ -253,7 +253,7 @@ SHARE_ACKNOWLEDGEMENTS = counter(
 SHARE_IN_FLIGHT = gauge(
     "kafka_server_sharepartitionmetrics_inflightmessagecount",
     "Offsets from the group's first unfinished record to its last fetched one. At share.partition.max.record.locks, "
-    "no new records are delivered.",
+    "no new records are delivered, unless the group has a retry backoff.",
     _SHARE,
 )
 SHARE_LOCKED = gauge("moldau_sharegroup_locked_records", "Records that members hold now.", _SHARE)

@@ -26,6 +26,7 @@ from moldau.core.metadata.configs.dead_letters import COPY_BYTES
 from moldau.core.protocol.batch import Record, RecordBatch, build_batch
 from moldau.core.protocol.compression import DecompressedSizeExceeded
 from moldau.core.protocol.record_checksums import batch_checksum, record_checksum
+from moldau.core.protocol.share_texts import EXHAUSTED, REJECTED
 from moldau.core.replication.partition import Partition
 from moldau.core.server.share.batch_reader import BatchReader
 from moldau.core.server.share.dead_letter_topics import DeadLetterTopics, Destination
@@ -34,8 +35,6 @@ log = logging.getLogger("moldau.groups")
 
 HEADER_PREFIX = "__dlq.errors."
 ORIGINAL_PREFIX = HEADER_PREFIX + "original."
-REJECTED = "Offset rejected by client."
-EXHAUSTED = "Offset delivery count exceeded the threshold."
 # Why a dead letter has no copy of its record.
 DELETED = "The record was already deleted."
 TOO_LARGE = "The record is too large for this topic's max.message.bytes."

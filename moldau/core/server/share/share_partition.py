@@ -27,6 +27,7 @@ from moldau.core.coordinators.share.state import (
     ARCHIVED,
     ARCHIVING,
     COMPLETE,
+    DELAYED,
     UNSET,
     LogEpoch,
     SharePartitionKey,
@@ -38,6 +39,7 @@ from moldau.core.protocol.messages import initialize_share_group_state as initia
 from moldau.core.protocol.messages import read_share_group_state as read
 from moldau.core.protocol.messages import write_share_group_state as write
 from moldau.core.protocol.messages.share_fetch import AcquiredRecords
+from moldau.core.protocol.share_texts import EXPIRED_LOCKS_HINT
 from moldau.core.replication.partition import Partition
 from moldau.core.server.share.batch_reader import BatchReader
 from moldau.core.server.share.dead_letter_topics import DeadLetterTopics
@@ -50,6 +52,7 @@ CONFIRMED = Refusal(ErrorCode.NONE)
 NOT_LEADER = Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER)
 TOO_LATE = Refusal(ErrorCode.INVALID_RECORD_STATE, "The lock has ended, and a record was finished without this member.")
 REVALIDATE_MS = 30_000
+EXPIRY_WARNING_INTERVAL_MS = 60_000
 # The coordinator's errors as consumers see them. Others become UNKNOWN_SERVER_ERROR.
 _CLIENT_ERRORS = {
     **dict.fromkeys(UNAVAILABLE, ErrorCode.COORDINATOR_NOT_AVAILABLE),
@@ -104,6 +107,7 @@ class SharePartition:
         self._contacted_ms = env.clock.monotonic_ms()
         self._is_scheduled = False
         self._has_warned_of_exhausted = False
+        self._expiry_warning_due_ms = self._contacted_ms
         # Acknowledgements that wait for their dead letters (with their offsets), the next write, and the current one.
         self._archiving: list[tuple[int, int, Pending[Refusal]]] = []
         self._unwritten: list[Pending[Refusal]] = []
@@ -113,8 +117,10 @@ class SharePartition:
 
     @property
     def is_idle(self) -> bool:
-        """Whether it can be dropped without losing a change."""
-        return not (self._is_scheduled or self._request or self.records.counts[ARCHIVING])
+        """Whether it can be dropped without losing a change or a backoff."""
+        return not (
+            self._is_scheduled or self._request or self.records.counts[ARCHIVING] or self.records.counts[DELAYED]
+        )
 
     @property
     def blocked_dead_letters(self) -> int:
@@ -158,6 +164,9 @@ class SharePartition:
         if offset < partition.log.earliest_offset:
             self._skip_deleted()
             return self.acquire(demand, max_bytes)
+        # A part of a compacted batch may have no record, and librdkafka never acknowledges such a response.
+        if records.settings.share_acquire_mode == "record_limit" and not partition.log.config.compacted:
+            demand = demand._replace(is_strict=True)
         last = records.last_wanted(demand.max_records)
         if partition.log.damage is not None:
             last = offset  # batch by batch, so that missing records are not taken for a gap
@@ -196,7 +205,7 @@ class SharePartition:
         return result
 
     def release_all(self, member_id: str) -> None:
-        self.records.release_all(member_id)
+        self.records.release_all(member_id, self._env.clock.monotonic_ms())
         self._schedule()
 
     # Events
@@ -205,11 +214,20 @@ class SharePartition:
         self._reader.tick()
         self.dead_letters.reader.tick()
         if now_ms >= self.records.next_expiry_ms:
-            self._env.counters["expired"] += self.records.expire(now_ms)
+            self._expire(now_ms)
         if self.records.changes or self.records.counts[ARCHIVING]:
             self._schedule()
         if now_ms >= self._contacted_ms + REVALIDATE_MS and self._request is None:
             self.revalidate()
+
+    def _expire(self, now_ms: int) -> None:
+        count = self.records.expire(now_ms)
+        self._env.counters["expired"] += count
+        self._schedule()  # the end of a backoff changes nothing that is stored, but fetches wait for it
+        if count and now_ms >= self._expiry_warning_due_ms:
+            self._expiry_warning_due_ms = now_ms + EXPIRY_WARNING_INTERVAL_MS
+            lock_ms = self.records.settings.share_record_lock_duration_ms
+            self._warn(f"the locks of {count} records expired after {lock_ms} ms. {EXPIRED_LOCKS_HINT}")
 
     def advanced(self, partition: Partition) -> None:
         """FetchWaiter: more can be read, the leader epoch has changed, or the partition has gone."""

@@ -36,7 +36,10 @@ def test_every_record_is_accepted_or_fails_exactly_once(seed):
         for kind in (False, True)
     )
     settings = GroupSettings(
-        share_partition_max_record_locks=20, share_record_lock_duration_ms=15, dead_letter_topic="d"
+        share_partition_max_record_locks=20,
+        share_record_lock_duration_ms=15,
+        dead_letter_topic="d",
+        share_retry_backoff_ms=seed % 2 * 10,
     )
     records, stored = InFlightRecords(settings, 0), []
     locks, finished = {}, set()
@@ -95,8 +98,8 @@ def test_the_fast_paths_equal_the_general_ones(seed):
             member = dice.choice("aaaaaaaaab")
             assert fast.acknowledge(member, [batch], 0) == general.acknowledge(member, [batch], 0)
         elif dice.random() < 0.1:
-            fast.release_all("a")
-            general.release_all("a")
+            fast.release_all("a", 0)
+            general.release_all("a", 0)
         else:
             demand = Demand("a", dice.randint(1, 12), dice.randint(1, 12), dice.random() < 0.3)
             got = acquire(fast, log, demand)
@@ -109,7 +112,7 @@ def test_the_fast_paths_equal_the_general_ones(seed):
 def test_the_end_of_a_session_releases_only_its_own_records():
     records, log = InFlightRecords(GroupSettings(), 0), [LogBatch(0, 0), LogBatch(1, 1)]
     assert [acquire(records, log, Demand(member, 1, 1, False)) for member in "ab"] == [{0: 1}, {1: 1}]
-    records.release_all("a")
+    records.release_all("a", 0)
     assert acquire(records, log, Demand("c", 9, 9, False)) == {0: 2}
     assert acquire(records, log, Demand("d", 9, 9, False)) == {}
 
@@ -118,12 +121,50 @@ def test_a_record_that_crashes_its_worker_fails_alone():
     records, log, accepted = InFlightRecords(GroupSettings(dead_letter_topic="d"), 0), [LogBatch(0, 63)], []
     while got := acquire(records, log, Demand("worker", 500, 500, False)):
         if 21 in got:
-            records.release_all("worker")
+            records.release_all("worker", 0)
         else:
             records.acknowledge("worker", [AcknowledgementBatch(offset, offset, [ACCEPT]) for offset in got], 0)
             accepted += got
     assert sorted(accepted) == [offset for offset in range(64) if offset != 21]
     assert records.failed() == [(21, 21, 5, False)]
+
+
+@pytest.mark.parametrize("cause", ["release", "end of session", "expiry"])
+def test_the_backoff_doubles_up_to_its_maximum(cause):
+    records = InFlightRecords(GroupSettings(share_retry_backoff_ms=100, share_retry_backoff_max_ms=500), 0)
+    log, demand, now_ms = [LogBatch(0, 0)], Demand("a", 1, 1, False), 0
+    assert acquire(records, log, demand) == {0: 1}
+    for delivery, backoff_ms in enumerate((100, 200, 400, 500), 1):
+        if cause == "release":
+            records.acknowledge("a", [AcknowledgementBatch(0, 0, [RELEASE])], now_ms)
+        elif cause == "end of session":
+            records.release_all("a", now_ms)
+        else:
+            now_ms += 30_000
+            assert records.expire(now_ms) == 1
+        assert records.take_changes() == [(0, 0, AVAILABLE, delivery)]
+        now_ms += backoff_ms
+        assert records.next_expiry_ms == now_ms
+        assert (records.expire(now_ms - 1), acquire(records, log, demand, now_ms - 1)) == (0, {})
+        assert (records.expire(now_ms), acquire(records, log, demand, now_ms)) == (0, {0: delivery + 1})
+
+
+@pytest.mark.parametrize(
+    ("kinds", "delivered"),
+    [([ACCEPT], 200), ([RELEASE], 20), ([ACCEPT, REJECT], 20)],
+    ids=["others pass", "unfinished records are bounded", "stored ranges are bounded"],
+)
+def test_how_far_a_group_reads_beyond_a_delayed_record(kinds, delivered):
+    records = InFlightRecords(GroupSettings(share_retry_backoff_ms=100, share_partition_max_record_locks=20), 0)
+    log = [LogBatch(offset, offset) for offset in range(200)]
+    while got := acquire(records, log, Demand("a", 1, 1, False)):
+        (offset,) = got
+        kind = kinds[offset % len(kinds)] if offset else RELEASE
+        assert records.acknowledge("a", [AcknowledgementBatch(offset, offset, [kind])], 0) is None
+    assert (records.start_offset, records.end_offset) == (0, delivered)
+    records.expire(100)
+    assert records.last_wanted(500) <= 20
+    assert acquire(records, log, Demand("a", 1, 1, False)) == {0: 2}
 
 
 def test_one_invalid_acknowledgement_rejects_all_of_the_partition():

@@ -42,6 +42,7 @@ def alter(node, kind, name, key, value):
     [
         (ResourceType.GROUP, "workers", TOPIC, "dlq.jobs"),
         (ResourceType.GROUP, "workers", "errors.deadletterqueue.copy.record.enable", "true"),
+        (ResourceType.GROUP, "workers", "moldau.share.retry.backoff.ms", "1000"),
         (ResourceType.TOPIC, "dlq.jobs", ENABLE, "false"),
         (ResourceType.BROKER, "", NAME_PREFIX, "failed."),
     ],

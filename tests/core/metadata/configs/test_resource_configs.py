@@ -15,6 +15,9 @@ from moldau.core.metadata.configs.resource_configs import (
 GROUPS = {
     "errors.deadletterqueue.copy.record.enable": "false",  # KIP-1191
     "errors.deadletterqueue.topic.name": "",  # KIP-1191
+    "moldau.share.acquire.mode": "batch_optimized",  # only Moldau
+    "moldau.share.retry.backoff.max.ms": "300000",  # only Moldau
+    "moldau.share.retry.backoff.ms": "0",  # only Moldau
     "consumer.assignment.interval.ms": "1000",
     "consumer.heartbeat.interval.ms": "5000",
     "consumer.session.timeout.ms": "45000",

@@ -10,6 +10,7 @@ from confluent_kafka import Producer
 from moldau.core.base.errors import ErrorCode
 from moldau.core.coordinators.share.in_flight import ACCEPT, REJECT, RELEASE
 from moldau.core.metadata.topics.topic_names import SHARE_STATE
+from moldau.core.protocol.batch import Record, build_batch
 from moldau.core.protocol.messages import create_partitions, delete_records
 from moldau.core.protocol.messages import delete_share_group_offsets as delete_offsets
 from moldau.core.protocol.messages import initialize_share_group_state as initialize
@@ -24,7 +25,7 @@ from tests.support.coordinators.share_queue import Queue, share_broker
 from tests.support.waiting import wait_until
 from tests.support.wire import batches
 from tests.support.wire.share_member import call, progress, reset_offset
-from tests.support.wire.simple_requests import new_topic
+from tests.support.wire.simple_requests import Place, new_topic, produce
 
 
 def test_members_get_different_batches_of_one_partition(queue):
@@ -37,6 +38,33 @@ def test_members_get_different_batches_of_one_partition(queue):
     assert one.acknowledge(0, 2, ACCEPT, RELEASE, REJECT) == 0
     assert queue.progress() == (1, 7)
     assert one.fetch() == [(1, 1, 2), (5, 5, 1), (6, 8, 1)]
+
+
+@pytest.mark.parametrize(("policy", "last"), [("delete", 0), ("compact", 2)])
+def test_a_group_can_limit_its_members_to_a_part_of_a_batch(queue, policy, last):
+    queue.topic = new_topic(queue.wire, cleanup_policy=policy)
+    queue.configure({"moldau.share.acquire.mode": "record_limit"})
+    batch = build_batch([Record(offset, 0, b"key", b"job") for offset in range(3)])
+    assert produce(queue.wire, Place(queue.topic, 0), batch).error_code == 0
+    assert queue.member().fetch(1) == [(0, last, 1)]
+
+
+@pytest.mark.slow
+def test_a_backoff_wakes_a_waiting_fetch_and_outlives_the_last_session(queue):
+    queue.configure({"moldau.share.retry.backoff.ms": 50})
+    queue.produce(1)
+    member = queue.member()
+    member.fetch()
+    assert member.acknowledge(0, 0, RELEASE) == 0
+    assert member.fetch(wait_ms=600_000) == [(0, 0, 2)]
+    queue.configure({"moldau.share.retry.backoff.ms": 300_000})
+    assert member.acknowledge(0, 0, RELEASE) == 0
+    member.wire.close()
+    sessions = queue.broker.broker.handling.services.share.sessions
+    wait_until(lambda: not sessions.groups[queue.group].sessions, "the session has ended")
+    queue.produce(1)
+    queue.broker.on_loop(lambda: sessions.tick(sessions.env.clock.monotonic_ms()))
+    assert queue.member().fetch() == [(1, 1, 1)]
 
 
 def test_batches_that_were_read_ahead_are_delivered_as_they_were_asked_for(queue):
