@@ -6,7 +6,8 @@
   records, add partitions, and change settings.
 - **SQL** queries topics, event stores and the tables of programs, and draws time series.
 - **Consumer groups** shows members, offsets, and a day of lag in records and in time. You can reset offsets with a
-  preview, and delete offsets and groups. Share groups also show their records in flight and dead letters.
+  preview, and delete offsets and groups. Share groups also show their records in flight, redeliveries and dead
+  letters, which you can retry.
 - **Connectors** shows tasks, errors, offsets and settings. You can create, edit, pause, stop, restart and delete
   connectors, and reset their offsets. A connector with a failed task is shown as failed.
 - **Programs** shows stream programs and projections.

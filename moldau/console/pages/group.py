@@ -1,22 +1,28 @@
-"""The page of one consumer group or share group: lag history, partitions, members, offset reset and deletion."""
+"""The page of one consumer group or share group: lag history, partitions, members, and the actions on it."""
 
 from __future__ import annotations
 
 import math
+import threading
 import time
 from collections import Counter
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager, suppress
+from dataclasses import replace
 from typing import NamedTuple
 
+from confluent_kafka import KafkaException
 from starlette.responses import JSONResponse, Response
 
 from moldau.client.consumer.record_counts import RecordCount
-from moldau.client.errors import NotFound
+from moldau.client.errors import NotFound, error_text
+from moldau.client.groups.dead_letter_retry import PROGRESS_SUFFIX, DeadLetterRetry
 from moldau.client.groups.group_admin import SHARE, delete_group, delete_offsets, one_group
 from moldau.client.groups.group_configs import DEAD_LETTER_TOPIC, describe_group_configs
 from moldau.client.groups.lag import GroupLag
 from moldau.client.groups.share_offsets import delete_share_offsets
-from moldau.client.model import GroupDescription, is_authorized
+from moldau.client.model import GroupDescription, PartitionKey, is_authorized
+from moldau.client.net.authentication import for_librdkafka
 from moldau.client.pipeline.discovery import discover_programs
 from moldau.console.errors import PageError
 from moldau.console.forms.offset_reset import EACH, KINDS, apply, plan_reset, plan_text
@@ -26,10 +32,16 @@ from moldau.console.pages.groups import group_row
 from moldau.console.pages.topics.listing import counted_records, load_topics
 from moldau.console.rendering.tables import paginate
 from moldau.core.base.errors import MoldauError
+from moldau.core.protocol.share_texts import EXPIRED_LOCKS_HINT
 from moldau.security.acl import AclOperation
 
 PAGE = ConsolePage("/groups")
 COLUMNS = ("topic", "partition", "committed", "end", "records", "seconds", "member", "members", "in_flight")
+# One request retries so long, and until so many jobs cannot be recovered: each of those is reported only once.
+RETRY_S, RETRY_PROBLEMS_MAX = 10, 20
+
+_retrying: set[tuple[str, str]] = set()  # clusters and groups
+_retrying_lock = threading.Lock()
 
 
 class DeadLetters(NamedTuple):
@@ -37,6 +49,7 @@ class DeadLetters(NamedTuple):
 
     topic: str
     records: RecordCount | None = None
+    partitions: Sequence[PartitionKey] = ()
 
 
 def _find(context: PageContext) -> tuple[GroupLag, ClusterSnapshot, float, str]:
@@ -84,6 +97,8 @@ def show(context: PageContext) -> Response:
         page=paginate(rows, context.query, "-records", COLUMNS),
         topics=sorted({topic for topic, _ in (*lag.group.committed, *lag.group.share_lag)}),
         dead_letters=_dead_letters(context, lag.group) if lag.group.kind == SHARE and not problem else None,
+        retry_lag=found.groups.get(lag.group.name + PROGRESS_SUFFIX),
+        expired_hint=EXPIRED_LOCKS_HINT,
         is_program=lag.group.name in _program_groups(context, found),
         may_reset=is_authorized(lag.group.operations, AclOperation.READ),
         may_delete=is_authorized(lag.group.operations, AclOperation.DELETE),
@@ -103,7 +118,8 @@ def _dead_letters(context: PageContext, group: GroupDescription) -> DeadLetters 
         listing = context.login.cached_with_brokers("topics", load_topics).value
     except MoldauError:
         return None
-    return DeadLetters(topic, counted_records(context, f"topic:{topic}", listing, [topic]).get(topic))
+    partitions = listing.topics[topic].keys if topic in listing.topics else []
+    return DeadLetters(topic, counted_records(context, f"topic:{topic}", listing, [topic]).get(topic), partitions)
 
 
 def _program_groups(context: PageContext, found: ClusterSnapshot) -> set[str]:
@@ -173,6 +189,53 @@ def reset(context: PageContext) -> Response:
     return context.done(
         f"The offsets of group {name} were reset in {count} partition{'' if count == 1 else 's'}.", where
     )
+
+
+@PAGE.post("/groups/retry")
+def retry(context: PageContext) -> Response:
+    """Queue the jobs of a share group's dead letters again, as `moldau group retry` does."""
+    name, topic, connection = context.form.get("group", ""), context.form.get("topic", ""), context.login.connection
+    if not name or not topic:
+        raise PageError("Name a share group and its dead-letter topic.")
+
+    def warn(text: str) -> None:
+        context.session.notices.append(("bad", text))
+
+    connection = replace(connection, settings=for_librdkafka(connection.settings))
+    retrier = DeadLetterRetry(connection, name, context.tenant_prefix(name), warn, dry_run=False, overwrite=False)
+    queued, lost, deadline_s = 0, 0, time.monotonic() + RETRY_S
+    try:
+        with _only_retry(context, name), retrier, closing(retrier.run(topic)) as results:
+            for result in results:
+                if result.problem:
+                    lost += 1
+                    warn(f"The job of {result.letter} cannot be recovered: {result.problem}.")
+                else:
+                    queued += 1
+                if lost >= RETRY_PROBLEMS_MAX or time.monotonic() >= deadline_s:
+                    warn(f"More dead letters may be left. Retry again, or run `moldau group retry {name}`.")
+                    break
+    except (MoldauError, KafkaException) as error:
+        if not queued and not lost:
+            raise
+        warn(f"The retry stopped: {error_text(error)}")
+    text = f"{queued} {'job was' if queued == 1 else 'jobs were'} queued again."
+    return context.done(text, context.url("groups", "show", group=name))
+
+
+@contextmanager
+def _only_retry(context: PageContext, group: str) -> Iterator[None]:
+    """Reject a second retry of the same group. After a double click, both would queue every job."""
+    login = context.login
+    key = (login.target.name, f"{login.tenant}.{group}" if login.tenant else group)
+    with _retrying_lock:
+        if key in _retrying:
+            raise PageError(f"The dead letters of group {group} are being retried. Open its page in a moment.", 409)
+        _retrying.add(key)
+    try:
+        yield
+    finally:
+        _retrying.remove(key)
 
 
 @PAGE.post("/groups/delete")

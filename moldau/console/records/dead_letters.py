@@ -6,9 +6,15 @@ import re
 from typing import NamedTuple
 
 from moldau.console.records.display import DisplayRecord
+from moldau.core.protocol.share_texts import EXHAUSTED, REJECTED
 
 # The prefix of each kind's headers, and the header that has the error's message.
 _KINDS = {"__connect.errors.": "exception.message", "__streams.errors.": "message", "__dlq.errors.": "message"}
+_SHARE_REASONS = {
+    REJECTED: "A worker acknowledged this job with REJECT. Workers cannot send a reason, so see the worker's log.",
+    EXHAUSTED: "No worker accepted this job within share.delivery.count.limit deliveries. "
+    "Each time, the worker released it, stopped, or held it until its lock expired.",
+}
 _TOPIC = re.compile(r"(?!\.\.?$)[A-Za-z0-9._-]{1,249}")
 _NUMBER = re.compile(r"[0-9]{1,18}")
 
@@ -35,6 +41,8 @@ def origin_of(record: DisplayRecord) -> DeadLetterOrigin | None:
             )
             if not (_NUMBER.fullmatch(partition) and _NUMBER.fullmatch(offset)):
                 partition = offset = ""
+            for reason, explanation in _SHARE_REASONS.items():
+                error = error.replace(reason, explanation)
             return DeadLetterOrigin(
                 headers[name], partition, offset, connector, error, headers.get(prefix + "group", "")
             )

@@ -5,10 +5,11 @@ from types import SimpleNamespace
 import pytest
 
 from moldau.client.admin import acls
+from moldau.client.groups.dead_letter_retry import DeadLetterRetry
 from moldau.client.groups.group_admin import one_group
 from moldau.client.groups.in_flight import records_in_flight
 from moldau.client.net.broker_pool import BrokerPool
-from moldau.core.coordinators.share.in_flight import ACCEPT, REJECT
+from moldau.core.coordinators.share.in_flight import ACCEPT, REJECT, RELEASE
 from moldau.core.protocol.messages.delete_topics import DeleteTopicsRequest, DeleteTopicState
 from moldau.security import acl_text
 from tests.support.console.asgi_client import Web
@@ -68,8 +69,36 @@ def test_members_lag_records_in_flight_and_dead_letters_are_shown(queue, web):
     letter = web.get("/topics/dlq.jobs/record?partition=0&offset=0").text
     assert f"dead letter of the share group {queue.group}" in letter
     assert f"{queue.topic.name}, partition 0, offset 2" in letter
+    assert "A worker acknowledged this job with REJECT" in letter
     for path in ("/map", "/overview"):
         assert queue.group in web.get(path).source
+
+
+@pytest.mark.slow
+def test_redeliveries_are_shown_and_each_dead_letter_is_retried_once(queue, web, monkeypatch):
+    member = work(queue)
+    assert member.acknowledge(3, 4, RELEASE, REJECT) == 0
+    assert member.fetch(1) == [(3, 3, 2)]
+    page = web.get(f"/groups/show?group={queue.group}").text
+    assert "Accepted 1 Redelivered 1 Rejected 2 Expired locks 0" in page
+    assert "Retry dead letters" in page
+    form, run = {"group": queue.group, "topic": "dlq.jobs"}, DeadLetterRetry.run
+
+    def run_with_a_second_click(retrier, topic):
+        patch.setattr(DeadLetterRetry, "run", run)
+        with Web({"here": f"127.0.0.1:{queue.broker.port}"}) as other:
+            assert other.post("/groups/retry", form).status == 409
+        return run(retrier, topic)
+
+    with monkeypatch.context() as patch:
+        patch.setattr("moldau.console.pages.group.RETRY_S", 0)
+        patch.setattr(DeadLetterRetry, "run", run_with_a_second_click)
+        page = web.post("/groups/retry", form).text
+    assert "More dead letters may be left" in page
+    assert "2 in dlq.jobs (1 not retried)" in page
+    for text in ("1 job was queued again", "0 jobs were queued again"):
+        assert text in web.post("/groups/retry", form).text
+    assert member.fetch() == [(5, 11, 1)]
 
 
 def test_blocked_dead_letters_are_a_problem(queue, web):
@@ -143,6 +172,10 @@ def test_records_in_flight_need_describe_on_the_group_and_topic_of_the_own_tenan
             web.client.cookies.clear()
             web.post("/login", {"user": user, "password": PASSWORD})
             assert text in web.get(f"/groups/show?group={prefix}{queue.group}").text, user
+            if user != "red/admin":
+                retried = web.post("/groups/retry", {"group": prefix + queue.group, "topic": f"{prefix}dlq.jobs"})
+                assert retried.status == {"red/both": 403, "blue/admin": 404, "root": 200}[user]
+        assert "1 job was queued again" in retried.text
         assert f"is red.{queue.topic.name}," in web.get("/topics/red.dlq.jobs/record?partition=0&offset=0").text
 
 
