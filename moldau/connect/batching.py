@@ -27,6 +27,10 @@ class TargetUnavailable(MoldauError):
         self.retry_after_s = retry_after_s
 
 
+class TopicUnavailable(MoldauError):
+    """Ends the run of a sink whose target cannot take some of its topics for now. The worker holds those back."""
+
+
 def _fail(index: int, why: str) -> None:
     raise BadRecords({index: why})
 

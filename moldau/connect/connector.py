@@ -205,6 +205,14 @@ class SourceConnector(Connector, ABC):
         return False
 
     @property
+    def unreadable_inputs(self) -> Sequence[str]:
+        """A sentence for each input that the source skips until it can be read.
+
+        For internal use.
+        """
+        return ()
+
+    @property
     def stop_scope(self) -> str:
         """Names the system that the source reads. A `StoredStop` applies only while this stays the same.
 
@@ -325,8 +333,15 @@ class SinkConnector(Connector, ABC):
     has_dead_letter_topic = False  # whether the records that it skips are kept
     reads_one_topic = False  # whether a partition and an offset identify a record
     topic_ids: Mapping[str, str] = {}
+    has_several_topics = False  # in its assignment, so that waiting for one would hold up the others
+    report_retry: Callable[[str], None] = staticmethod(lambda _why: None)  # for an error that one call retries itself
     # Called with a stored offset that has another topic's id. It raises if this topic has the same records.
     require_new_topic: Callable[[TopicPartition, int], None] = staticmethod(lambda _place, _offset: None)
+
+    @property
+    def commit_delay_ms(self) -> int:
+        """How long the sink may collect records before it writes them. It is not reported as blocked for that time."""
+        return 0
 
     @abstractmethod
     def start(self) -> None:

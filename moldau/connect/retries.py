@@ -27,6 +27,11 @@ class RetryPolicy:
         """The seconds until the next attempt."""
         return max(0.0, self.due_s - time.monotonic())
 
+    @property
+    def tries(self) -> int:
+        """The number of failures in this series."""
+        return self._backoff.tries
+
     def failed(self, error: TargetUnavailable, *, obeys: bool = False) -> bool:
         """Schedule a retry, or return False. The error's wait is the minimum; with `obeys` it replaces the backoff."""
         if self._backoff.tries == self._max_retries:

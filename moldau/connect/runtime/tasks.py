@@ -22,15 +22,19 @@ import threading
 import time
 import traceback
 from collections import Counter, deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence, Set
+from copy import copy
+from dataclasses import replace
 from enum import StrEnum
 
 from moldau.client.diagnostics.permission_check import is_authorization_error
 from moldau.client.errors import Unreachable
 from moldau.client.pipeline.model import PipelineError
+from moldau.connect.batching import TopicUnavailable
 from moldau.connect.connector import Connector, TaskResource
 from moldau.connect.records import Offsets
 from moldau.connect.runtime.failure_streak import STABLE_S, FailureStreak
+from moldau.connect.runtime.held_topics import HeldTopics, TopicFailure
 from moldau.connect.settings import BadSettings
 from moldau.core.base.backoff import Backoff
 from moldau.core.base.errors import ConfigError, MoldauError
@@ -67,6 +71,10 @@ class ClientsOutdated(MoldauError):
     """A run has committed its work and ends, so that the next one uses new TLS files or partitions. Not a failure."""
 
 
+class TopicHeld(MoldauError):
+    """A sink's run has failed on some of its topics. The next run begins at once, for the others."""
+
+
 class WorkerTask:
     """`run` receives this task: it checks `stopping` and `is_paused`, and reports its progress here."""
 
@@ -88,9 +96,12 @@ class WorkerTask:
         self.is_draining = False  # a stop is near: a sink holds no records back for a fuller batch
         self.state = TaskState.UNASSIGNED
         self._trace = ""
-        self.stall = ""  # says that a call of the connector does not return
+        self.stall: PipelineError | None = None  # why a call of the connector does not return
+        self.held = HeldTopics(copy(backoff))
         self.failure: BaseException | None = None
         self.restarts = 0
+        self.progress_s = time.time()  # when a source last committed, or found no input
+        self.unreadable_inputs: Sequence[str] = ()  # of a source
         self.records = 0  # stored in topics, or in the target
         self.skipped = 0  # because of errors.tolerance
         self.recent_errors: deque[PipelineError] = deque(maxlen=RECENT_MAX)  # of skipped records
@@ -118,7 +129,14 @@ class WorkerTask:
     @property
     def trace(self) -> str:
         """Why the task has failed or waits, or else the failure that it has not yet got past."""
-        return self.stall or self._trace or self._streak.note
+        stall, held = self.stall, [failure.trace for failure in self.held.failures.values()][-RECENT_MAX:]
+        return (stall and stall.message) or self._trace or "\n".join(held) or self._streak.note
+
+    @property
+    def current_errors(self) -> list[PipelineError]:
+        """The errors that keep records from moving now."""
+        held = [failure.reported for failure in reversed(self.held.failures.values())]
+        return list(filter(None, [self.fatal_error, self.stall, *held[:RECENT_MAX]]))
 
     def restart(self) -> None:
         """Restart a failed task without waiting for the backoff."""
@@ -176,6 +194,9 @@ class WorkerTask:
         if state is TaskState.RUNNING and not self._keeps_running():
             return
         self._streak.working()
+        if state in (TaskState.RUNNING, TaskState.FAILED):
+            failed = [failure.error for failure in self.held.failures.values() if failure.reported.fatal]
+            self.failure, state = (failed[-1], TaskState.FAILED) if failed else (self.failure, TaskState.RUNNING)
         self.state, self._trace = state, ""
         if self.fatal_error is not None and not (self.fatal_error.record or self.fatal_error.origin):
             self.fatal_error = None
@@ -184,6 +205,18 @@ class WorkerTask:
         """No records move, for a reason that passes by itself. `working` ends it."""
         if why != self._trace or self.fatal_error is None:
             self._trace, self.fatal_error = why, reported_error(why)
+
+    def hold_back(self, topics: Set[str], error: BaseException) -> bool:
+        """Note that one of a sink's `topics` has ended its run. Return whether it should run again without a delay."""
+        names = " or ".join(sorted(topics)[:RECENT_MAX])
+        why = f"topic {names} is held back: {self.redacted(error, summary)}"
+        reported = replace(fatal_error(error, why), fatal=not isinstance(error, TopicUnavailable))
+        failure = TopicFailure(error, reported, self.redacted(error, trace_of) if reported.fatal else why)
+        if self.stopping.is_requested or not self.held.blame(topics, failure):
+            return False
+        logger.warning("%s goes on with its other topics, and %s", self.name, why)
+        self.restarts += 1
+        return True
 
     def stored(self, records: int, offsets: Offsets | None = None) -> None:
         """Count committed records. A sink also gives its committed offsets."""
@@ -212,7 +245,7 @@ class WorkerTask:
                     self._run(self)
                 if self.once or self.stopping.is_requested:
                     return
-            except ClientsOutdated:
+            except (ClientsOutdated, TopicHeld):
                 continue
             except (Exception, SystemExit) as error:  # noqa: BLE001 - a connector may raise anything
                 was_stopping = self.stopping.is_requested  # a stop after the failure still gets one more attempt

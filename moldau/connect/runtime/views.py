@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Protocol
 
 from moldau.client.pipeline.model import PipelineError
-from moldau.connect.connector import Connector, SourceConnector
+from moldau.client.pipeline.reports import TaskProgress
+from moldau.connect.connector import Connector, SinkConnector, SourceConnector
 from moldau.connect.runtime.offsets.offset_admin import ConnectorOffsetChange
 from moldau.connect.runtime.plugins import find
 from moldau.connect.runtime.tasks import TaskState, WorkerTask
@@ -15,6 +17,9 @@ from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.connect.settings import password_names
 from moldau.connect.transforms.registry import chain_passwords
 from moldau.core.base.errors import ConfigError, MoldauError
+from moldau.worker.failures import RECENT_MAX, printable
+
+_STALLED_S = 5.0  # a time that changed with each poll would be written to a cluster's status topic all the time
 
 
 class UnknownConnector(MoldauError):
@@ -47,6 +52,7 @@ class TaskView:
     records: int = 0
     skipped: int = 0
     errors: list[PipelineError] = field(default_factory=list)
+    progress: TaskProgress = field(default_factory=TaskProgress)
 
 
 @dataclass(frozen=True)
@@ -74,16 +80,25 @@ class ConnectorView:
 
 
 def task_view(task: WorkerTask, worker_id: str = "") -> TaskView:
+    unreadable = [PipelineError(printable(text)) for text in task.unreadable_inputs[:RECENT_MAX]]
     errors = [
         replace(error, message=task.redactor.without_known(error.message), origin=task.redactor(error.origin))
-        for error in filter(None, [task.fatal_error, *reversed(task.recent_errors.copy())])
+        for error in [*task.current_errors, *unreadable, *reversed(task.recent_errors.copy())]
     ]
     causes = task.connector.loss_events if isinstance(task.connector, SourceConnector) else {}
     losses = {event: count for event in causes if (count := task.counts[event])}
     errors += [PipelineError(f"{count} {causes[event]} ({event})") for event, count in losses.items()]
     state = task.state
     failure = type(task.failure).__name__ if state is TaskState.FAILED else ""
-    return TaskView(state, worker_id, task.trace, failure, task.records, task.skipped + sum(losses.values()), errors)
+    skipped = task.skipped + sum(losses.values())
+    return TaskView(state, worker_id, task.trace, failure, task.records, skipped, errors, _progress(task))
+
+
+def _progress(task: WorkerTask) -> TaskProgress:
+    if isinstance(task.connector, SinkConnector):
+        return TaskProgress(hold_ms=task.connector.commit_delay_ms)
+    is_stalled = time.time() - task.progress_s > _STALLED_S
+    return TaskProgress(int(task.progress_s * 1000) if is_stalled else None, bool(task.unreadable_inputs))
 
 
 def connector_class(name: str, worker: WorkerSettings) -> type[Connector] | None:

@@ -41,7 +41,7 @@ from typing import Any, ClassVar, NamedTuple
 import msgspec
 
 from moldau.client.net.http_client import HttpResponse
-from moldau.connect.batching import BatchingSink, Reject, TargetUnavailable
+from moldau.connect.batching import BatchingSink, Reject, TargetUnavailable, TopicUnavailable
 from moldau.connect.converters.base import ConversionFailed
 from moldau.connect.converters.json_payloads import to_json
 from moldau.connect.records import Offsets, Schema, SinkRecord, TopicPartition
@@ -70,6 +70,7 @@ _PROXY_ERROR = re.compile(
     rb"plain HTTP request was sent|speaking plain HTTP|sent an HTTP request to an HTTPS server"
     rb"|required SSL certificate|SSL certificate error|Invalid Hostname|Cookie Too Large|header field exceeds"
 )
+_TOPIC_RETRIES = 6  # in a row, before other topics get their turn
 _SUSPICIOUS_REJECTIONS = 10  # in a row
 
 
@@ -141,7 +142,8 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
     mixes_routes: ClassVar[bool] = True  # whether one request may have items of several routes
     sends_web_pages: ClassVar[bool] = False  # whether the target itself may reject a record with one
     endpoint: Endpoint
-    _fatal: ConnectorTaskFailed | None
+    has_topic_urls = False  # whether a status may hold for one topic only
+    _fatal: ConnectorTaskFailed | TopicUnavailable | None
     _is_started = False
 
     @abstractmethod
@@ -373,13 +375,13 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
             if why is None or len(left) < len(items):
                 self._retries.reset()
             if why is not None:
-                self._wait(TargetUnavailable(why))
+                self._wait(TargetUnavailable(why), is_partial=True)
         except TargetUnavailable as error:
             if isinstance(error, NoResponse) and self._retries.error and len(items) > 1:
                 self.split(items)
             else:
                 self._sizes.append(len(items))  # the same request, which a server can recognize
-            self._wait(error)
+            self._wait(error, is_partial=self.has_topic_urls and future.exception() is None)
         except ConnectorTaskFailed as error:
             self._fatal = error
         self._sent, self._response = [], None
@@ -406,8 +408,12 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
             self.split(items)
         return items, None
 
-    def _wait(self, error: TargetUnavailable) -> None:
-        if self._retries.failed(error):
+    def _wait(self, error: TargetUnavailable, *, is_partial: bool) -> None:
+        """Schedule a retry. `is_partial`: the target responds, and may take the records of other topics."""
+        may_hold = is_partial and self.has_several_topics and self.max_retries is None and not error.retry_after_s
+        if may_hold and self._retries.tries >= _TOPIC_RETRIES:
+            self._fatal = TopicUnavailable(str(error))
+        elif self._retries.failed(error):
             self.counts["retried_requests"] += 1
         else:
             advice = "without that setting the sink keeps retrying"

@@ -141,6 +141,7 @@ class HttpSink(UrlSink):
     def check(self) -> None:
         self.use_url(self.url, "http.api.url")
         self._variables = set(_VARIABLE.findall(self.target))
+        self.has_topic_urls = "topic" in self._variables
         if not self._variables <= {"topic", "key"}:
             raise BadSettings({"http.api.url": "the only variables are ${topic} and ${key}"})
         given = "BEARER" if self.token else "BASIC" if self.user or self.server.authorization else "NONE"

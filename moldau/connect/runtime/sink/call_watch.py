@@ -1,6 +1,6 @@
 """The worker reports a call of a sink that does not return, as when its database is frozen or a table is locked.
 
-The report appears in the log and in the task's `trace` after 10 to 20 seconds. A call that takes longer than
+The report appears in the log, the task's `trace` and its errors after 10 to 20 seconds. A call that takes longer than
 `max.poll.interval.ms` loses the task's partitions.
 """
 
@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from moldau.connect.runtime.tasks import WorkerTask
+from moldau.worker.failures import reported_error
 
 logger = logging.getLogger("moldau.connect")
 
@@ -23,6 +24,7 @@ class CallWatch:
     """A context manager around each call of the sink. It never ends a call: a slow write may still succeed."""
 
     def __init__(self, task: WorkerTask) -> None:
+        self.error: object = None  # the last exception of a call
         self._task = task
         self._checks: int | None = None  # that have seen the current call
         self._lock = threading.Lock()
@@ -30,12 +32,17 @@ class CallWatch:
     def __enter__(self) -> None:
         self._checks = 0
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, _type: object, error: object, _traceback: object) -> None:
+        self.error = error or self.error
         with self._lock:
             self._checks = None
             if self._task.stall:
-                self._task.stall = ""
+                self._task.stall = None
                 logger.info("%s no longer waits for the target", self._task.name)
+
+    def report_retry(self, why: str) -> None:
+        """Show an error that the current call retries, until that call ends."""
+        self._task.stall = reported_error(f"waiting for the target: {self._task.redactor(why)}")
 
     @contextmanager
     def watching(self) -> Iterator[None]:
@@ -58,5 +65,5 @@ class CallWatch:
             if self._checks is not None:
                 self._checks += 1
                 if self._checks == 2:
-                    self._task.stall = _STALL
+                    self._task.stall = self._task.stall or reported_error(_STALL)
                     logger.warning("%s is %s", self._task.name, _STALL)

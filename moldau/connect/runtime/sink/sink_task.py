@@ -44,17 +44,19 @@ from moldau.connect.runtime.sink.repeated_rows import RepeatedRows
 from moldau.connect.runtime.sink.sink_conversion import SinkConversion
 from moldau.connect.runtime.sink.sink_delivery import SinkDelivery
 from moldau.connect.runtime.sink.topic_ids import SinkTopicIds, require_new_topic
-from moldau.connect.runtime.tasks import ClientsOutdated, ConnectorTaskFailed, TaskState, WorkerTask
+from moldau.connect.runtime.tasks import ClientsOutdated, ConnectorTaskFailed, TaskState, TopicHeld, WorkerTask
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.core.base.errors import ConfigError
 from moldau.serialization.copy_origin import OriginMarker
 from moldau.serialization.errors import RegistryUnavailable
+from moldau.worker.failures import record_of
 from moldau.worker.tracing import Tracer
 
 logger = logging.getLogger("moldau.connect")
 
 _POLL_S = 0.25  # the longest that an idle topic delays a stop
 _ONCE_SILENCE_S = 60.0  # longer than a rebalance that waits for a killed member
+_ALONE_S = 60.0  # the longest that other topics wait for the commit of a suspect
 _LOGIN = ("bootstrap.servers", "security.", "sasl.", "ssl.", "enable.ssl.", "enable.sasl.")
 _NEW_TOPICS_MS = 10_000  # how often a sink looks for new topics, and for those that are gone
 _REFRESH_MAX_MS = 3_600_000  # librdkafka's limit
@@ -138,7 +140,10 @@ class SinkTask:
         self._remote_wait = RemoteWait(logged_in, task)
         self._found_topics: set[str] = set()  # that it was assigned, until they are reported missing
         self._outage = RegistryOutage(task, worker)
-        self._held: list[Message] = []  # read, but not converted because the schema registry is unavailable
+        self._held: list[Message] = []  # read, but waiting for the schema registry, or for a suspect's commit
+        self._put_offsets: dict[TopicPartition, int] = {}  # after the messages that were passed on
+        self._alone: str | None = None  # the suspect that is being written; see `held_topics`
+        self._alone_until_s = 0.0
         self._paused: set[TopicPartition] = set()
         self._assignments = 0  # how many it has had
         self._connection_failures = 0
@@ -161,6 +166,7 @@ class SinkTask:
         self._config.key_converter.exact_numbers = self._config.value_converter.exact_numbers = sink.exact_numbers
         self._sink = self._task.connector = sink
         self._delivery = SinkDelivery(sink, self._task, self._dead, self._target, self._tracer)
+        sink.report_retry = self._delivery.calls.report_retry
         try:
             topics, dead_letters = self._settings.topics, self._settings.dead_letters
             require_sink_rights(self._connection, self._config, group_of(self._config.name), topics, dead_letters)
@@ -200,6 +206,10 @@ class SinkTask:
             try:
                 with self._delivery.calls.watching():
                     self._work()
+            except Exception as error:
+                if self._task.hold_back(self._blamed_for(error), error):
+                    raise TopicHeld from error
+                raise
             finally:
                 # Uncommitted offsets must not be committed when closing revokes the partitions.
                 self._delivery.written.clear()
@@ -207,6 +217,20 @@ class SinkTask:
         finally:
             self._dead.close()
             sink.stop()
+        if self._task.once and (failures := list(self._task.held.failures.values())):
+            self._task.held.failures = {}  # the next attempt, if there is one, reads all topics
+            raise failures[0].error
+
+    def _blamed_for(self, error: Exception) -> set[str]:
+        """Return the topics that may have caused an error, or none if holding them back would help no other."""
+        if not self._sink.has_several_topics:
+            return set()
+        if (record := record_of(error)) is not None:
+            return {record.topic}
+        return self._uncommitted_topics() if error is self._delivery.calls.error else set()
+
+    def _uncommitted_topics(self) -> set[str]:
+        return {place.topic for place, offset in self._put_offsets.items() if self._committed.get(place, 0) < offset}
 
     def _partition_count(self, topic: str) -> int:
         return len(self._cluster.topics([topic])[0].partitions)
@@ -257,7 +281,8 @@ class SinkTask:
                 "%s stops while its target is unavailable; unwritten records stay in the topic", self._task.name
             )
         elif self._task.once and isinstance(self._sink, BatchingSink):
-            self._sink.finish()
+            with self._delivery.calls:
+                self._sink.finish()
 
     def _has_topics(self) -> bool:
         """Without a topic there is no assignment, and --once would wait forever. Raises NotFound, Unreachable."""
@@ -297,6 +322,7 @@ class SinkTask:
             self._chain.warn_of_missing_fields(is_last_call=False)
             if not is_paused and not self._target.retries.left_s:
                 self._do_what_is_due()
+                self._follow_suspects()
             if messages or self._held or self._target.is_on or is_paused:
                 read_s = time.monotonic()
             elif self._task.once and time.monotonic() - read_s > _ONCE_SILENCE_S:
@@ -327,7 +353,45 @@ class SinkTask:
                 self._connection.check()
 
     def _is_at_end(self) -> bool:
-        return self._task.once and not self._is_joining and self._at_end >= self._assigned and not self._held
+        if not self._task.once or self._is_joining or self._held:
+            return False
+        return self._at_end >= self._assigned - self._held_partitions()
+
+    def _held_partitions(self) -> set[TopicPartition]:
+        topics = self._task.held.paused
+        return {place for place in self._assigned if place.topic in topics} if topics else set()
+
+    def _follow_suspects(self) -> None:
+        """Commit the topic that is being written alone and release it, or retry a held topic."""
+        held = self._task.held
+        if self._target.is_on or self._is_joining or not held.suspects:
+            return
+        failures = held.failures
+        if self._alone is None:
+            if not (self._task.once or self._held):
+                held.retry_if_due()
+        elif self._commit(draining=True) and (
+            self._alone not in self._uncommitted_topics() or time.monotonic() > self._alone_until_s
+        ):
+            held.release(self._alone)
+            self._alone = None
+        if held.failures != failures:
+            self._task.working()
+
+    def _split_off_suspects(self, messages: list[Message]) -> tuple[list[Message], list[Message]]:
+        """Return the messages to write now, and those that wait. Suspects come last, each after a commit."""
+        suspects = self._task.held.suspects
+        topics = {message.topic() or "" for message in messages} if suspects else set()
+        if self._alone is None and topics.isdisjoint(suspects):
+            return messages, []
+        if self._alone is not None or self._target.is_on:
+            return [], messages
+        first = topics - suspects
+        if not first and self._commit(draining=True):
+            self._alone, self._alone_until_s = min(topics), time.monotonic() + _ALONE_S
+            first = {self._alone}
+        later = [message for message in messages if message.topic() not in first]
+        return [message for message in messages if message.topic() in first], later
 
     def _do_what_is_due(self) -> None:
         """Repeat what failed, give the sink its tick, and commit. An outage ends when all of that succeeds."""
@@ -354,26 +418,29 @@ class SinkTask:
     def _pause_while_waiting(self) -> None:
         """Fetch nothing that would only pile up in memory."""
         waits = self._task.state is TaskState.PAUSED or self._held or self._target.is_on
-        if waits and not self._assigned <= self._paused:
-            self._consumer.pause([KafkaPartition(*place) for place in self._assigned])
-            self._paused |= self._assigned
-        elif self._paused and not waits:
-            self._consumer.resume([KafkaPartition(*place) for place in self._paused])
-            self._paused.clear()
+        paused = self._paused | self._assigned if waits else self._held_partitions()
+        if added := paused - self._paused:
+            self._consumer.pause([KafkaPartition(*place) for place in added])
+        if resumed := self._paused - paused:
+            self._consumer.resume([KafkaPartition(*place) for place in resumed])
+        self._paused = paused
 
     def _put_or_hold(self, messages: list[Message]) -> None:
-        """Hold the messages while the schema registry is unavailable."""
+        """Hold the messages while the schema registry is unavailable, or a suspect is being written alone."""
         if self._held:
             self._held += messages
             if self._task.state is TaskState.PAUSED or self._outage.retries.left_s:
                 return
-            messages, self._held = self._held, []
+            messages = self._held
+        messages, self._held = self._split_off_suspects(messages)
+        if not messages:
+            return
         try:
             self._check_topic_ids()
             self._put(messages)
         except RegistryUnavailable as error:
             self._outage.conversion_failed(error)
-            self._held = messages
+            self._held, self._alone = messages + self._held, None
             return
         self._outage.end()
 
@@ -456,6 +523,7 @@ class SinkTask:
         if isinstance(self._sink, FingerprintingSink):
             # Only now, because messages that could not be converted yet come again.
             self._history.advance(self._last_offsets(messages[:1] if len(after) == 1 else messages[::-1]), after)
+        self._put_offsets |= after
         self._delivery.put(converted, after)
         rows = len(converted.records) if isinstance(converted.records, RowRecords) else 0
         self._poll_size.note_batch(rows, time.monotonic() - began_s, self._task.skipped)
@@ -536,6 +604,7 @@ class SinkTask:
             self._topic_ids.assign({place.topic for place in places})
             self._found_topics.update(place.topic for place in places)
             self._sink.topic_ids = self._topic_ids.ids
+            self._sink.has_several_topics = len({place.topic for place in places}) > 1
             self._origins.use_topic_ids(self._topic_ids.ids)
             if self._task.once and places:
                 ends = self._cluster.offsets(places, latest=True)
@@ -572,6 +641,7 @@ class SinkTask:
         self._is_joining = True
         self._held = [message for message in self._held if _place(message) in self._assigned]
         self._delivery.forget()
+        self._put_offsets, self._alone = {}, None
         unopened, self._unopened = self._unopened, []
         for place in places:
             self._delivery.written.pop(place, None)
