@@ -12,7 +12,7 @@ def by_name(rows: list[ConfigEntry]) -> dict[str, ConfigEntry]:
 
 def test_groups_name_the_brokers_defaults() -> None:
     rows = by_name(group_entries({"consumer.session.timeout.ms": "50000"}))
-    assert len(rows) == 19
+    assert len(rows) == 22
     own = rows["consumer.session.timeout.ms"]
     assert (own.value, own.source, own.read_only, own.type) == ("50000", ConfigSource.GROUP, False, ConfigType.INT)
     assert own.synonyms == [
