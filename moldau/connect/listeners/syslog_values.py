@@ -16,8 +16,9 @@ from typing import Any
 
 import msgspec
 
+from moldau.connect.parsing.failures import raised_by_failure, shows_failure
 from moldau.connect.parsing.parsed_line import ParsedLine
-from moldau.connect.parsing.severity import severity_of_priority
+from moldau.connect.parsing.severity import INFO, severity_of_priority
 from moldau.connect.parsing.syslog import TAG, SyslogParser
 from moldau.connect.parsing.timestamps import TimestampParser
 from moldau.connect.parsing.values import ValueParser
@@ -103,10 +104,13 @@ class SyslogValues:
             if not all(map(self._is_host, set(hosts))):
                 return None
             fields = {"host": hosts, "app": apps, "pid": pids}
+        severities = map(_SEVERITIES.__getitem__, priorities)
+        if shows_failure("\n".join(texts), INFO):  # no other severity of a priority is raised by more texts
+            severities = map(raised_by_failure, severities, texts, repeat(own))
         return map(
             _row_class((*own, *fields)),
             timestamps,
-            map(_SEVERITIES.__getitem__, priorities),
+            severities,
             texts,
             *map(repeat, own.values()),
             *fields.values(),

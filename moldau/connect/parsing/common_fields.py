@@ -32,6 +32,7 @@ from functools import partial
 from typing import Any
 
 from moldau.connect.parsing.parsed_line import COMMON, ParsedLine
+from moldau.connect.parsing.postgresql import query_fields
 from moldau.connect.parsing.severity import CRITICAL, DEBUG, ERROR, INFO, PLAIN, WARNING, severity_of_level
 from moldau.connect.parsing.time_formats import TimeReader
 from moldau.connect.parsing.timestamps import TimestampParser, has_zone
@@ -112,9 +113,12 @@ class CommonFields:
             if isinstance(fields.get(name), str):
                 stays = name != "message" and (are_columns or name in self._later_removed)
                 message = fields[name] if stays else fields.pop(name)
-                return ParsedLine(timestamp, severity, message, fields)
-        message = next((fields[name] for name in _OTHER_MESSAGES if isinstance(fields.get(name), str)), line)
-        return ParsedLine(timestamp, severity, message, fields)
+                break
+        else:
+            message = next((fields[name] for name in _OTHER_MESSAGES if isinstance(fields.get(name), str)), line)
+        if "error_severity" in fields and not are_columns:  # PostgreSQL's jsonlog
+            fields = query_fields(message) | fields
+        return ParsedLine(timestamp, severity, message, fields, self._level_field is not None)
 
     def _time(self, fields: dict[str, Any], are_columns: bool, event_ms: int | None) -> int | None:
         for name in self._times:

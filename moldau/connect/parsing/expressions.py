@@ -185,7 +185,9 @@ class ExpressionParser:
                 around = text[start : match.start()].strip(), text[match.end() : end].strip()
                 fields |= renamed({"rest": " ".join(filter(None, around))}, fields) if any(around) else {}
             parsed = self._common.extract(fields, text[start:end])
-            return parsed._replace(message=text[:start] + parsed.message + text[end:]) if has_more_lines else parsed
+            if has_more_lines:
+                return parsed._replace(message=text[:start] + parsed.message + text[end:], is_severity_final=False)
+            return parsed
         return None
 
 

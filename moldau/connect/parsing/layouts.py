@@ -6,6 +6,9 @@
 | Java † | `2026-11-24 14:49:01,250 [main] WARN a.Cart - slow` | `logger`, `thread`, `pid`, `app`, `line` |
 | Python † | `2026-11-24 14:49:01,250 - cart - WARNING - slow` | `logger` |
 | PostgreSQL † | `2026-11-24 14:49:01.250 UTC [88] ann@shop WARNING:  slow` | `pid`, `user`, `database` |
+| PostgreSQL's queries † ‡ | `... LOG:  duration: 870.250 ms  statement: SELECT 1` | `duration_ms`, `statement` |
+| structlog's console † | `2026-11-24 14:49:01 [warning  ] slow ... user='ann lee'` | Its pairs |
+| `java.util.logging` ‡ | `Nov 24, 2026 2:49:01 PM a.Cart add`, then `WARNING: slow` | `logger`, `function` |
 | OpenStack † | `2026-11-24 14:49:01.250 41 WARNING nova.api [req-1a - -] slow` | `pid`, `logger`, `request_id` |
 | The defaults of Python and Logback, which have no date | `WARNING:cart:slow` | `logger`, `thread` |
 | The level first, as in Cassandra | `WARN  [main] 2026-11-24 14:49:01,250 slow` | `thread` |
@@ -17,6 +20,8 @@
 | Android's logcat | `11-24 14:49:01.250 310 322 W Radio: slow` | `pid`, `tid`, `logger` |
 
 † The message is all that follows the time, including the level and the logger. Use `grok` for a shorter message.
+
+‡ Set `multiline.rules` to `postgresql` or `java`, which join the lines of such a record.
 
 "Java" covers Log4j, Logback, Spring Boot, Hadoop, Kafka and ZooKeeper. `auto` also reads Windows CBS †, Proxifier,
 Huawei Health and the supercomputer logs of Loghub. It understands the JSON of journald, MongoDB, PostgreSQL, Log4j,
@@ -33,7 +38,9 @@ from __future__ import annotations
 import re
 from typing import Any
 
+from moldau.connect.parsing.logfmt import read_pairs
 from moldau.connect.parsing.parsed_line import ParsedLine
+from moldau.connect.parsing.postgresql import query_fields_of_line
 from moldau.connect.parsing.severity import CRITICAL, DEBUG, ERROR, INFO, WARNING, severity_of_level
 from moldau.connect.parsing.timestamps import ISO, MONTHS, TimestampParser
 
@@ -48,6 +55,14 @@ _EPOCH = r"(?P<epoch>1\d{9})"
 _ISO = "(?P<time>" + re.sub(r"\?P<\w+>", "?:", ISO) + ")"
 _OPENSTACK = rf"{_PID} {_LEVEL} {_LOGGER} (?:\[(?:(?P<request_id>req-[\w-]{{1,64}}+)|None|-)[^\]]{{0,500}}+\] )?"
 _CLUSTER = rf"(?:-|(?P<alert>[A-Z][A-Z0-9_]{{0,30}})) {_EPOCH} \d{{4}}\.\d\d\.\d\d (?P<host>\S{{1,255}}+) "
+_JAVA_TIME = (
+    r"(?P<month>[A-Z][a-z]{2})t? (?P<day>\d\d), (?P<year>\d{4}) (?P<clock>\d\d?:\d\d):(?P<second>[0-5]\d) "
+    r"(?P<half>[AP]M) "
+)
+JAVA_HEADER = re.sub(r"\?P<\w+>", "?:", _JAVA_TIME)  # the first of the two lines of java.util.logging
+_JAVA_HEADER = re.compile(JAVA_HEADER)
+# structlog pads the level to 9 characters, and the event to 30.
+_STRUCTLOG = re.compile(r"\[(?=[a-z ]{9}\])(?P<level>[a-z]++) ++\] .{30}(?P<pairs>.*)")
 
 _BY_LETTER = {"V": DEBUG, "D": DEBUG, "I": INFO, "W": WARNING, "E": ERROR, "F": CRITICAL, "A": CRITICAL}
 _NUMBERS = ("pid", "tid", "line")
@@ -101,6 +116,8 @@ _PREFIXES = _compiled(
     rf"\[?{_LEVEL} *+\]? *+(?:{_THREAD} )?\[?{_ISO}\]? ++(?:- )?",
     # Tomcat
     rf"(?P<day>\d\d)-(?P<month>[A-Z][a-z]{{2}})-(?P<year>\d{{4}}) {_CLOCK} {_LEVEL} {_THREAD} {_LOGGER} ",
+    # java.util.logging
+    rf"{_JAVA_TIME}(?:{_LOGGER}(?: (?P<function>\S{{1,255}}+))?[ \r]*+\n{_LEVEL}: )?",
     # PHP and PHP-FPM
     rf"\[(?P<day>\d\d)-(?P<month>[A-Z][a-z]{{2}})-(?P<year>\d{{4}}) {_CLOCK}(?: (?P<zone>[A-Z][\w/+-]{{1,60}}+))?\] ",
     # OpenStack, after the name of its file
@@ -119,11 +136,19 @@ _PREFIXES = _compiled(
 
 def after_time(timestamp: int, text: str) -> ParsedLine:
     """A line that begins with its time. The message is all of the `text` after it, whatever the layout."""
+    if text[10:11] == "]" and (event := _STRUCTLOG.match(text)) and (severity := severity_of_level(event["level"])):
+        return ParsedLine(timestamp, severity, text, read_pairs(event["pairs"].partition(" ")[2], is_python=True)[0])
+    query = query_fields_of_line(text) if ":  " in text else {}
     for layout in _AFTER_TIME:
         if found := layout.match(text):
             fields = found.groupdict()
-            return ParsedLine(timestamp, severity_of_level(fields.pop("level")), text, _present(fields))
-    return ParsedLine(timestamp, None, text, {})
+            return ParsedLine(timestamp, severity_of_level(fields.pop("level")), text, _present(fields) | query)
+    return ParsedLine(timestamp, None, text, query)
+
+
+def has_fields_in_next_lines(line: str) -> bool:
+    """Return whether a record that begins with this line must be parsed as a whole."""
+    return _JAVA_HEADER.match(line) is not None or (line[:1].isdigit() and "statement" in query_fields_of_line(line))
 
 
 class LayoutParser:
@@ -147,11 +172,11 @@ class LayoutParser:
         year, month, day, second = pop("year", None), pop("month", None), pop("day", None), pop("second", None)
         clock = pop("clock", None) or f"{pop('hour', '')}:{pop('minute', ''):0>2}"
         fraction = pop("fraction", None) or pop("milliseconds", "").zfill(3)
-        zone = pop("zone", None)
+        zone, half = pop("zone", None), pop("half", None)
         if month is None:
             return None
         number = int(month) if month.isdigit() else MONTHS.get(month, 0)
-        return self._times.of_parts(year, number, day, clock, second, fraction, zone)
+        return self._times.of_parts(year, number, day, clock, second, fraction, zone, None, half)
 
 
 def _present(fields: dict[str, Any]) -> dict[str, Any]:

@@ -2,6 +2,9 @@
 
 Words after an unquoted `msg` or `message` continue the message. Other words go into `rest`, unless the whole line is
 the message. If two pairs have the same name, the earlier one gets an underscore.
+
+A value may be in double quotes, or in single quotes as structlog writes it. In a line with single quotes, a Python
+value in brackets, such as `[1, 2]` or `User(id=7, name='a')`, is one text.
 """
 
 from __future__ import annotations
@@ -21,6 +24,19 @@ _NAME = r'(?!\w++://)[^\s="?]++'  # a URL with a query is no pair
 _WORDS = rf"(?!{_NAME}=(?!=++(?!\S)))(?:{_QUOTED}|\S++)(?:\s++(?!{_NAME}==*+\S)(?:{_QUOTED}|\S++))*"
 _PAIR_OR_WORDS = re.compile(rf"""({_NAME})=(?!=++(?!\S))({_QUOTED}|'[^'=]*+'(?!\S)|\S*+)|({_WORDS})""")
 _UNQUOTED_MESSAGES = ("message", "msg")
+_SINGLE_QUOTED = r"'(?:[^'\\]++|\\.)*'"
+_ESCAPE_OR_QUOTE = re.compile(r'\\.|"')
+_AS_JSON = {"\\'": "'", '"': '\\"'}
+
+
+def _brackets(depth: int) -> str:
+    """Return a pattern for nested brackets. The limit on their depth keeps the time linear if they are not closed."""
+    inner = f"|{_brackets(depth - 1)}" if depth > 1 else ""
+    return rf"""[(\[{{<](?>(?:[^()\[\]{{}}<>'"\\]++|{_SINGLE_QUOTED}|{_QUOTED}{inner})*)[)\]}}>]"""
+
+
+_PYTHON_VALUE = rf"(?:b?{_SINGLE_QUOTED}|[\w.]*+{_brackets(5)})(?!\S)"
+_PYTHON_PAIR_OR_WORDS = re.compile(rf"({_NAME})=(?!=++(?!\S))({_QUOTED}|{_PYTHON_VALUE}|\S*+)|({_WORDS})")
 
 
 def is_logfmt(line: str) -> bool:
@@ -32,29 +48,41 @@ def parse_logfmt(common: CommonFields, line: str) -> ParsedLine | None:
     """Parse a line. Words continue an unquoted message. Others go into `rest`, unless the line is the message."""
     if not is_logfmt(line):
         return None
+    # Linux's audit log has further pairs within single quotes.
+    fields, other_words = read_pairs(line, is_python="='" in line and "msg=audit(" not in line)
+    if other_words and has_message(fields):
+        fields |= renamed({"rest": " ".join(other_words)}, fields)
+    return common.extract(fields, line)
+
+
+def read_pairs(line: str, *, is_python: bool) -> tuple[dict[str, str], list[str]]:
+    """Return the pairs, and the words that belong to none. `is_python`: values may be written by Python's `repr`."""
     fields: dict[str, str] = {}
     other_words = []
     open_message = None  # the name of the previous pair, if words continue it
-    for name, text, words in _PAIR_OR_WORDS.findall(line):
+    for name, text, words in (_PYTHON_PAIR_OR_WORDS if is_python else _PAIR_OR_WORDS).findall(line):
         if name:
             if name in fields:
                 set_aside(fields, name)
-            is_quoted = text[:1] == '"'
+            is_quoted = text[:1] == '"' or (is_python and text[:1] == text[-1:] == "'")
             fields[name] = _unquoted(text) if is_quoted else text
             open_message = name if name in _UNQUOTED_MESSAGES and not is_quoted else None
         elif open_message is None:
             other_words.append(words)
         else:
             fields[open_message] = f"{fields[open_message]} {words}".lstrip()
-    if other_words and has_message(fields):
-        fields |= renamed({"rest": " ".join(other_words)}, fields)
-    return common.extract(fields, line)
+    return fields, other_words
 
 
 def _unquoted(text: str) -> str:
-    if len(text) < 2 or text[-1] != '"':  # the line was cut
+    if len(text) < 2 or text[-1] != text[0]:  # the line was cut
         return text
+    content = text[1:-1]
+    if "\\" not in content:
+        return content
+    if text[0] == "'":
+        text = '"' + _ESCAPE_OR_QUOTE.sub(lambda escape: _AS_JSON.get(escape[0], escape[0]), content) + '"'
     try:
         return str(decoded(text))
     except (ValueError, msgspec.DecodeError):
-        return text[1:-1]
+        return content

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Mapping
 from typing import Any, NamedTuple
 
+from moldau.connect.parsing.failures import raised_by_failure
 from moldau.connect.parsing.severity import stated_severity
 
 COMMON = frozenset(("timestamp", "severity", "message", "timestamp_missing"))
@@ -19,6 +20,7 @@ class ParsedLine(NamedTuple):
     severity: str | None
     message: str
     fields: dict[str, Any]
+    is_severity_final: bool = False  # whether it is from the field that `parser.level.field` names
 
 
 LineParser = Callable[[str], ParsedLine | None]  # None: the line is of another format
@@ -50,7 +52,7 @@ def value_of(
 
     `time_ms` and `severity` are those of the line's envelope, such as a syslog header. The line's own come first.
     """
-    timestamp, stated, message, fields = parsed
+    timestamp, stated, message, fields, is_severity_final = parsed
     if not (COMMON.isdisjoint(fields) and fields.keys().isdisjoint(own)):
         fields = renamed(fields, COMMON.union(own))
     value = {
@@ -60,6 +62,8 @@ def value_of(
         **own,
         **fields,
     }
+    if not is_severity_final:
+        value["severity"] = raised_by_failure(value["severity"], message, value)
     if timestamp is None and time_ms is None:
         value["timestamp"], value["timestamp_missing"] = read_ms, True
     return value

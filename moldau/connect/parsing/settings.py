@@ -15,6 +15,7 @@ from moldau.connect.parsing.csv_header import DEFAULT_DELIMITER
 from moldau.connect.parsing.csv_lines import CsvFormat
 from moldau.connect.parsing.expressions import SYNTAXES, Expression, ExpressionParser
 from moldau.connect.parsing.grok import grok_definitions
+from moldau.connect.parsing.layouts import has_fields_in_next_lines
 from moldau.connect.parsing.nginx_format import NginxFormat
 from moldau.connect.parsing.time_formats import time_reader
 from moldau.connect.parsing.timestamps import TimestampParser
@@ -110,8 +111,8 @@ class ParserSettings:
         "parser.level.field",
         str,
         None,
-        doc="The only field that decides the severity. By default one with a usual name. Not for nginx, apache and "
-        "syslog.",
+        doc="The only field that decides a line's severity. By default one with a usual name. Not for nginx, apache "
+        "and syslog.",
     )
     timezone = Setting(
         "timezone", str, None, doc="For times without a zone, such as Europe/Prague. By default local time."
@@ -170,12 +171,15 @@ class ParserSettings:
         if self.parser == "csv":
             return self._csv_parser(common, counts)
         if self.parser in ("regex", "grok"):
-            return ValueParser(ExpressionParser(self._parser_expressions(), common).parse, counts, takes_records=True)
+            expressions = ExpressionParser(self._parser_expressions(), common)
+            return ValueParser(expressions.parse, counts, takes_record=lambda _: True)
         parse = parsers.LineParsers(times, common).get(self.parser)
         if self.parser == "json":
             return JsonValueParser(parse, counts)
         batches = AccessBatches(times) if self.parser in ("auto", "nginx", "apache") else None
-        return ValueParser(parse, counts, spans_lines=self.parser == "auto", batches=batches)
+        if self.parser == "auto":
+            return ValueParser(parse, counts, spans_lines=True, takes_record=has_fields_in_next_lines, batches=batches)
+        return ValueParser(parse, counts, batches=batches)
 
     def _parser_expressions(self) -> list[Expression]:
         limit_ms, syntax = self.parser_timeout_ms, self.parser_syntax

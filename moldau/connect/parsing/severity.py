@@ -215,6 +215,7 @@ _NAMES = {word.decode(): severity for word, severity in (_LEVELS | _SHORT_LEVELS
     "information": INFO,
     "informational": INFO,
     "fail": ERROR,
+    "config": INFO,
 }
 _BY_LEVEL = _NUMBERS | _NAMES | {name.upper(): severity for name, severity in _NAMES.items()}
 # Go's slog writes a level between its four with the distance from one of them.

@@ -2,7 +2,7 @@
 
 - A line without a time gets the time of its container runtime or syslog header. Without those, it gets the time of
   reading and `timestamp_missing: true`. Other records do not have that field.
-- `severity` is the line's log level. Words in the message, such as "failed", are ignored.
+- `severity` is the line's log level, or `error` for a crash or a status of 500. Words such as "failed" are ignored.
 - The further lines of a multiline record are appended to `message`.
 - Colour codes are removed, except in CSV and with a `log_format`.
 """
@@ -42,18 +42,18 @@ class ValueParser:
         counts: Counter[str],
         *,
         spans_lines: bool = False,
-        takes_records: bool = False,
+        takes_record: Callable[[str], bool] = lambda _: False,
         batches: AccessBatches | None = None,
     ) -> None:
         """`spans_lines`: whether a text is parsed as a whole if its first line has another format.
 
-        `takes_records`: whether `parse` itself deals with a text of several lines.
+        `takes_record`: whether `parse` itself deals with a text of several lines, given the first of them.
         """
         self.repeated_hours = RepeatedHours()  # to be replaced by those of the times that `parse` reads
         self._parse = parse
         self._counts = counts
         self._spans_lines = spans_lines
-        self._takes_records = takes_records
+        self._takes_record = takes_record
         self._batches = batches
         self._batches_to_skip = 0
         self._has_warned = False
@@ -66,11 +66,13 @@ class ValueParser:
         """Parse the first line, and add the others to its message. None, and counted, if it has another format."""
         if self._parse is None:
             return ParsedLine(None, None, text, {})
-        first, _, more = (text, "", "") if self._takes_records else text.partition("\n")
+        first, line_feed, more = text.partition("\n")
+        if line_feed and self._takes_record(first):
+            first, more = text, ""
         try:
             found = self._parse(first)
             if more and found is not None:
-                return found._replace(message=f"{found.message}\n{more}")
+                return found._replace(message=f"{found.message}\n{more}", is_severity_final=False)
             if more and self._spans_lines:
                 found = self._parse(text)
         except PatternTimeout as error:

@@ -244,7 +244,7 @@ def test_parsed_lines_are_flat_and_others_are_kept_whole_and_counted(tmp_path: P
     first, second = (each.value for each in topics.records)
     assert first == {
         "timestamp": 1795531741000,
-        "severity": "plain",
+        "severity": "error",
         "message": f"one\n{TRACE}",
         "file": str(log),
         "n": 1,

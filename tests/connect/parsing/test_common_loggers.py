@@ -95,3 +95,48 @@ def test_the_time_of_php_is_read() -> None:
 )
 def test_a_setting_names_the_level_field(line: str, severity: str) -> None:
     assert value_of_line({"parser": "json", "parser.level.field": "status"}, line)["severity"] == severity
+
+
+def test_both_lines_of_the_default_logger_of_java_are_read() -> None:
+    value = value_of_line(AUTO, "Nov 24, 2026 2:49:01 PM a.Cart <init> \nWARNING: slow\n\tvery")
+    assert value == {
+        "timestamp": AT,
+        "severity": "warning",
+        "message": "slow\n\tvery",
+        "logger": "a.Cart",
+        "function": "<init>",
+    }
+
+
+@pytest.mark.parametrize("event", ["slow", "a" * 30, "an event of many more than thirty characters"])
+def test_the_pairs_of_the_console_of_structlog_are_fields(event: str) -> None:
+    message = f"[warning  ] {event:30} n=3 user='ann lee'"
+    value = value_of_line(AUTO, f"2026-11-24 14:49:01 {message}")
+    assert value == {"timestamp": AT, "severity": "warning", "message": message, "n": "3", "user": "ann lee"}
+
+
+@pytest.mark.parametrize(
+    "prefix", [" [7] ", " [7] ann@shop ", " [7]: user=ann,db=shop ", ":10.0.0.1(4000):ann@shop:[7]:"]
+)
+@pytest.mark.parametrize(
+    ("text", "duration_ms", "statement"),
+    [
+        ("LOG:  duration: 13.304 ms  statement: select 1\n\tfrom t", 13.304, "select 1\n\tfrom t"),
+        ("LOG:  duration: 0.000 ms  execute <unnamed>: select $1", 0.0, "select $1"),
+        ("LOG:  duration: 0.115 ms", 0.115, None),
+        ("LOG:  statement: \n\tselect 2", None, "\n\tselect 2"),
+        ("STATEMENT:  select 'LOG:  a'", None, "select 'LOG:  a'"),
+        ("ERROR:  bad input: LOG:  statement: a", None, None),
+    ],
+)
+def test_durations_and_statements_of_postgresql_are_fields(
+    prefix: str, text: str, duration_ms: float | None, statement: str | None
+) -> None:
+    value = value_of_line(AUTO, f"2026-11-24 14:49:01 UTC{prefix}{text}")
+    assert (value.get("duration_ms"), value.get("statement")) == (duration_ms, statement)
+    assert value["message"].endswith(text)
+
+
+def test_the_json_log_of_postgresql_has_the_same_fields() -> None:
+    value = value_of_line(AUTO, '{"error_severity":"LOG","message":"duration: 1.500 ms  statement: select 1"}')
+    assert (value["duration_ms"], value["statement"]) == (1.5, "select 1")

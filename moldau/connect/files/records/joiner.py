@@ -223,7 +223,7 @@ class RecordJoiner:
             return
         earlier = file.multiline.get(record.stream)
         if earlier is not None:
-            state = self._rule.next(earlier.state, line)
+            state = self._rule.next(earlier.state, line, earlier.lines[0])
             if state is not None and earlier.size + record.size <= self._multiline_bytes and not record.long_line:
                 earlier.lines.append(line)
                 earlier.state, earlier.size = state, earlier.size + record.size

@@ -11,9 +11,10 @@ import time
 from functools import cached_property
 from typing import Any
 
+from moldau.connect.parsing.failures import raised_by_failure
 from moldau.connect.parsing.parsed_line import LAST_MARK, ParsedLine, renamed
 from moldau.connect.parsing.settings import ParserSettings
-from moldau.connect.parsing.severity import PLAIN, stated_severity
+from moldau.connect.parsing.severity import PLAIN, SEVERITIES, stated_severity
 from moldau.connect.parsing.values import ValueParser
 from moldau.connect.settings import BadSettings, Setting
 from moldau.connect.transforms.base import NamedField, Record, Transform, TransformFailed
@@ -91,6 +92,8 @@ def _merged(value: dict[str, Any], found: ParsedLine, text: str, field: str) -> 
     severity = found.severity or stated_severity(found.message.encode(errors="replace"))
     if severity != PLAIN or "severity" not in merged:
         merged["severity"] = severity
+    if not found.is_severity_final and merged["severity"] in SEVERITIES:
+        merged["severity"] = raised_by_failure(merged["severity"], found.message, value | fields)
     if field == "message":
         merged["message"] = text if LAST_MARK in value else found.message
     elif found.message != text:

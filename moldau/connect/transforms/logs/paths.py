@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import fnmatch
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from decimal import Decimal
 from functools import lru_cache
 from typing import Any
@@ -16,7 +16,7 @@ from typing import Any
 import msgspec
 
 from moldau.connect.json_numbers import exact_number
-from moldau.connect.parsing.severity import stated_severity
+from moldau.connect.parsing.failures import severity_of_text
 
 Path = tuple[str, ...]
 
@@ -57,7 +57,7 @@ def field_of(data: Any, name: str) -> Any:
         return readable(data[name])
     if type(data) is str:
         if name == "severity":
-            return stated_severity(data.encode(errors="replace"))
+            return severity_of_text(data)
         return data if name == "message" else None
     if (path := path_of(data, name)) is None:
         return None
@@ -70,9 +70,20 @@ def field_or_parts(data: Any, name: str) -> Any:
     """The same, but an object that a parser has flattened is returned as a struct of its parts."""
     if (field := field_of(data, name)) is not None or type(data) is not dict:
         return field
+    return parts_of(data, name) or None
+
+
+def part_names(fields: Iterable[Any], name: str) -> list[str]:
+    """Return the names of the fields that an object was flattened to."""
     prefix = f"{name}."
-    parts = {part[len(prefix) :]: data[part] for part in data if type(part) is str and part.startswith(prefix)}
-    return parts or None
+    return [part for part in fields if type(part) is str and part.startswith(prefix)]
+
+
+def parts_of(fields: dict[str, Any], name: str) -> dict[str, Any]:
+    """Return a flattened object's fields by their names within it. It may be in a struct, such as Parse's target."""
+    first, dot, rest = name.partition(".")
+    nested = parts_of(fields[first], rest) if dot and type(fields.get(first)) is dict else None
+    return nested or {part[len(name) + 1 :]: fields[part] for part in part_names(fields, name)}
 
 
 def place_for(fields: dict[str, Any], name: str) -> Path:

@@ -91,6 +91,35 @@ def test_each_trace_is_one_record(tmp_path: Path, language: str, traces: list[st
     assert records(tmp_path, "\n".join(expected), "java,python,go" if with_others else language) == expected
 
 
+FAILED = "2026-12-26 10:15:00,250 ERROR root failed"
+TRACEBACK = 'Traceback (most recent call last):\n  File "a.py", line 5, in pay\n    pay()'
+LAYOUTS = {
+    "python: Loguru": f'{FAILED}\nTraceback (most recent call last):\n\n> File "a.py", line 5\n  └ 1\n\nKeyError: 1',
+    "python: asyncio": f"{FAILED}\nfuture: <Task finished name='Task-2'>\n{TRACEBACK}\nKeyError: 1",
+    "python: a note": f"{FAILED}\n{TRACEBACK}\nValueError: bad\nwhile reading row 7",
+    "python: Pydantic": f"ERROR: failed\n{TRACEBACK}\npydantic_core.ValidationError: 1 error\ncard\n  Field required",
+    "python: a pool": f'{FAILED}\nconcurrent.futures.process._RemoteTraceback: \n"""\n{TRACEBACK}\nKeyError: 1\n'
+    f'"""\n\nThe above exception was the direct cause of the following exception:\n\n{TRACEBACK}\nKeyError: 1',
+    "python: bad syntax": '  File "a.py", line 1\n    def (:\n        ^\nSyntaxError: invalid syntax',
+    "python: an abort": 'Fatal Python error: Aborted\n\nCurrent thread 0x7f (most recent call first):\n  File "a.py"',
+    "python: Rich": f"{FAILED}\n\x1b[31m╭── Traceback (most recent call last) ──╮\n│ a.py:5 │\n╰──╯\nKeyError: 1",
+    "java: long messages": "Dec 26, 2026 9:23:54 AM Shop main\nSEVERE: failed\njava.io.IOException: bad\nsecond line\n"
+    "\tat a.Shop.main(Shop.java:3)\nCaused by: java.io.IOException: closed\nfor good\n\t... 8 more",
+    "node: a crash": "/app/a.js:5\nthrow error\n^\n\nError: no file\n    at open (node:fs:573:18)\n"
+    "    at /app/a.js:4:3 {\n  errno: -2\n}\n\nNode.js v20.20.2",
+    "postgresql: a statement": "2026-12-26 10:15:00.250 UTC [7] LOG:  statement: select 1\n\tfrom t",
+}
+
+
+@pytest.mark.parametrize("with_others", [False, True])
+@pytest.mark.parametrize("layout", LAYOUTS)
+def test_a_record_stays_whole_and_ends_before_the_next(tmp_path: Path, layout: str, with_others: bool) -> None:
+    others = ["INFO: next", "10:15:01 next", '{"a":1}', "a=1", "Exception in thread Thread-1 (pay):"]
+    expected = [record for other in others for record in (LAYOUTS[layout], other)]
+    rules = "postgresql,node,go,python,java" if with_others else layout.partition(":")[0]
+    assert records(tmp_path, "\n".join(expected), rules) == expected
+
+
 @pytest.mark.parametrize("settings", [{"multiline.rules": "ruby"}, {"multiline.rules": "go", "multiline.start": "^2"}])
 def test_unknown_or_conflicting_rules_are_rejected(settings: dict[str, str]) -> None:
     with pytest.raises(BadSettings, match=r"multiline\.rules"):

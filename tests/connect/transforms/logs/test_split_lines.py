@@ -272,7 +272,7 @@ def test_a_long_quoted_cell_is_filtered_whole_or_warned_of(
     limit: int, is_whole: bool, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     (tmp_path / "a").write_text(f'id,level,trace\n1,error,"{stack_trace(20_000)}"\n2,info,next\n')
-    keep = settings_of("Keep", {"condition": "severity >= 'error'"})
+    keep = settings_of("Keep", {"condition": "id == 1"})
     text = b"".join(written(tmp_path / "a", {"parser": "csv", "line.max.bytes": str(limit)}, keep))
     assert (text.count(b"Tree.walk") >= 20_000, "a multiline record of" in caplog.text) == (is_whole, not is_whole)
 
