@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from datetime import date, datetime, time
 from decimal import Decimal
 from typing import Any
@@ -27,6 +27,7 @@ from moldau.connect.transforms.java.values import (
     scalar_text,
     wrapped,
 )
+from moldau.connect.transforms.kafka.log_objects import fields_named, is_log_value
 from moldau.connect.transforms.schemas import INTEGER_BITS, SchemaCache
 
 _TARGETS: dict[str, SchemaType] = {
@@ -74,7 +75,7 @@ class Cast(ReadsStructs, DataTransform):
             else:
                 self._whole = _TARGETS[name.lower()]
         self.changed_fields = list(self._casts)
-        self.named_fields = list(map(NamedField, self._casts))
+        self.named_fields = [NamedField(name, has_parts=True) for name in self._casts]
         self._omissions = OmissionWarnings("such values become null", "cannot convert some values of")
         self._schemas = SchemaCache(self._derive)
 
@@ -82,9 +83,15 @@ class Cast(ReadsStructs, DataTransform):
         if self._whole is not None:
             return self._cast(data, None, self._whole, "it")
         fields = fields_of(data).copy()
-        for name, target in self._casts.items():
+        for name, target in self._casts_for(fields).items():
             fields[name] = self._cast_field(fields, name, target)
         return fields
+
+    def _casts_for(self, fields: Mapping[str, Any]) -> dict[str, SchemaType]:
+        """Return the type for each field. Sorting lets `user.id` take precedence over `user`."""
+        if fields.keys() >= self._casts.keys() or not is_log_value(self, fields):
+            return self._casts
+        return {part: self._casts[name] for name in sorted(self._casts) for part in fields_named(self, fields, name)}
 
     def _cast_field(self, fields: dict[str, Any], name: str, target: SchemaType) -> Any:
         """A parser may keep a level or time that earlier releases removed, which must not stop the task."""
@@ -101,18 +108,20 @@ class Cast(ReadsStructs, DataTransform):
         if self._whole is not None:
             return self._cast(data, schema, self._whole, "it"), self._schemas.get(schema)
         fields = self.read_struct(data, schema)
-        for name, target in self._casts.items():
+        casts = self._casts_for(schema.fields)
+        for name, target in casts.items():
             if name in schema.fields:
                 fields[name] = self._cast(fields.get(name), schema.fields[name], target, name)
-        return fields, self._schemas.get(schema)
+        return fields, self._schemas.get(schema, *casts.items())
 
-    def _derive(self, schema: Schema) -> Schema:
+    def _derive(self, schema: Schema, *casts: tuple[str, SchemaType]) -> Schema:
         if self._whole is not None:
             default = self._cast(schema.default, schema, self._whole, "its default")
             return structs.replace(schema, type=self._whole, default=default, scale=0, micros=False)
         fields = dict(schema.fields)
-        for name in self._casts.keys() & fields.keys():
-            target, field = self._casts[name], fields[name]
+        for name, target in casts:
+            if (field := fields.get(name)) is None:
+                continue
             default = self._cast(field.default, field, target, f"the default of {name}")
             fields[name] = Schema(target, field.optional, default=default)
         return struct_like(schema, fields.items(), optional=schema.optional)

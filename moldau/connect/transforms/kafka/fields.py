@@ -23,9 +23,11 @@ from moldau.connect.transforms.base import NamedField, Record, TransformFailed
 from moldau.connect.transforms.data import DataTransform, ReadsStructs, fields_of, parsed, require_items, struct_like
 from moldau.connect.transforms.java.values import DECIMAL, EPOCH, datetime_of, float32, wrapped
 from moldau.connect.transforms.json_columns import Column
+from moldau.connect.transforms.kafka.log_objects import fields_named
+from moldau.connect.transforms.logs.paths import part_names
 from moldau.connect.transforms.removal.copies import MASK
 from moldau.connect.transforms.removal.fields import FieldRemoval, MasksCopies
-from moldau.connect.transforms.removal.names import NamedValues
+from moldau.connect.transforms.removal.names import NamedValues, owners
 from moldau.connect.transforms.schemas import INTEGER_BITS, SchemaCache, SchemaFitter
 
 _SUFFIX = "End it with ! to make it required."
@@ -306,10 +308,8 @@ class ReplaceField(_RemovesFields):
         self.reshape = None if self.on_key else self._reshape
         self.old_and_new_names = () if self.on_key else list(self._renames.items())
         self.removes_data = bool(self._excluded or self._included)
-        self.named_fields = [
-            *(NamedField(name, has_parts=True) for name in sorted(self._excluded)),
-            *map(NamedField, (*sorted(self._included), *self._renames)),
-        ]
+        self._wanted = self._included.union(self._renames)
+        self.named_fields = [NamedField(name, has_parts=True) for name in sorted(self._excluded | self._wanted)]
         self._prepare_removal(self._excluded)
         self._schemas = SchemaCache(self._derive)
 
@@ -322,18 +322,30 @@ class ReplaceField(_RemovesFields):
 
     def removes(self, name: str) -> bool:
         names = {name, *(new for new, former in self.former_names.items() if former == name)}
+        names.update(owners(name, is_log=False))
         is_omitted = self._removal.is_on and bool(self._included) and self._included.isdisjoint(names)
         return is_omitted or super().removes(name)
 
     def without_schema(self, data: Any) -> Any:
-        fields, included, renames = fields_of(data), self._included, self._renames
+        fields = fields_of(data)
+        included, renames = self._with_parts(fields)
         fields = {name: each for name, each in fields.items() if name in included} if included else fields.copy()
         for name in self._excluded:
             fields.pop(name, None)
-        return self._renamed(fields) if renames else fields
+        return self._renamed(fields, renames) if renames else fields
 
-    def _renamed(self, fields: dict[str, Any]) -> dict[str, Any]:
-        renames = self._renames
+    def _with_parts(self, fields: Collection[str]) -> tuple[frozenset[str], dict[str, str]]:
+        """Return the included fields and the renames, with the flattened fields of the objects that they name."""
+        if self._wanted.issubset(fields) or self.copies == "keep":
+            return self._included, self._renames
+        renames = {
+            part: new + part[len(old) :]
+            for old, new in sorted(self._renames.items())  # so `user.id` takes precedence over `user`
+            for part in ([old] if new.startswith(f"{old}.") else fields_named(self, fields, old))
+        }
+        return frozenset(part for name in self._included for part in fields_named(self, fields, name)), renames
+
+    def _renamed(self, fields: dict[str, Any], renames: dict[str, str]) -> dict[str, Any]:
         result = {renames.get(name, name): field for name, field in fields.items()}
         if len(result) < len(fields) and may_hold_line(fields):  # a parser may gain a field with one of the new names
             result |= {renames[name]: field for name, field in fields.items() if name in renames}
@@ -352,7 +364,8 @@ class ReplaceField(_RemovesFields):
         return results
 
     def _simply_removed(self, names: Collection[str]) -> Collection[str] | None:
-        return None if self._parts(names) else self._removed_names(names)
+        is_mixed = any(name in names and part_names(names, name) for name in self._included)  # it varies by record
+        return None if is_mixed or self._parts(names) else self._removed_names(names)
 
     def with_schema(self, data: Any, schema: Schema) -> tuple[Any, Schema]:
         return self.without_schema(self.read_struct(data, schema)), self._schemas.get(schema)
@@ -363,10 +376,12 @@ class ReplaceField(_RemovesFields):
         return self._removal.without_copies(record, fields, kept, removed)
 
     def _removed_names(self, fields: Collection[str]) -> Collection[str]:
-        if self._included:
-            return [name for name in fields if name not in self._included or name in self._excluded]
-        parts = (name for name in self._parts(fields) if name not in self._renames)
-        return {*parts, *self._excluded.intersection(fields)}
+        parts = (name for name in self._parts(fields) if name not in self._wanted) if self._excluded else ()
+        excluded = {*parts, *self._excluded.intersection(fields)}
+        if not self._included:
+            return excluded
+        included, _ = self._with_parts(fields)
+        return [name for name in fields if name not in included or name in excluded]
 
     def _reshape(self, fields: dict[str, Any], topic: str) -> dict[str, Any]:
         del topic
@@ -378,8 +393,9 @@ class ReplaceField(_RemovesFields):
         return reshaped
 
     def _derive(self, schema: Schema) -> Schema:
-        kept = (self._included or schema.fields.keys()) - self._excluded
+        included, renames = self._with_parts(schema.fields)
+        kept = (included or schema.fields.keys()) - self._excluded
         fields = {name: field for name, field in schema.fields.items() if name in kept}
         if may_hold_line(fields):
-            return struct_like(schema, self._renamed(fields).items())
-        return struct_like(schema, [(self._renames.get(name, name), field) for name, field in fields.items()])
+            return struct_like(schema, self._renamed(fields, renames).items())
+        return struct_like(schema, [(renames.get(name, name), field) for name, field in fields.items()])

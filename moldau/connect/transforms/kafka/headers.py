@@ -13,6 +13,7 @@ from moldau.connect.settings import BadSettings, Setting
 from moldau.connect.transforms.base import NamedField, Record, Transform
 from moldau.connect.transforms.data import ReadsStructs, field_schema, require_items, struct_like
 from moldau.connect.transforms.java import values
+from moldau.connect.transforms.kafka.log_objects import LogObjects, fields_named
 from moldau.connect.transforms.schemas import SchemaCache
 
 _DELIMITER = re.compile(r'[",:\[\]{}]')
@@ -70,29 +71,33 @@ class HeaderFrom(ReadsStructs):
         if len(self.fields) != len(self.headers):
             raise BadSettings({"headers": "must have one name for each of fields"})
         self._pairs = list(zip(self.fields, self.headers, strict=True))
-        self.named_fields = list(map(NamedField, self.fields))
+        self.named_fields = [NamedField(name, has_parts=True) for name in self.fields]
+        self._objects = LogObjects(self, self.fields)
         self._moves = self.operation == "move"
         self._schemas = SchemaCache(self._derive)
 
     def apply(self, record: Record) -> Record:
         data, schema = (record.key, record.key_schema) if self.on_key else (record.value, record.value_schema)
         fields = self.read_struct(data, schema)
+        sources, source_schema = self._objects.added_to(fields, schema)
         added = [
-            (header, values.header_value(fields.get(name), schema and field_schema(schema, name)))
+            (header, values.header_value(sources.get(name), source_schema and field_schema(source_schema, name)))
             for name, header in self._pairs
         ]
         record.headers = [*record.headers, *added]
         if self._moves:
-            for name, _ in self._pairs:
+            names = fields if schema is None else schema.fields
+            moved = [part for name, _ in self._pairs for part in fields_named(self, names, name)]
+            for name in moved:
                 fields.pop(name, None)
             if self.on_key:
-                record.key, record.key_schema = fields, schema and self._schemas.get(schema)
+                record.key, record.key_schema = fields, schema and self._schemas.get(schema, *moved)
             else:
-                record.value, record.value_schema = fields, schema and self._schemas.get(schema)
+                record.value, record.value_schema = fields, schema and self._schemas.get(schema, *moved)
         return record
 
-    def _derive(self, schema: Schema) -> Schema:
-        return struct_like(schema, [(name, each) for name, each in schema.fields.items() if name not in self.fields])
+    def _derive(self, schema: Schema, *moved: str) -> Schema:
+        return struct_like(schema, [(name, field) for name, field in schema.fields.items() if name not in moved])
 
 
 def _literal(text: str) -> Any:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Any
 
 from msgspec import structs
@@ -22,6 +22,7 @@ from moldau.connect.transforms.data import (
     struct_like,
 )
 from moldau.connect.transforms.java.values import or_default
+from moldau.connect.transforms.kafka.log_objects import LogObjects, is_log_value
 from moldau.connect.transforms.schemas import SchemaCache, SchemaFitter
 from moldau.serialization.changes.snapshot_marks import Deletes
 
@@ -55,7 +56,9 @@ class ExtractField(ReadsStructs, DataTransform):
     def prepare(self) -> None:
         with checking("field"):
             self._path = field_path(self.field) if self.syntax == "V2" else [self.field]
-        self.named_fields = [NamedField(".".join(self._path), is_nested=len(self._path) > 1)]
+        self._flat_name = ".".join(self._path)
+        self.named_fields = [NamedField(self._flat_name, is_nested=len(self._path) > 1, has_parts=True)]
+        self._objects = LogObjects(self, [self._flat_name])
 
     def deletes_after(self, forms: Deletes) -> Deletes:
         if self.on_key or self._path == ["payload"]:  # the envelope within JSON that has its schema
@@ -63,6 +66,8 @@ class ExtractField(ReadsStructs, DataTransform):
         return Deletes.TOMBSTONE if forms and self._path == ["after"] else forms & Deletes.TOMBSTONE
 
     def without_schema(self, data: Any) -> Any:
+        if data is not None and self._is_flattened(data := fields_of(data)):
+            return self._objects.added_to(data, None)[0].get(self._flat_name)
         for name in self._path:
             if data is None:
                 break
@@ -70,6 +75,9 @@ class ExtractField(ReadsStructs, DataTransform):
         return data
 
     def with_schema(self, data: Any, schema: Schema) -> tuple[Any, Schema]:
+        if data is not None and self._is_flattened(schema.fields):
+            fields, extended = self._objects.added_to(self.read_struct(data, schema), schema)
+            return fields.get(self._flat_name), field_schema(extended or schema, self._flat_name)
         for depth, name in enumerate(self._path, 1):
             parent, schema = schema, field_schema(schema, name)
             if data is not None:
@@ -77,6 +85,9 @@ class ExtractField(ReadsStructs, DataTransform):
                 if data is None and (depth < len(self._path) or self.replaces_nulls_in(parent)):
                     data = schema.default
         return data, schema
+
+    def _is_flattened(self, fields: Collection[str]) -> bool:
+        return self._path[0] not in fields and is_log_value(self, fields)
 
 
 class HoistField(DataTransform):
@@ -207,14 +218,14 @@ class ValueToKey(ReadsStructs):
     def prepare(self) -> None:
         require_items(self.settings, "fields")
         self._names = self.fields
-        self.named_fields = list(map(NamedField, self._names))
+        self.named_fields = [NamedField(name, has_parts=True) for name in self._names]
+        self._objects = LogObjects(self, self._names)
         self._schemas = SchemaCache(
             lambda schema: Schema("struct", fields={name: field_schema(schema, name) for name in self._names})
         )
 
     def apply(self, record: Record) -> Record:
-        schema = record.value_schema
-        fields = fields_of(record.value, schema)
+        fields, schema = self._objects.added_to(fields_of(record.value, record.value_schema), record.value_schema)
         record.key = key = {name: fields.get(name) for name in self._names}
         record.key_schema = schema and self._schemas.get(schema)
         if schema is not None and None in key.values() and self.replaces_nulls_in(schema):

@@ -11,6 +11,7 @@ from moldau.connect.transforms.base import NamedField, TransformFailed
 from moldau.connect.transforms.data import DataTransform, ReadsStructs, fields_of, parsed, struct_like
 from moldau.connect.transforms.java.date_format import DAY_MS, DateFormat
 from moldau.connect.transforms.java.values import clamped, datetime_of, millis_of, truncated_division
+from moldau.connect.transforms.kafka.log_objects import fields_named
 from moldau.connect.transforms.schemas import SchemaCache
 
 _TARGETS: dict[str, SchemaType] = {
@@ -47,32 +48,33 @@ class TimestampConverter(ReadsStructs, DataTransform):
         self._name, self._target, self._per_second = self.field, _TARGETS[self.target], _PER_SECOND[self.precision]
         self._keeps_fractions = self._per_second > 1000 if self.target == "unix" else self.target.startswith("Time")
         self.changed_fields = [self._name] if self._name else []
-        self.named_fields = [NamedField(self._name)] if self._name else []
+        self.named_fields = [NamedField(self._name, has_parts=True)] if self._name else []
         self._schemas = SchemaCache(self._derive)
 
     def without_schema(self, data: Any) -> Any:
         if data is None or not self._name:
             return self._converted(parsed(data))
         fields = fields_of(data)
-        return fields | {self._name: self._converted(fields.get(self._name))}
+        return fields | {name: self._converted(fields.get(name)) for name in fields_named(self, fields, self._name)}
 
     def with_schema(self, data: Any, schema: Schema) -> tuple[Any, Schema]:
+        names = [name for name in fields_named(self, schema.fields, self._name) if name in schema.fields]
         if not self._name:
             self._check(schema)
             data = self._converted(self._in_own_unit(parsed(data), schema))
         elif data is not None or schema.type != "struct":
             data = self.read_struct(data, schema)
-            if self._name in schema.fields:
-                self._check(schema.fields[self._name])
-                data[self._name] = self._converted(self._in_own_unit(data.get(self._name), schema.fields[self._name]))
-        return data, self._schemas.get(schema)
+            for name in names:
+                self._check(schema.fields[name])
+                data[name] = self._converted(self._in_own_unit(data.get(name), schema.fields[name]))
+        return data, self._schemas.get(schema, *names)
 
-    def _derive(self, schema: Schema) -> Schema:
+    def _derive(self, schema: Schema, *names: str) -> Schema:
         if not self._name:
             return Schema(self._target, schema.optional)
         fields = dict(schema.fields)
-        if self._name in fields:
-            fields[self._name] = Schema(self._target, fields[self._name].optional)
+        for name in names:
+            fields[name] = Schema(self._target, fields[name].optional)
         return struct_like(schema, fields.items(), optional=schema.optional)
 
     def _check(self, schema: Schema) -> None:

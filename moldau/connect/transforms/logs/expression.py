@@ -128,7 +128,8 @@ class _LogCompiler(ExpressionCompiler):
             return lambda value, _: _level_of(value)
         if owner is not None:
             return applied(
-                lambda data: field_of(data, _name_in(data, name, normalized)) if isinstance(data, dict) else None, owner
+                lambda data: field_or_parts(data, _name_in(data, name, normalized)) if isinstance(data, dict) else None,
+                owner,
             )
         self._named_fields.append(NamedField(name, is_nested=True, has_parts=True))
         if name == normalized:

@@ -17,7 +17,17 @@ from moldau.connect.settings import BadSettings, Setting
 from moldau.connect.transforms.base import NamedField, Record, Transform, TransformFailed
 from moldau.connect.transforms.data import fields_of, parsed, require_items
 from moldau.connect.transforms.logs.base import LogTransform
-from moldau.connect.transforms.logs.paths import Path, glob_matcher, path_of, place_for, taken, with_field, with_parts
+from moldau.connect.transforms.logs.paths import (
+    Path,
+    field_or_parts,
+    glob_matcher,
+    parts_of,
+    path_of,
+    place_for,
+    taken,
+    with_field,
+    with_parts,
+)
 from moldau.connect.transforms.removal.fields import FieldRemoval, MasksCopies
 from moldau.connect.transforms.removal.names import NamedValues, owners
 from moldau.connect.transforms.schemas import SchemaCache, SchemaFitter
@@ -89,7 +99,7 @@ class AddFields(LogTransform):
         if self._is_simple:
             return fields | added
         for name, value in added.items():
-            if self._overwrite or (path := path_of(fields, name)) is None or taken(fields, path)[1] is None:
+            if self._overwrite or field_or_parts(fields, name) is None:
                 fields = with_field(fields, place_for(fields, name), value)
         return fields
 
@@ -207,7 +217,10 @@ class RenameFields(Transform):
     """Renames or moves fields."""
 
     renames = Setting(
-        "renames", list[str], doc="OLD:NEW pairs of dotted names, applied in order. A missing field is skipped."
+        "renames",
+        list[str],
+        doc="OLD:NEW pairs of dotted names, applied in order. A missing field is skipped. `user:actor` also turns "
+        "`user.mail` into `actor.mail`. An object is not moved into itself, as by `error:error.message`.",
     )
     overwrite = Setting(
         "overwrite",
@@ -216,6 +229,7 @@ class RenameFields(Transform):
         doc="Whether a field replaces one that has its new name. With false, such a record is rejected; in a log "
         "record, a parsed field with that name gets an underscore instead.",
     )
+    masks_copies = True  # later steps must still know a log record whose common fields have other names
 
     def prepare(self) -> None:
         require_items(self.settings, "renames")
@@ -224,7 +238,7 @@ class RenameFields(Transform):
             raise BadSettings({"renames": f"{bad[0]} is not OLD:NEW"})
         self.old_and_new_names = [(old, new) for old, new in self._pairs]
         new_names = {new for _, new in self._pairs}
-        self.named_fields = [NamedField(old, is_nested=True) for old, _ in self._pairs if old not in new_names]
+        self.named_fields = [NamedField(old, False, True, True) for old, _ in self._pairs if old not in new_names]
         self._schemas = SchemaCache(_moved)
         self._fitter = SchemaFitter()
 
@@ -240,8 +254,12 @@ class RenameFields(Transform):
             return data, schema
         fields = complete_fields(fields, schema)
         given = fields
-        for old, new in self._pairs:
+        pending = list(reversed(self.old_and_new_names))
+        while pending:
+            old, new = pending.pop()
             if (source := path_of(fields, old)) is None:
+                if not new.startswith(f"{old}."):
+                    pending += [(f"{old}.{part}", f"{new}.{part}") for part in reversed(parts_of(fields, old))]
                 continue
             fields, value = taken(fields, source)
             if not self.overwrite and path_of(fields, new):

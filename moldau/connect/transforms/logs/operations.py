@@ -23,7 +23,7 @@ from typing import Any
 import msgspec
 
 from moldau.connect.parsing import severity
-from moldau.connect.transforms.logs.paths import field_or_parts, is_number, path_of, readable
+from moldau.connect.transforms.logs.paths import field_or_parts, is_number, part_names, path_of, readable
 from moldau.worker.expressions import Binary
 
 _NUMBER = re.compile(r"[-+]?(?:([0-9]{1,100})|(?:[0-9]{1,100}\.[0-9]{0,100}|\.?[0-9]{1,100})(?:[eE][-+]?[0-9]{1,3})?)")
@@ -146,7 +146,9 @@ def is_in(item: Any, whole: Any) -> bool:
     """Whether it is an item of a list, a part of a text, or the name of a field."""
     if isinstance(whole, list | tuple):
         return any(equal(item, readable(each)) for each in whole)
-    return type(item) is str and isinstance(whole, str | dict) and item in whole
+    if type(item) is not str or not isinstance(whole, str | dict):
+        return False
+    return item in whole or (isinstance(whole, dict) and bool(part_names(whole, item)))
 
 
 def _arithmetic(compute: Binary) -> Binary:

@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 
 from moldau.connect.transforms.base import Record, Transform
-from moldau.connect.transforms.logs.paths import field_of, readable
+from moldau.connect.transforms.logs.paths import field_or_parts, readable
 
 
 class EarlierValues:
@@ -35,7 +35,9 @@ class EarlierValues:
 def values_at_risk(transform: Transform, values: Sequence[Any]) -> list[tuple[str, Any]]:
     """Return the fields of these values that the transform may change and a later one removes."""
     try:
-        fields = [(name, field_of(readable(value), name)) for name in transform.changes_removed for value in values]
+        fields = [
+            (name, field_or_parts(readable(value), name)) for name in transform.changes_removed for value in values
+        ]
     except (ValueError, RecursionError, msgspec.DecodeError):  # the step reports it
         return []
     return [(name, field) for name, field in fields if field is not None]

@@ -1,8 +1,7 @@
 """A field is removed with its parts, such as `user.email`, and its repetitions, such as `user_` and `NAME_all`.
 
 - A repeated field stays if a later transform names it.
-- `except=order` also covers the flattened `order.id`, unless `fields` selects only such a part. The `include` of
-  `ReplaceField` takes whole names, as in Java.
+- `except=order` also covers the flattened `order.id`, unless `fields` selects only such a part.
 - If a line has its own `file`, `host`, `sender` or common field, the parser names it `file_` and so on. That field
   stays when `file` is removed, with a warning. So does `ssn_3`, a second CSV column named `ssn`. Name both to remove
   both.
