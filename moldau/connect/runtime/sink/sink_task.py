@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import logging
 import math
-import re
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -43,10 +42,10 @@ from moldau.connect.runtime.sink.remote_wait import RemoteWait
 from moldau.connect.runtime.sink.repeated_rows import RepeatedRows
 from moldau.connect.runtime.sink.sink_conversion import SinkConversion
 from moldau.connect.runtime.sink.sink_delivery import SinkDelivery
+from moldau.connect.runtime.sink.subscription import PatternSubscription
 from moldau.connect.runtime.sink.topic_ids import SinkTopicIds, require_new_topic
 from moldau.connect.runtime.tasks import ClientsOutdated, ConnectorTaskFailed, TaskState, TopicHeld, WorkerTask
 from moldau.connect.runtime.worker_settings import WorkerSettings
-from moldau.core.base.errors import ConfigError
 from moldau.serialization.copy_origin import OriginMarker
 from moldau.serialization.errors import RegistryUnavailable
 from moldau.worker.failures import record_of
@@ -112,10 +111,13 @@ class SinkTask:
         self._commit_s = worker.commit_ms / 1000
         client = dict(config.client)
         self._poll_size = PollSize(int(client.pop(MAX_POLL_RECORDS)) if MAX_POLL_RECORDS in client else None)
+        self._subscription: PatternSubscription | None = None
         if self._settings.pattern is not None:
-            # librdkafka looks for new topics at this interval, whatever metadata.max.age.ms is.
+            # librdkafka looks for new partitions at this interval, whatever metadata.max.age.ms is.
             refresh_ms = min(int(client.get("metadata.max.age.ms", _NEW_TOPICS_MS)), _REFRESH_MAX_MS)
-            client.setdefault("topic.metadata.refresh.interval.ms", str(refresh_ms))
+            refresh_ms = int(client.setdefault("topic.metadata.refresh.interval.ms", str(refresh_ms)))
+            interval_s = refresh_ms / 1000 if refresh_ms > 0 else math.inf
+            self._subscription = PatternSubscription(config.name, self._settings.topic_filter(), interval_s)
         self._connection = replace(connection, settings={**connection.settings, **client})
         self._certificates = TlsWatch(self._connection.settings, {**connection.settings, **config.dead_letter_client})
         self._tls_errors = TlsErrorLog()
@@ -253,23 +255,14 @@ class SinkTask:
                 time.sleep(min(self._target.retries.left_s or _POLL_S, _POLL_S))
         return False
 
-    def _subscribe(self) -> None:
-        pattern = self._settings.pattern
-        topics = self._settings.topics if pattern is None else [f"^({pattern})$"]
-        try:
+    def _subscribe(self, topics: list[str]) -> None:
+        if topics:
             self._consumer.subscribe(topics, on_assign=self._assign, on_revoke=self._revoke, on_lost=self._lose)
-        except KafkaException as error:
-            if pattern is None or error.args[0].code() != KafkaError._INVALID_ARG:
-                raise
-            raise ConfigError(
-                f"topics.regex: the consumer cannot compile {pattern}. It takes POSIX expressions, without groups "
-                "that begin with (?. To leave out a topic, name the others: (orders|items)"
-            ) from None
 
     def _work(self) -> None:
         if self._task.once and not self._has_topics():
             return
-        self._subscribe()
+        self._subscribe(self._settings.topics)
         self._task.working()
         try:
             self._read_and_write()
@@ -288,7 +281,7 @@ class SinkTask:
         """Without a topic there is no assignment, and --once would wait forever. Raises NotFound, Unreachable."""
         name, pattern = self._config.name, self._settings.pattern
         if pattern is not None:
-            if any(_matches(pattern, topic.name) for topic in self._cluster.topics()):
+            if any(map(self._settings.topic_filter(), (topic.name for topic in self._cluster.topics()))):
                 return True
             logger.warning("%s: no topic matches topics.regex=%s", name, pattern)
             return False
@@ -308,6 +301,8 @@ class SinkTask:
         self._commit_due_s = time.monotonic() + self._commit_s
         read_s = time.monotonic()
         while not self._task.stopping.is_requested:
+            if self._subscription is not None:
+                self._subscribe(self._subscription.changed_topics(self._consumer))
             if self._task.is_paused is not (self._task.state is TaskState.PAUSED):
                 self._pause_or_resume()
             is_paused = self._task.state is TaskState.PAUSED
@@ -648,13 +643,6 @@ class SinkTask:
             self._committed.pop(place, None)
         if places and not unopened:
             self._sink.close(places)
-
-
-def _matches(pattern: str, topic: str) -> bool:
-    try:
-        return re.fullmatch(pattern, topic) is not None
-    except re.error:
-        return True  # the consumer has another dialect, and decides
 
 
 def _place(message: Any) -> TopicPartition:

@@ -132,7 +132,7 @@ def test_a_commit_waits_for_a_coordinator_that_moves(code: int, tries: int) -> N
 
 @pytest.mark.slow
 def test_a_pattern_finds_a_topic_that_is_created_later(rig: ConnectRig) -> None:
-    config = rig.sink(**{"topics.regex": "lines.*", "consumer.override.metadata.max.age.ms": "200"})
+    config = rig.sink(**{"topics.regex": r"lines(?!-not)\p{Graph}*", "consumer.override.metadata.max.age.ms": "200"})
     del config["topics"]
     rig.grow(1)
     with rig.worker() as worker:
@@ -141,6 +141,19 @@ def test_a_pattern_finds_a_topic_that_is_created_later(rig: ConnectRig) -> None:
         wait_until(lambda: len(written(rig.output)) == 1)
         worker.create(rig.source(name="later", topic="lines-later"))
         wait_until(lambda: len(written(rig.output)) == 2)
+    assert len(written(rig.output)) == 2  # subscribing again repeats nothing
+
+
+@pytest.mark.slow
+def test_a_pattern_omits_what_it_excludes_and_internal_topics_and_dead_letters(rig: ConnectRig) -> None:
+    dead_letters = {"errors.tolerance": "all", "errors.deadletterqueue.topic.name": "dead"}
+    config = rig.sink(**{"topics": "", "topics.regex": "(?!audit|.*connect).*", **dead_letters})
+    producer = rig.connection.producer({})
+    for topic in ("lines", "audit", "dead"):
+        producer.produce(topic, b"1")
+    producer.flush()
+    assert set(rig.once(config).topics) == {"lines"}
+    assert not rig.once(config).topics  # by now, __consumer_offsets has records
 
 
 class SlowUntilRevoked(JsonLines):
