@@ -140,6 +140,7 @@ nav:
       - operate/balancing.md
       - operate/tiered-storage.md
       - operate/operations.md
+      - operate/health.md
       - operate/failures.md
       - operate/backup.md
       - operate/apply.md

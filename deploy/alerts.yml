@@ -280,6 +280,27 @@ groups:
           summary: "requests of tenant {{ $labels.tenant }} are rejected or throttled by {{ $labels.limit }}"
           action: "`moldau tenant describe {{ $labels.tenant }}` shows its usage. The team must use less, or you raise the limit."
 
+  - name: moldau-parts
+    # `moldau up` and `moldau monitor` export these. The cause is looked up, so that a new error is not a new alert.
+    rules:
+      - alert: MoldauPartBlocked
+        expr: moldau_part_health_since_seconds and ignoring (state) moldau_part_health{state="blocked"} == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.kind }} {{ $labels.part }} is blocked since {{ $value | humanizeTimestamp }}"
+          action: "Input waits, and it makes no progress. `moldau status` and the console show its last error."
+          description: &cause >-
+            {{ range printf "moldau_part_problem{instance=%q,kind=%q,part=%q}" $labels.instance $labels.kind $labels.part
+            | query }}{{ .Labels.text }}{{ end }}
+      - alert: MoldauPartDegraded
+        expr: moldau_part_health_since_seconds and ignoring (state) moldau_part_health{state="degraded"} == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.kind }} {{ $labels.part }} is degraded since {{ $value | humanizeTimestamp }}"
+          action: "It rejects or repeats records. Look at its last error, and at its dead letters or parked events."
+          description: *cause
+
   - name: moldau-workers
     rules:
       - alert: MoldauConnectorFails

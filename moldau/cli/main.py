@@ -37,6 +37,7 @@ COMMANDS = {
     "connect": ("moldau.cli.services.connect", "connect", "Run connectors that copy data into and out of topics."),
     "connector": ("moldau.cli.services.connector", "connector", "List, create, restart and delete connectors."),
     "console": ("moldau.cli.services.console", "console", "Run the web console."),
+    "monitor": ("moldau.cli.services.monitor", "monitor", "Export the health of groups and parts."),
     "registry": ("moldau.cli.services.registry", "registry", "Run the schema registry."),
     "schema": ("moldau.cli.services.schema", "schema", "List, register, check, compare and delete schemas."),
     "streams": ("moldau.cli.services.streams", "streams", "Run, describe and reset stream programs."),
@@ -72,7 +73,7 @@ COMMANDS = {
 COMMAND_GROUPS = {
     "Start here": ("init", "up", "status"),
     "Work with data": ("topic", "produce", "consume", "sql", "group", "schema", "connector", "streams", "eventstore"),
-    "Run one part alone": ("serve", "connect", "registry", "console"),
+    "Run one part alone": ("serve", "connect", "registry", "console", "monitor"),
     "Control access": ("user", "role", "acl", "tenant", "quota", "cert", "audit"),
     "Operate a cluster": (
         *("cluster", "reassign", "apply", "diff", "export"),

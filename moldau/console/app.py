@@ -61,7 +61,7 @@ def build(site: Site, pages: Sequence[ConsolePage]) -> RequestGuard:
     @asynccontextmanager
     async def lifespan(_: Starlette) -> AsyncIterator[None]:
         stopped = Event()
-        Thread(target=poll_until, args=(stopped, site.sessions), name="observing", daemon=True).start()
+        Thread(target=poll_until, args=(stopped, site), name="observing", daemon=True).start()
         try:
             yield
         finally:

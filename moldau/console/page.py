@@ -18,12 +18,14 @@ from starlette.responses import HTMLResponse, RedirectResponse, Response
 
 from moldau.client.admin.tenancy import visible_tenants
 from moldau.client.model import is_authorized
+from moldau.client.pipeline.model import PipelineNode
 from moldau.console.auth.sessions import BrowserSession, ClusterLogin
 from moldau.console.monitoring.cluster_monitor import is_allowed_on_cluster, latest_snapshot
 from moldau.console.site import ConsoleOptions, Site
 from moldau.security.acl import AclOperation
 from moldau.security.tenants.tenant import NAME_SEPARATOR
 
+PROBLEMS = "problems"  # the key of `PageContext.problems` in a login's store
 PageHandler = Callable[["PageContext"], Response]
 
 
@@ -89,6 +91,11 @@ class PageContext:
     def options(self) -> ConsoleOptions:
         """The site's options as they apply to this login."""
         return self.site.options_of(self.login)
+
+    @property
+    def problems(self) -> list[PipelineNode]:
+        """The parts that were blocked or degraded in the login's last sample of the pipeline."""
+        return list(self.login.store.get(PROBLEMS, ()))
 
     def service_option(self, kind: str, url: str = "URL") -> str:
         """The console's option that names a `connect`, `program` or `projection` for this user."""

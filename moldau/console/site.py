@@ -11,6 +11,7 @@ from urllib.parse import quote, urlencode
 import jinja2
 
 from moldau import __version__
+from moldau.client.pipeline.model import HEALTH_TIMEOUT_MS
 from moldau.client.pipeline.parts import PartAddress
 from moldau.console.auth.clusters import ConsoleCluster
 from moldau.console.auth.sessions import BrowserSessions, ClusterLogin
@@ -51,6 +52,8 @@ class ConsoleOptions:
     masking: MaskingRules = field(default_factory=MaskingRules)
     shown_characters_max: int = 200_000  # of a key or a value on a record's page
     map_nodes_max: int = 500
+    health_timeout_ms: int = HEALTH_TIMEOUT_MS
+    own_tenant: str = ""  # in which the console's platform runs
     tenant_services: Mapping[str, TenantServices] = field(default_factory=dict)
     sql: SqlLimits = field(default_factory=SqlLimits)
 

@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 import pytest
 import yaml
 
+from moldau.cli.platform import health_export
 from moldau.core.server.metrics.definitions import ALL
 from tests.support import requirements
 from tests.support.deploy.deploy_files import DEPLOY
@@ -22,7 +23,7 @@ EVERY: list[dict[str, Any]] = [
 RULES = {rule["alert"]: rule for rule in EVERY if "alert" in rule}
 # What Prometheus and the rules make themselves, and what workers export.
 OTHERS = {"up", "moldau:consumergroup_lag:sum", "moldau_connect_restarts", "moldau_streams_dropped_records"}
-OTHERS |= {"moldau_connect_task_gauge"}
+OTHERS |= {"moldau_connect_task_gauge", health_export.STATE.name, health_export.SINCE.name}
 UNWATCHED = "MoldauNothingScraped"  # has a test of its own: it is about series that are not there
 UPLOAD_LAG = "kafka_server_brokertopicmetrics_remotecopylagsegments"
 DAY_S = 86400
@@ -61,7 +62,18 @@ def tenant(**values: str) -> Series:
     return {f'moldau_tenant_{name}{{tenant="red",limit="max.partitions"}}': each for name, each in values.items()}
 
 
+def part(state: str, values: str) -> Series:
+    labels = 'kind="sink",part="copy"'
+    return {
+        f'moldau_part_health{{{labels},state="{state}"}}': values,
+        f"moldau_part_health_since_seconds{{{labels}}}": "60x9",
+        f'moldau_part_problem{{{labels},text="the table is locked"}}': "1x9",
+    }
+
+
 CASES: dict[str, Case] = {
+    "MoldauPartBlocked": Case(3, part("blocked", "0 1x5"), {"it recovered": part("blocked", "1 0x5")}),
+    "MoldauPartDegraded": Case(3, part("degraded", "0 1x5"), {"it is idle": part("idle", "1x5")}),
     "MoldauDown": Case(4, {"up": "1 0x5"}, {"it answers": {"up": "1x5"}, "a restart": {"up": "1 0 1x5"}}),
     "MoldauBrokerAway": Case(
         *(5, {"kafka_controller_kafkacontroller_fencedbrokercount": "0 1x9"}),
@@ -237,7 +249,7 @@ def test_every_alert_has_a_case_and_says_what_to_do() -> None:
     assert {*CASES, UNWATCHED} == set(RULES)
     for name, rule in RULES.items():
         assert rule["labels"]["severity"] in ("critical", "warning"), name
-        assert set(rule["annotations"]) == {"summary", "action"}, name
+        assert set(rule["annotations"]) - {"description"} == {"summary", "action"}, name
 
 
 def test_brokers_export_what_the_rules_name() -> None:
@@ -290,10 +302,23 @@ def test_the_growing_lag_of_a_share_group_is_noticed(tmp_path: Path) -> None:
     check(requirements.need("promtool"), tmp_path, series, [question])
 
 
-def check(promtool: str, folder: Path, series: list[dict[str, str]], questions: list[dict[str, Any]]) -> None:
+@pytest.mark.external
+def test_the_alert_for_a_blocked_part_says_since_when_and_why(tmp_path: Path) -> None:
+    series = [{"series": labelled(key, "moldau"), "values": values} for key, values in part("blocked", "1x5").items()]
+    labels = {"job": "moldau", "instance": "broker:9644", "kind": "sink", "part": "copy", "severity": "critical"}
+    texts = {
+        "summary": "sink copy is blocked since 1970-01-01 00:01:00 +0000 UTC",
+        "description": "the table is locked",
+    }
+    alert = {"exp_labels": labels, "exp_annotations": RULES["MoldauPartBlocked"]["annotations"] | texts}
+    question = {"alertname": "MoldauPartBlocked", "eval_time": "3m", "exp_alerts": [alert]}
+    check(requirements.need("promtool"), tmp_path, series, [question], "alert_rule_test")
+
+
+def check(promtool, folder, series, questions, kind="promql_expr_test") -> None:
     """Have Prometheus answer them."""
     path = folder / "tests.yml"
-    test = {"interval": "1m", "input_series": series, "promql_expr_test": questions}
+    test = {"interval": "1m", "input_series": series, kind: questions}
     path.write_text(yaml.safe_dump({"rule_files": [str(ALERTS)], "evaluation_interval": "1m", "tests": [test]}))
     done = subprocess.run([promtool, "test", "rules", str(path)], capture_output=True, text=True, timeout=100)
     assert done.returncode == 0, done.stdout + done.stderr

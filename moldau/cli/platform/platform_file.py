@@ -11,9 +11,9 @@
 | `[projections.NAME]` | `projection`, `store`, `database` (a SQLAlchemy URL), `listener` |
 | `[subscriptions.NAME]` | `subscription` (or a process manager), `store`, `target` (other stores), `listener` |
 | `[console]` | `listener` |
-| `[services.NAME]` | `command`, `env` (a table of variables), `listener`, `once` (`true` or `"last"`) |
+| `[services.NAME]` | `command`, `env` (a table of variables), `listener`, `group`, `once` (`true` or `"last"`) |
 | `tenants`, `topics`, `groups`, `users`, `acls`, `roles`, `quotas` | as in the files of `moldau apply` |
-| `[up]` | time limits and delays |
+| `[up]` | time limits and delays, `metrics.listener` |
 
 - Two keys go before the first section. `state` is the directory for the files of `up` (default `.moldau`).
   `bootstrap = "HOST:PORT"` selects an existing cluster, and `[broker]` is then ignored. Without `bootstrap` and
@@ -52,6 +52,7 @@ from moldau.client.declarative import native_format
 from moldau.client.declarative.documents import documents, text_of, texts
 from moldau.client.declarative.items import DeclaredState
 from moldau.client.errors import InvalidAddress
+from moldau.client.pipeline.model import HEALTH_TIMEOUT_MS
 from moldau.core.base import config_providers
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import option, parse, table
@@ -65,7 +66,7 @@ _REQUIRED = {
     PartKind.PROJECTIONS: {"projection": "views:balances", "store": "events:store", "database": "sqlite:///views.db"},
     PartKind.SUBSCRIPTIONS: {"subscription": "mail:emails", "store": "events:store"},
 }
-_SERVICE_KEYS = ("command", "env", "listener", "once")
+_SERVICE_KEYS = ("command", "env", "listener", "group", "once")
 _PART_NAME = re.compile(r"\w[\w.-]{0,99}")  # it becomes a file name and a part of URLs
 _WITH_DEFAULT = re.compile(r"\$\{env:(\w+):-([^}]*)\}")
 _QUOTED = re.compile(r""""(?:\\.|[^"\\])*"|'[^']*'|\\.""")
@@ -99,6 +100,16 @@ class SupervisorConfig:
     )
     once_runs_max: int = option(
         "once.runs.max", 20, at_least=1, doc="How often --once runs a program whose input other programs keep writing."
+    )
+    health_timeout_ms: int = option(
+        "health.timeout.ms",
+        HEALTH_TIMEOUT_MS,
+        at_least=1000,
+        doc="How long input may wait without progress before a part is blocked, and how long it stays degraded.",
+    )
+    metrics_listener: str = option("metrics.listener", "", doc="HOST:PORT for `/metrics`, with each part's health.")
+    metrics_errors: bool = option(
+        "metrics.errors", False, doc="Whether these metrics have each part's last error, which may quote a record."
     )
     log_file_bytes: int = option(
         "log.file.bytes", 8 << 20, at_least=1024, doc="The size at which a part's log file is rotated."
@@ -330,11 +341,11 @@ def _service(name: str, section: str, content: Mapping[str, Any]) -> PartSection
     once = text_of(content.get("once", False), f"{name}: {section}.once")
     if once not in ("true", "false", "last"):
         raise InvalidPlatform(name, f"{section}.once", 'must be true, false or "last"')
-    listener = text_of(content.get("listener", ""), f"{name}: {section}.listener")
+    watched = {key: text_of(content.get(key, ""), f"{name}: {section}.{key}") for key in ("listener", "group")}
     return PartSection(
         PartKind.SERVICES,
         section,
-        {"once": once} | ({"listener": listener} if listener else {}),
+        {"once": once} | {key: text for key, text in watched.items() if text},
         [text_of(each, f"{name}: {section}.command") for each in words],
         texts(_table(name, f"{section}.env", content.get("env", {})), f"{name}: {section}.env"),
     )

@@ -6,12 +6,15 @@ import asyncio
 import signal
 import time
 from collections.abc import Callable, Coroutine, Sequence
+from contextlib import nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from moldau.cli.common.errors import Exit
 from moldau.cli.common.readiness import notify_ready, service_manager
 from moldau.cli.platform.control_server import ControlServer
+from moldau.cli.platform.health_export import HealthExporter
+from moldau.cli.platform.health_watch import watch_health
 from moldau.cli.platform.log_output import LogOutput
 from moldau.cli.platform.once import run_once
 from moldau.cli.platform.parts.supervised_part import PartState
@@ -49,6 +52,7 @@ class PlatformRun:
         self._output = view or LogOutput([OWN_NAME, *platform.specs], is_brief=once)
         self._supervisor = PlatformSupervisor(platform, state, self._output)
         self._control = ControlServer(self._supervisor)
+        self._health = HealthExporter(self._supervisor.note, with_errors=platform.file.config.metrics_errors)
         self._once = once
         self._watched = watched
         self._graph = PipelineGraph()
@@ -99,8 +103,10 @@ class PlatformRun:
         for note in supervisor.platform.notes:
             supervisor.note(note)
         await self._control.listen()
-        jobs = [self._run_parts(watcher), self._control.keep_listening()]
-        await _until_first_ends(jobs if self._once else [*jobs, self._announce_ready()])
+        listener = "" if self._once else supervisor.platform.file.config.metrics_listener
+        with self._health.serving(listener, "up.metrics.listener") if listener else nullcontext():
+            jobs = [self._run_parts(watcher), self._control.keep_listening()]
+            await _until_first_ends(jobs if self._once else [*jobs, self._announce_ready()])
 
     async def _run_parts(self, watcher: PlatformWatcher | None) -> None:
         supervisor = self._supervisor
@@ -110,7 +116,7 @@ class PlatformRun:
         jobs = [watcher.run()] if watcher else []
         if self._once:
             self._output.announce("processing the available records")
-            jobs.append(run_once(supervisor))
+        jobs.append(run_once(supervisor) if self._once else watch_health(supervisor, self._health))
         await _until_first_ends([*jobs, watchdog(supervisor, once=self._once)])
 
     async def _announce_ready(self) -> None:

@@ -17,20 +17,26 @@ from moldau.cli.common.output import emit_object, emit_rows, message, printable,
 from moldau.cli.common.platform_socket import STATUS, RunningPlatform, ask, find_platform, platforms_in
 
 _COLUMNS = ("part", "state", "address", "records", "lag", "errors", "restarts")
+_PROBLEMS = ("blocked", "degraded")
+_QUIET_GROUPS_SHOWN = 10
 
 
 @click.command()
 @click.argument("file", required=False, type=click.Path(exists=True, path_type=Path))
+@click.option("--strict", is_flag=True, help="Also exit with 6 if a part or a group is blocked or degraded.")
 @timeout_option(30.0, "Seconds to wait for the platform.")
 @output_option
-def status(file: Path | None, timeout_s: float, output: str) -> int:
+def status(file: Path | None, strict: bool, timeout_s: float, output: str) -> int:
     """Show the parts of the platform that `moldau up` runs in this folder.
 
     FILE selects another platform file, or its folder. RECORDS is the number of records that a part has processed since
     its process started. LAG is the number that it has yet to process. ERRORS includes skipped and dropped records. The
     last error of each part follows the table. A lag with ≤ is an upper bound, as during an open transaction.
 
-    Exits with 0 if all parts work, 6 if a part is starting or has failed, and 5 if the platform is not running.
+    A part is blocked if input waits and it makes no progress, and degraded while it rejects or repeats records. The
+    cluster's other consumer and share groups follow the parts.
+
+    Exits with 0 if all parts run, 6 if a part is starting or has failed, and 5 if the platform is not running.
 
     \b
     Examples:
@@ -50,9 +56,10 @@ def status(file: Path | None, timeout_s: float, output: str) -> int:
         emit_object(output, {"file": platform.file or None, **report}, lambda: _lines(report))
     for problem in report["problems"]:
         message(f"warning: {printable(problem)}")
-    if not report["ready"]:
+    is_healthy = report["ready"] and report.get("healthy", True)  # the platform may still run Moldau 0.4
+    if not is_healthy:
         message(f"not all parts are working; their logs are in {report['logs']}")
-    return Exit.OK if report["ready"] else Exit.CHECK_FAILED
+    return Exit.OK if is_healthy or (report["ready"] and not strict) else Exit.CHECK_FAILED
 
 
 def _select(path: Path, timeout_s: float) -> RunningPlatform | None:
@@ -64,11 +71,28 @@ def _select(path: Path, timeout_s: float) -> RunningPlatform | None:
 
 
 def _lines(report: Mapping[str, Any]) -> Iterator[str]:
-    rows = [row if row["lag_is_exact"] else {**row, "lag": f"≤{row['lag']}"} for row in report["parts"]]
+    groups = report.get("groups", [])
+    quiet = [group for group in groups if group["health"] not in _PROBLEMS]
+    troubled = [group for group in groups if group["health"] in _PROBLEMS]
+    rows = list(map(_shown, [*report["parts"], *troubled, *quiet[:_QUIET_GROUPS_SHOWN]]))
     lines = table(_COLUMNS, rows)
     if sys.stdout.isatty() and max(map(len, lines)) > shutil.get_terminal_size().columns:
         lines = table([column for column in _COLUMNS if column != "address"], rows)
         lines += ["", *table(("part", "address"), [row for row in rows if row["address"]])]
     yield from lines
+    if len(quiet) > _QUIET_GROUPS_SHOWN:
+        yield f"and {len(quiet) - _QUIET_GROUPS_SHOWN} more groups, which --output json lists"
+    if explained := [row for row in rows if row.get("health_reason")]:
+        yield from ("", "Health:")
+        yield from (
+            printable("  {part}: {health} since {health_since}: {health_reason}".format(**row)) for row in explained
+        )
     if errors := [f"  {row['part']}: {row['last_error']}" for row in rows if row["last_error"]]:
         yield from ("", "Last errors:", *errors)
+
+
+def _shown(row: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a row for the table, in which `running` means that no problem was measured."""
+    shows_health = row["state"] in ("running", "empty") and row.get("health") in (*_PROBLEMS, "idle")
+    lag = row["lag"] if row["lag_is_exact"] else f"≤{row['lag']}"
+    return {**row, "state": row["health"] if shows_health else row["state"], "lag": lag}

@@ -38,7 +38,7 @@ from moldau.cli.platform.parts.part_process import PartProcess
 from moldau.cli.platform.parts.supervised_part import PartState, SupervisedPart
 from moldau.cli.platform.state_dir import STATUS, StateDirectory
 from moldau.cli.platform.wiring import WiredPlatform
-from moldau.client.pipeline.model import NodeKind, PipelineGraph, node_id
+from moldau.client.pipeline.model import CLUSTER_UNREADABLE, NodeKind, PipelineGraph, PipelineNode, node_id
 
 if TYPE_CHECKING:
     from moldau.client.pipeline.monitor import PipelineMonitor
@@ -46,6 +46,7 @@ if TYPE_CHECKING:
 OWN_NAME = "up"
 PROCESSORS = (PartKind.CONNECT, PartKind.STREAMS, PartKind.PROJECTIONS, PartKind.SUBSCRIPTIONS, PartKind.CONSOLE)
 STAGES = ((PartKind.BROKER,), (PartKind.REGISTRY,), PROCESSORS, (PartKind.SERVICES,))
+SERVERS = (PartKind.BROKER, PartKind.REGISTRY, PartKind.CONNECT, PartKind.CONSOLE, PartKind.SERVICES)
 NODE_KINDS = {PartKind.STREAMS: NodeKind.PROGRAM, PartKind.PROJECTIONS: NodeKind.PROJECTION}
 
 # These run the user's code on the user's data. If one fails, the rest keeps running, so that the console can show why.
@@ -96,6 +97,8 @@ class PlatformSupervisor:
         self.parts: dict[str, SupervisedPart] = {}
         self.state = state
         self.rejected_change = ""  # why --watch has not applied the last edit
+        self.services: Sequence[PipelineNode] = ()  # the last probe of the `SERVERS`
+        self.is_cluster_down = False  # in the last sample
         self._output = output
         self._processes: set[PartProcess] = set()
         self._has_started = False
@@ -189,7 +192,15 @@ class PlatformSupervisor:
             each.send_signal(signal.SIGKILL)
 
     async def sample(self) -> PipelineGraph:
-        return await asyncio.get_running_loop().run_in_executor(self._sampling, self._sample, self.platform)
+        groups = {part.checked.group: part.spec.url for part in self.of_kind(PartKind.SUBSCRIPTIONS)}
+        graph = await asyncio.get_running_loop().run_in_executor(self._sampling, self._sample, self.platform, groups)
+        self.is_cluster_down = any(problem.startswith(CLUSTER_UNREADABLE) for problem in graph.problems)
+        return graph
+
+    def node_of(self, part: SupervisedPart, graph: PipelineGraph) -> PipelineNode | None:
+        """Return the node of a part's own row. A worker's connectors have other nodes."""
+        ids = [node_id(NodeKind.SERVICE, part.spec.name)] if part.spec.kind in SERVERS else self.own_nodes(part)
+        return next((node for node in graph.nodes if node.id in ids), None)
 
     def own_nodes(self, part: SupervisedPart) -> list[str]:
         """The ids of a part's nodes in the pipeline graph."""
@@ -277,7 +288,7 @@ class PlatformSupervisor:
             if pending:
                 await asyncio.sleep(_DRAIN_POLL_S)
 
-    def _sample(self, platform: WiredPlatform) -> PipelineGraph:
+    def _sample(self, platform: WiredPlatform, subscriptions: dict[str, str]) -> PipelineGraph:
         from moldau.client.pipeline.monitor import PipelineMonitor
 
         if self._monitor is None or self._monitor[0] is not platform:
@@ -288,7 +299,9 @@ class PlatformSupervisor:
                 platform.urls(PartKind.CONNECT).get(PartKind.CONNECT),
                 platform.urls(PartKind.STREAMS),
                 platform.urls(PartKind.PROJECTIONS),
+                subscriptions,
+                health_timeout_ms=platform.file.config.health_timeout_ms,
                 status_dir=str(self.state.path / STATUS),
             )
             self._monitor = (platform, monitor)
-        return self._monitor[1].sample()
+        return self._monitor[1].sample(self.services)

@@ -22,10 +22,10 @@ from moldau.client.pipeline.model import NodeKind, PipelineGraph, PipelineNode
 LINES_PER_REFRESH_MAX = 200
 
 _ERRORS_SHOWN = 3
-_NOT_WORKING = ("starting", "restarting", "failed", "unreachable")
+_NOT_WORKING = ("starting", "restarting", "failed", "unreachable", "blocked")
 _OTHER_LINES = 6 + _ERRORS_SHOWN  # of the view, besides the table's rows
 _ADDRESS_WIDTH = 92  # a narrower terminal omits the addresses
-_COLORS = {"running": "green", "finished": "green", "failed": "red", "restarting": "red", "unreachable": "red"}
+_COLORS = {"running": "green", "finished": "green", **dict.fromkeys(_NOT_WORKING[1:], "red")}
 _CONTROL = re.compile(r"\x1b\[[0-9;]*m|[\x00-\x08\x0a-\x1f\x7f-\x9f]")  # records must not control the terminal
 
 
@@ -96,18 +96,22 @@ def status_rows(supervisor: PlatformSupervisor, graph: PipelineGraph) -> Iterato
             yield _part_row(part, None)
             for node in (each for each in graph.nodes if each.kind in (NodeKind.SOURCE, NodeKind.SINK)):
                 own.add(node.id)
-                yield StatusRow(f"  {node.name}", node.state, node, address=node.detail, error=_latest_error(node))
+                yield StatusRow(
+                    f"  {node.name}", node.shown_state, node, address=node.detail, error=_latest_error(node)
+                )
         else:
-            ids = supervisor.own_nodes(part)
-            own.update(ids)
-            yield _part_row(part, next((nodes[each] for each in ids if each in nodes), None))
+            own.update(supervisor.own_nodes(part))
+            own_node = supervisor.node_of(part, graph)
+            # The probe of a server is older than the state of its process, so it counts only if it shows a problem.
+            is_quiet_server = own_node is not None and own_node.kind is NodeKind.SERVICE and not own_node.problem
+            yield _part_row(part, None if is_quiet_server else own_node)
     yield from _topic_rows(graph, nodes, own)
 
 
 def _part_row(part: SupervisedPart, node: PipelineNode | None) -> StatusRow:
     is_running = part.state is PartState.RUNNING
     error = part.error if part.state in (PartState.RESTARTING, PartState.STARTING) else _latest_error(node)
-    state = node.state if is_running and node is not None and not part.spec.once else part.state
+    state = node.shown_state if is_running and node is not None and not part.spec.once else part.state
     return StatusRow(part.spec.name, state, node, part.restarts, part.spec.url, error)
 
 
@@ -118,7 +122,9 @@ def _topic_rows(graph: PipelineGraph, nodes: Mapping[str, PipelineNode], own: se
 
 
 def _latest_error(node: PipelineNode | None) -> str:
-    return node.errors[0].message if node is not None and node.errors else ""
+    if node is None:
+        return ""
+    return node.errors[0].message if node.errors else node.problem.reason if node.problem else ""
 
 
 def render(headline: str, rows: Sequence[StatusRow], width: int, height: int) -> RenderableType:

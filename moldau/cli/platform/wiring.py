@@ -91,7 +91,8 @@ class _Wiring:
                     own["MOLDAU_CONNECT"] = worker
                 specs[name] = replace(spec, environment={**shared, **own, **spec.environment})
         if PartKind.CONSOLE in specs:
-            specs[PartKind.CONSOLE] = replace(specs[PartKind.CONSOLE], wiring=_console_flags(specs))
+            flags = _console_flags(specs) | {"health-timeout": [str(self._file.config.health_timeout_ms / 1000)]}
+            specs[PartKind.CONSOLE] = replace(specs[PartKind.CONSOLE], wiring=flags)
         connection = Connection.build(self._bootstrap, "", overrides=self._client)
         return WiredPlatform(self._file, specs, connection, tuple(self._notes))
 

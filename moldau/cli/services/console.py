@@ -15,13 +15,13 @@ from moldau.cli.common.options import NumberRange, connection_options
 from moldau.cli.common.output import message
 from moldau.cli.common.platform_defaults import platform_url
 from moldau.cli.common.profile_files import Profile, all_profiles
+from moldau.cli.services.part_options import part_address, watch_options
 from moldau.client.errors import InvalidAddress
 from moldau.core.base.extras import install_command
 from moldau.core.base.orphans import signal_when_orphaned
 
 if TYPE_CHECKING:
     from moldau.client.config import Connection
-    from moldau.client.pipeline.parts import PartAddress
     from moldau.console.site import TenantServices
 
 _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
@@ -33,21 +33,7 @@ _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
 @click.option(
     "--registry", default="", envvar="MOLDAU_REGISTRY", metavar="URL", help="A schema registry, for decoding records."
 )
-@click.option("--connect", default="", metavar="URL", help="A Kafka Connect or `moldau connect` REST API.")
-@click.option(
-    "--program",
-    "programs",
-    multiple=True,
-    metavar="[NAME=]URL",
-    help="The HTTP listener of a stream program; may be repeated.",
-)
-@click.option(
-    "--projection",
-    "projections",
-    multiple=True,
-    metavar="[NAME=]URL",
-    help="The HTTP listener of a projection; may be repeated.",
-)
+@watch_options
 @click.option(
     "--tenant-service",
     "tenant_services",
@@ -152,9 +138,10 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
         secure=public.scheme == "https",
         registry=given["registry"].rstrip("/") or platform_url("registry") or "",
         connect=given["connect"].rstrip("/") or platform_url("connect") or "",
-        programs=[_part_address("--program", each) for each in given["programs"]],
-        projections=[_part_address("--projection", each) for each in given["projections"]],
+        programs=[part_address("--program", each) for each in given["programs"]],
+        projections=[part_address("--projection", each) for each in given["projections"]],
         tenant_services=_tenant_services(given["tenant_services"]),
+        health_timeout_ms=int(given["health_timeout"] * 1000),
         idle_s=idle_min * 60,
         shown_characters_max=given["max_characters"],
         map_nodes_max=given["max_map_nodes"],
@@ -166,7 +153,7 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
     tenant, separator, _ = connection.settings.get("sasl.username", "").partition("/")
     if separator:
         own = TenantServices(options.connect, options.programs, options.projections)
-        options = replace(options, tenant_services={tenant: own, **options.tenant_services})
+        options = replace(options, own_tenant=tenant, tenant_services={tenant: own, **options.tenant_services})
     targets = [ConsoleCluster(*each) for each in clusters(connection)]
     run(targets, host, port, options, message, notify_ready)
 
@@ -194,18 +181,6 @@ def _connection(name: str, profile: Profile, given: Connection) -> Connection:
     return built
 
 
-def _part_address(flag: str, text: str) -> PartAddress:
-    """[NAME=]URL. A password in the URL may contain "=" too. Raises ConfigError."""
-    from moldau.client.net.http_client import parse_base_url
-    from moldau.client.pipeline.parts import PartAddress
-
-    name, equals, url = text.partition("=")
-    if not equals or "//" in name:
-        name, url = "", text
-    parse_base_url(url, f"the value of {flag}")
-    return PartAddress(name, url)
-
-
 def _tenant_services(given: tuple[str, ...]) -> dict[str, TenantServices]:
     """Raises CliError, ConfigError."""
     from moldau.console.site import TenantServices
@@ -220,7 +195,7 @@ def _tenant_services(given: tuple[str, ...]) -> dict[str, TenantServices]:
                 "--tenant-service needs TENANT:connect=URL, TENANT:program=[NAME=]URL or TENANT:projection=[NAME=]URL",
                 code=Exit.USAGE,
             )
-        own, address = found.get(tenant, TenantServices()), _part_address("--tenant-service", url)
+        own, address = found.get(tenant, TenantServices()), part_address("--tenant-service", url)
         if kind == "program":
             found[tenant] = replace(own, programs=[*own.programs, address])
         elif kind == "projection":

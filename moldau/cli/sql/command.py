@@ -162,11 +162,11 @@ def _programs(given: Sequence[str], connection: Connection) -> list[PartAddress]
     sections = _platform_addresses(connection).items()
     if not given and not sections:  # the imports are slow
         return []
-    from moldau.cli.services.console import _part_address
+    from moldau.cli.services.part_options import part_address
     from moldau.client.pipeline.parts import PartAddress
 
     if given:
-        return [_part_address("--program", text) for text in given]
+        return [part_address("--program", text) for text in given]
     return [PartAddress(name.removeprefix("streams."), url) for name, url in sections if name.startswith("streams.")]
 
 

@@ -8,6 +8,9 @@
     rates         rates from counters
     discovery     recognizes programs and internal topics in a cluster's groups and topics
     builder       builds the graph from all of these; pure
+    progress      the waiting inputs and the rejections of a part
+    health        derives from them whether a part is blocked, degraded or idle; pure
+    health_file   passes the result from `moldau up` to its console
     monitor       `PipelineMonitor.sample()`, the entry point
 
 A program or projection that stops on a bad record exits, so its URL cannot tell why. A supervisor that restarts it

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import takewhile
 from typing import TypeVar
 
 from moldau.client.admin.metadata import ClusterState
@@ -12,6 +13,7 @@ from moldau.client.connect_rest import ConnectorStatus, connector_topics, sink_g
 from moldau.client.consumer.record_counts import MeterKey, ReadOffset, RecordCount, total_count
 from moldau.client.groups.group_admin import SHARE
 from moldau.client.groups.group_configs import DEAD_LETTER_TOPIC
+from moldau.client.groups.in_flight import InFlight
 from moldau.client.groups.lag import SINK_GROUP_PREFIX, gets_aborted, unfinished_records
 from moldau.client.model import GroupDescription, PartitionKey
 from moldau.client.pipeline.discovery import (
@@ -22,21 +24,37 @@ from moldau.client.pipeline.discovery import (
     topics_of,
 )
 from moldau.client.pipeline.model import (
+    SHARE_GROUP,
     NodeKind,
     NodeState,
+    PartProgress,
     PipelineEdge,
     PipelineError,
     PipelineGraph,
     PipelineNode,
+    WaitingInput,
     node_id,
 )
 from moldau.client.pipeline.parts import ConnectStatus, PartStatus
+from moldau.client.pipeline.progress import (
+    REJECTS,
+    connector_progress,
+    parked_events,
+    share_rejections,
+    waiting_partitions,
+)
 from moldau.client.pipeline.read_lag import LogExtents
-from moldau.client.pipeline.reports import EXPECTED_DROPS, ConnectorActivity, ProgramReport, ProjectionReport
+from moldau.client.pipeline.reports import (
+    EXPECTED_DROPS,
+    ConnectorActivity,
+    ProgramReport,
+    ProjectionReport,
+    SubscriptionReport,
+)
 from moldau.security.tenants.tenant import NAME_SEPARATOR
 
 RateOf = Callable[[Hashable, int | None], float | None]
-R = TypeVar("R", ProgramReport, ProjectionReport)
+R = TypeVar("R", ProgramReport, ProjectionReport, SubscriptionReport)
 N = TypeVar("N", int, float)
 
 ERRORS_MAX = 20  # of a node
@@ -51,6 +69,7 @@ _WORST_FIRST = (NodeState.FAILED, NodeState.UNREACHABLE, NodeState.STARTING, Nod
 class PipelineSample:
     """`connect` is None if no worker is configured. Without `shows_missing`, a topic that is not in `cluster` is left
     out: it may exist, hidden by ACLs. `passed`: the running counts of records for `metered_offsets`.
+    `services`: the nodes that only a supervisor knows.
     """
 
     cluster: ClusterState
@@ -62,6 +81,9 @@ class PipelineSample:
     problems: Sequence[str] = ()
     shows_missing: bool = True
     passed: Mapping[MeterKey, int] = field(default_factory=dict)
+    subscriptions: Sequence[PartStatus[SubscriptionReport]] = ()
+    services: Sequence[PipelineNode] = ()
+    in_flight: Mapping[str, InFlight] = field(default_factory=dict)  # of each share group
 
 
 def build_graph(sample: PipelineSample, rate_of: RateOf = lambda _key, _count: None) -> PipelineGraph:
@@ -107,6 +129,10 @@ class _GraphBuilder:
             self._program(name, programs, discovered)
         for name, projections in _by_name(sample.projections).items():
             self._projection(name, projections)
+        for name, subscriptions in _by_name(sample.subscriptions).items():
+            self._subscription(name, subscriptions)
+        for service in sample.services:
+            self._service(service)
         for kind, parts in (("program", sample.programs), ("projection", sample.projections)):
             problems += [f"{kind} {part.name}: {part.problem}" for part in parts if part.problem]
         self._other_groups(discovered)
@@ -131,6 +157,7 @@ class _GraphBuilder:
             detail=connector.config.get("connector.class", "").rpartition(".")[2],
             group=sink_group(connector) if is_sink else None,
             is_waiting=bool(connector.waiting) and not connect.problem,
+            progress=connector_progress(activity),
         )
         rate = self._rate_of(node.id, node.records)
         topics = connector_topics(connector.config)
@@ -165,6 +192,7 @@ class _GraphBuilder:
             errors=_recent(errors),
             detail=MOLDAU_STREAMS,
             group=app,
+            progress=PartProgress(rejections={(REJECTS, ""): dropped}),
         )
         group = self._sample.groups.get(app)
         if plan is None:
@@ -178,7 +206,9 @@ class _GraphBuilder:
         rates = {topic: self._rate_of((node.id, "in", topic), read[topic]) for topic in plan.inputs if is_whole}
         manifests = self._topics.keys() & {f"{app}-program-manifest"}  # a program without state has none
         node = replace(node, internal_topics=(*plan.internal_topics, *manifests))
-        node = self._reads(node, plan.inputs, group.committed if group else {}, rates, lookups=plan.lookups)
+        restored = sum(report.restore.done for report in reports if report.restore)
+        offsets = group.committed if group else {}
+        node = self._reads(node, plan.inputs, offsets, rates, lookups=plan.lookups, work=restored)
         for topic in dict.fromkeys([*plan.outputs, *plan.dead_letters]):
             rate = self._rate_of((node.id, "out", topic), written[topic] if is_whole else None)
             self._writes(node, topic, rate, dead_letter=topic not in plan.outputs)
@@ -194,9 +224,44 @@ class _GraphBuilder:
         report = max((each for each in reports if each.topic), key=lambda each: sum(each.position), default=None)
         if report is not None:
             node = replace(node, records=sum(each.events for each in reports), detail=", ".join(report.tables))
-            offsets = {(report.topic, partition): offset for partition, offset in enumerate(report.position)}
-            rates = {report.topic: self._rate_of(node.id, node.records)}
-            node = self._reads(node, [report.topic], offsets, rates, from_start=False)
+            node = replace(node, progress=PartProgress(set_aside=parked_events(report.parked)))
+            # The position lists one topic after the other, so it cannot be read beyond a topic that is hidden.
+            topics = list(takewhile(self._topics.__contains__, [report.topic, *report.other_topics]))
+            keys = [key for topic in topics for key in self._topics[topic].keys]
+            offsets = dict(zip(keys, report.position, strict=False))
+            rates = {} if report.other_topics else {report.topic: self._rate_of(node.id, node.records)}
+            node = self._reads(node, topics or [report.topic], offsets, rates, from_start=False)
+        self._nodes.append(node)
+
+    def _subscription(self, name: str, parts: Sequence[PartStatus[SubscriptionReport]]) -> None:
+        reports = [part.report for part in parts if part.report is not None]
+        name = next((report.group for report in reports if report.group), name)
+        partitions = {
+            (report.topic, number): owned for report in reports for number, owned in report.partitions.items()
+        }
+        problems = [*(part.problem for part in parts), *(owned.problem for owned in partitions.values())]
+        errors = [PipelineError(problem, fatal=True) for problem in problems if problem]
+        node = PipelineNode(
+            NodeKind.GROUP,
+            name,
+            _part_state(parts),
+            records=sum(report.events for report in reports) if reports else None,
+            error_count=sum(report.failures for report in reports),
+            errors=_recent([*errors, *(error for report in reports for error in report.errors)]),
+            group=name,
+            progress=PartProgress(set_aside=parked_events(sum(report.parked for report in reports))),
+        )
+        group = self._sample.groups.get(name)
+        offsets = {key: owned.offset for key, owned in partitions.items()} | dict(group.committed if group else {})
+        topics = sorted({topic for topic, _ in offsets} | {report.topic for report in reports})
+        self._nodes.append(self._reads(node, topics, offsets, {}, from_start=False))
+
+    def _service(self, node: PipelineNode) -> None:
+        if group := self._sample.groups.get(node.group or ""):
+            node = self._group_reads(node, group)
+        if node.group and not (group and group.members):  # a consumer that hangs is removed from its group
+            absent = WaitingInput("group", f"its group {node.group} has no members", reader="group")
+            node = replace(node, progress=replace(node.progress, inputs=(*node.progress.inputs, absent)))
         self._nodes.append(node)
 
     # What only the cluster knows.
@@ -216,8 +281,7 @@ class _GraphBuilder:
             elif not topics_of(group):
                 continue  # such as the group of Kafka Connect's workers
             elif group.kind == SHARE:
-                node = replace(node, detail=f"share group, {members}")
-                self._dead_letters(node, group)
+                node = replace(node, detail=f"{SHARE_GROUP}, {members}")
             elif not group.committed and all(topic.startswith("_") for topic in topics_of(group)):
                 continue  # the group in which schema registries elect their leader
             elif self._sample.connect is None and name.startswith(SINK_GROUP_PREFIX):
@@ -234,7 +298,14 @@ class _GraphBuilder:
             self._writes(node, prefixed if separator and prefixed in self._topics else topic, None, dead_letter=True)
 
     def _group_reads(self, node: PipelineNode, group: GroupDescription) -> PipelineNode:
-        return self._reads(node, topics_of(group), group.committed, {}, from_start=node.kind is not NodeKind.GROUP)
+        if group.kind == SHARE:
+            self._dead_letters(node, group)
+            progress = replace(node.progress, rejections={**node.progress.rejections, **share_rejections(group)})
+            rejected = sum(counts.rejected for counts in group.share_counts.values())
+            node = replace(node, error_count=rejected, progress=progress)
+        # A consumer without an offset may start at the end. But a service that never commits is taken to be stuck.
+        from_start = not group.committed if node.kind is NodeKind.SERVICE else node.kind is not NodeKind.GROUP
+        return self._reads(node, topics_of(group), group.committed, {}, from_start=from_start)
 
     def _topic_nodes(self) -> None:
         folded = {topic for node in self._nodes for topic in node.internal_topics}
@@ -274,12 +345,18 @@ class _GraphBuilder:
         *,
         from_start: bool = True,
         lookups: Sequence[str] = (),
+        work: int = 0,
     ) -> PipelineNode:
         """Add a consumer's edges, and return it with lag and rate. Without `rates`, its offsets give them."""
         lags: list[RecordCount | None] = []
         shown_rates = []
+        unread_counts: dict[PartitionKey, RecordCount | None] = {}
         for topic in topics:
-            unread = None if topic in lookups else self._lag(node, topic, offsets, from_start)
+            counts = {} if topic in lookups else self._partition_lags(node, topic, offsets, from_start)
+            unread_counts |= counts
+            unread = _total_count(list(counts.values())) if counts else None
+            if self._is_missing(topic) and topic not in lookups:
+                unread = RecordCount(0)
             lag = None if unread is None else unread.records
             if topic not in lookups:  # they are replayed at each start, and their offsets may never be committed
                 lags.append(unread)
@@ -289,9 +366,37 @@ class _GraphBuilder:
             shown_rates.append(rate)
             if self._link(topic):
                 self._edges.append(PipelineEdge(node_id(NodeKind.TOPIC, topic), node.id, rate, lag))
-        node = replace(node, rate=_total(shown_rates) if shown_rates else None)
+        progress = self._progress(node, topics, offsets, unread_counts, work)
+        node = replace(node, rate=_total(shown_rates) if shown_rates else None, progress=progress)
         total = _total_count(lags)
         return node if total is None else replace(node, lag=total.records, is_lag_exact=total.is_exact)
+
+    def _progress(
+        self,
+        node: PipelineNode,
+        topics: Sequence[str],
+        offsets: Mapping[PartitionKey, int],
+        unread: Mapping[PartitionKey, RecordCount | None],
+        work: int,
+    ) -> PartProgress:
+        """Return a consumer's progress, with the partitions in which records wait for it."""
+        group = self._sample.groups.get(node.group or "")
+        if topics and all(map(self._is_missing, topics)):
+            return replace(node.progress, missing_topics=tuple(topics))
+        if not unread or (node.group and group is None and not self._sample.shows_missing):
+            return replace(node.progress, unmeasured="no committed offset of it is known")
+        # A group keeps the offsets of topics that it no longer reads.
+        if assigned := group and {topic for topic, _ in group.owners_of(unread)}:
+            unread = {key: count for key, count in unread.items() if key[0] in assigned}
+        progress, in_flight = node.progress, self._sample.in_flight.get(node.group or "")
+        if in_flight and any((delayed := in_flight.delayed).values()):
+            progress = replace(progress, set_aside="some of its records wait for a retry")
+            unread = {key: count for key, count in unread.items() if not count or count.records > delayed.get(key, 0)}
+        waiting = waiting_partitions(unread, offsets, self._sample.extents.ends, group, work)
+        return replace(progress, inputs=(*progress.inputs, *waiting))
+
+    def _is_missing(self, topic: str) -> bool:
+        return topic not in self._topics and self._sample.shows_missing and self._sample.extents.is_read
 
     def _offset_rate(self, node: PipelineNode, topic: str, offsets: Mapping[PartitionKey, int]) -> float | None:
         keys = [key for key in self._topics[topic].keys if key in offsets] if topic in self._topics else []
@@ -303,15 +408,14 @@ class _GraphBuilder:
         self.metered.update(((owner, key), offset) for key, offset in offsets.items())
         return sum(self._sample.passed.get((owner, key), offset) for key, offset in offsets.items())
 
-    def _lag(
+    def _partition_lags(
         self, node: PipelineNode, topic: str, offsets: Mapping[PartitionKey, int], from_start: bool
-    ) -> RecordCount | None:
-        """`from_start`: a partition without an offset is read from its beginning. Otherwise it is left out."""
-        if topic not in self._topics:
-            return RecordCount(0) if self._sample.shows_missing and self._sample.extents.is_read else None
-        wanted = [(key, offsets.get(key, 0)) for key in self._topics[topic].keys if from_start or key in offsets]
+    ) -> dict[PartitionKey, RecordCount | None]:
+        """Return the lag of each partition. One without an offset is left out, unless it is read `from_start`."""
+        keys = self._topics[topic].keys if topic in self._topics else ()
+        wanted = [(key, offsets.get(key, 0)) for key in keys if from_start or key in offsets]
         self.offsets.update(wanted)
-        return _total_count([self._unread(node, *place) for place in wanted]) if wanted else None
+        return {key: self._unread(node, key, offset) for key, offset in wanted}
 
     def _unread(self, node: PipelineNode, key: PartitionKey, offset: int) -> RecordCount | None:
         unread, group = self._sample.extents.unread(key, offset), self._sample.groups.get(node.group or "")

@@ -26,7 +26,7 @@ logger = logging.getLogger("moldau.client")
 class LastReportFile:
     """Does nothing without a directory or a port. `directory` defaults to the environment's."""
 
-    def __init__(self, port: int, directory: str | None = None) -> None:
+    def __init__(self, port: int | str, directory: str | None = None) -> None:
         directory = os.environ.get(STATUS_DIR, "") if directory is None else directory
         self._path = Path(directory, f"{port}.json") if directory and port else None
 
@@ -48,7 +48,7 @@ class LastReportFile:
             temporary.write_bytes(msgspec.json.encode(report))
             temporary.replace(self._path)
         except OSError as error:
-            logger.warning("the failure cannot be recorded in %s: %s", STATUS_DIR, error)
+            logger.warning("the status cannot be recorded in %s: %s", STATUS_DIR, error)
 
     def remove(self) -> None:
         if self._path is not None:

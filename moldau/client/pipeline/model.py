@@ -4,10 +4,15 @@ Records flow along the edges, and every edge has a topic at exactly one end. A f
 never 0. The graph can have cycles: a program may write to a topic that leads back to its input.
 """
 
-from dataclasses import dataclass
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from enum import StrEnum
+from typing import NamedTuple
 
 CLUSTER_UNREADABLE = "the cluster cannot be read"  # starts one of a graph's problems
+SHARE_GROUP = "share group"  # starts the detail of such a group's node
+HEALTH_TIMEOUT_MS = 120_000  # twice the commit interval of Kafka Connect, the longest of the common consumers
 
 
 class NodeKind(StrEnum):
@@ -16,7 +21,8 @@ class NodeKind(StrEnum):
     PROGRAM = "program"  # a stream program, ours or Kafka Streams, with its internal topics and its group
     PROJECTION = "projection"
     SINK = "sink"  # a sink connector with its group
-    GROUP = "group"  # any other consumer group
+    GROUP = "group"  # any other consumer or share group, also that of a subscription
+    SERVICE = "service"  # a server or a user's service under `moldau up`
 
 
 class NodeState(StrEnum):
@@ -29,6 +35,65 @@ class NodeState(StrEnum):
     FAILED = "failed"  # also a topic with a partition that has no leader
     UNREACHABLE = "unreachable"  # its configured URL does not respond
     MISSING = "missing"  # a topic that a part names and that does not exist yet
+
+
+class Health(StrEnum):
+    OK = "ok"
+    IDLE = "idle"  # nothing is expected of it: it has no members, is paused, or has no input topic
+    UNKNOWN = "unknown"  # its progress cannot be measured now
+    DEGRADED = "degraded"  # it rejects or repeats records
+    BLOCKED = "blocked"  # input waits, and it makes no progress
+
+
+@dataclass(frozen=True, slots=True)
+class PartHealth:
+    """The measured health of a part. `since_ms` is wall-clock time. `reason` never quotes a record."""
+
+    state: Health
+    since_ms: int
+    reason: str = ""
+
+    @property
+    def is_problem(self) -> bool:
+        return self.state in (Health.DEGRADED, Health.BLOCKED)
+
+    @property
+    def since(self) -> str:
+        return f"{datetime.fromtimestamp(self.since_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"
+
+    def __str__(self) -> str:
+        return f"{self.state} since {self.since}{f': {self.reason}' if self.reason else ''}"
+
+
+class WaitingInput(NamedTuple):
+    """Input that waits for a part, such as a partition with lag. `description` is shown if it waits too long.
+
+    A change of `offset` is progress, and so is a change of the counter `work`. Inputs with one `reader` share its time.
+    """
+
+    name: str
+    description: str
+    offset: int = 0
+    end: int = 0
+    work: int = 0
+    reader: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class PartProgress:
+    """The measurements from which a part's health is derived."""
+
+    inputs: tuple[WaitingInput, ...] = ()
+    rejections: Mapping[tuple[str, str], int] = field(default_factory=dict)
+    """Running counters. The key has what a rise means, and a name that tells apart counters with one meaning."""
+    set_aside: str = ""
+    """Describes input that it has set aside for later, such as parked events."""
+    unmeasured: str = ""
+    """Why its progress cannot be measured."""
+    missing_topics: tuple[str, ...] = ()
+    """Its input topics, if none of them exists."""
+    hold_ms: int = 0
+    """How long it is configured to collect records before it commits them."""
 
 
 def node_id(kind: NodeKind, name: str) -> str:
@@ -85,6 +150,19 @@ class PipelineNode:
     """Otherwise ``lag`` is an upper bound: some of its offsets may be markers, aborted or compacted."""
     is_waiting: bool = False
     """A connector runs, but its target or its schema registry is unavailable."""
+    progress: PartProgress = field(default=PartProgress(), compare=False)
+    health: PartHealth | None = field(default=None, compare=False)
+    """None for a topic."""
+
+    @property
+    def shown_state(self) -> str:
+        """Its state, unless that is `running` while it is blocked or degraded."""
+        return self.problem.state if self.problem and self.state is NodeState.RUNNING else self.state
+
+    @property
+    def problem(self) -> PartHealth | None:
+        """Its health if it is blocked or degraded, and otherwise None."""
+        return self.health if self.health is not None and self.health.is_problem else None
 
     @property
     def id(self) -> str:

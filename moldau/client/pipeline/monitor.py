@@ -6,7 +6,7 @@ The order of the requests makes a lag of 0 trustworthy: first what was consumed,
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
@@ -17,19 +17,29 @@ from moldau.client.consumer.record_counts import RecordMeter
 from moldau.client.groups.group_admin import all_groups
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.client.pipeline.builder import PipelineSample, build_graph, metered_offsets, read_offsets
-from moldau.client.pipeline.model import CLUSTER_UNREADABLE, NodeKind, NodeState, PipelineGraph
+from moldau.client.pipeline.health import HealthTracker
+from moldau.client.pipeline.model import (
+    CLUSTER_UNREADABLE,
+    HEALTH_TIMEOUT_MS,
+    NodeKind,
+    NodeState,
+    PipelineGraph,
+    PipelineNode,
+)
 from moldau.client.pipeline.parts import ConnectPoller, PartAddress, PartPoller
 from moldau.client.pipeline.rates import RateTracker
 from moldau.client.pipeline.read_lag import ExtentReader, LogExtents
-from moldau.client.pipeline.reports import ProgramReport, ProjectionReport
+from moldau.client.pipeline.reports import ProgramReport, ProjectionReport, SubscriptionReport
 from moldau.core.base.errors import MoldauError
 
 TIMEOUT_S = 2.0  # of each request
 _THREADS_MAX = 16
 
+_Addresses = Mapping[str, str] | Sequence[PartAddress]
+
 
 class PipelineSampler:
-    """Takes samples with one user's `settings`, and keeps their rates. Not thread-safe. Raises ConfigError."""
+    """Takes samples with one user's `settings`, and keeps rates and health. Not thread-safe. Raises ConfigError."""
 
     def __init__(
         self,
@@ -37,7 +47,9 @@ class PipelineSampler:
         connect_url: str | None,
         programs: Iterable[PartAddress],
         projections: Iterable[PartAddress],
+        subscriptions: Iterable[PartAddress] = (),
         *,
+        health_timeout_ms: int = HEALTH_TIMEOUT_MS,
         status_dir: str | None = None,
         timeout_s: float = TIMEOUT_S,
         now: Callable[[], float] = time.monotonic,
@@ -47,6 +59,10 @@ class PipelineSampler:
         self._projections = [
             PartPoller(each, ProjectionReport, settings, timeout_s, status_dir) for each in projections
         ]
+        self._subscriptions = [
+            PartPoller(address, SubscriptionReport, settings, timeout_s, status_dir) for address in subscriptions
+        ]
+        self._health = HealthTracker(health_timeout_ms)
         self._now = now
         self._extents = ExtentReader()
         self._meter = RecordMeter()
@@ -58,11 +74,13 @@ class PipelineSampler:
             connect = self._connect and threads.submit(self._connect.poll)
             programs = [threads.submit(each.poll) for each in self._programs]
             projections = [threads.submit(each.poll) for each in self._projections]
+            subscriptions = [threads.submit(poller.poll) for poller in self._subscriptions]
         return replace(
             sample,
             connect=connect.result() if connect else None,
             programs=[each.result() for each in programs],
             projections=[each.result() for each in projections],
+            subscriptions=[status.result() for status in subscriptions],
         )
 
     def with_cluster(self, sample: PipelineSample, brokers: BrokerPool) -> PipelineSample:
@@ -75,13 +93,20 @@ class PipelineSampler:
             for name, group in found.groups.items()
             if group.offsets_problem
         ]
-        sample = replace(sample, cluster=cluster_state(brokers), groups=found.groups, problems=problems)
+        sample = replace(
+            sample, cluster=cluster_state(brokers), groups=found.groups, in_flight=found.in_flight, problems=problems
+        )
         sample = replace(sample, extents=self._extents.read(brokers, sample.cluster, read_offsets(sample)))
         return replace(sample, passed=self._meter.advance(brokers, sample.cluster.topics, metered_offsets(sample)))
 
     def graph(self, sample: PipelineSample) -> PipelineGraph:
         now_s = self._now()
-        return build_graph(sample, lambda key, count: self._rates.rate(key, count, now_s))
+        graph = build_graph(sample, lambda key, count: self._rates.rate(key, count, now_s))
+        return self._health.assess(graph, time.time_ns() // 1_000_000)
+
+
+def _listed(addresses: _Addresses) -> Iterable[PartAddress]:
+    return map(PartAddress._make, addresses.items()) if isinstance(addresses, Mapping) else addresses
 
 
 def empty_sample() -> PipelineSample:
@@ -91,16 +116,18 @@ def empty_sample() -> PipelineSample:
 class PipelineMonitor:
     """The pipeline of one cluster, for a supervisor. Not thread-safe. Raises ConfigError for an invalid URL.
 
-    `programs` and `projections` map the names of their nodes to URLs. `status_dir`: see the package's docstring.
+    Parts are given by the names of their nodes, and their URLs. `status_dir`: see the package's docstring.
     """
 
     def __init__(
         self,
         connection: Connection,
         connect_url: str | None = None,
-        programs: Mapping[str, str] | None = None,
-        projections: Mapping[str, str] | None = None,
+        programs: _Addresses = (),
+        projections: _Addresses = (),
+        subscriptions: _Addresses = (),
         *,
+        health_timeout_ms: int = HEALTH_TIMEOUT_MS,
         status_dir: str | None = None,
         timeout_s: float = TIMEOUT_S,
     ) -> None:
@@ -108,17 +135,19 @@ class PipelineMonitor:
         self._sampler = PipelineSampler(
             connection.settings,
             connect_url,
-            map(PartAddress._make, (programs or {}).items()),
-            map(PartAddress._make, (projections or {}).items()),
+            _listed(programs),
+            _listed(projections),
+            _listed(subscriptions),
+            health_timeout_ms=health_timeout_ms,
             status_dir=status_dir,
             timeout_s=timeout_s,
         )
         self._brokers = BrokerPool(self._connection)
         self._last = empty_sample()
 
-    def sample(self) -> PipelineGraph:
+    def sample(self, services: Sequence[PipelineNode] = ()) -> PipelineGraph:
         """The current graph. What is down becomes a problem; without the cluster, every lag is None."""
-        sample = self._sampler.with_parts(self._last)
+        sample = self._sampler.with_parts(replace(self._last, services=services))
         try:
             self._last = self._sampler.with_cluster(sample, self._brokers)
         except (MoldauError, OSError) as error:

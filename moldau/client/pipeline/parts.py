@@ -32,11 +32,12 @@ from moldau.client.pipeline.reports import (
     ConnectorActivity,
     ProgramReport,
     ProjectionReport,
+    SubscriptionReport,
 )
 from moldau.core.base.decoding import prepared
 from moldau.core.base.errors import MoldauError
 
-R = TypeVar("R", ProgramReport, ProjectionReport)
+R = TypeVar("R", ProgramReport, ProjectionReport, SubscriptionReport)
 
 _TOPICS_EVERY_S = 30.0  # Kafka Connect takes a request per connector for its topics
 _TOPICS_BUDGET_S = 0.5  # in one poll; the next one continues

@@ -28,6 +28,18 @@ def without_message(error: PipelineError, why: str = _NEEDS_READ) -> PipelineErr
     return replace(error, message=why, origin="")
 
 
+class TaskProgress(msgspec.Struct, frozen=True, omit_defaults=True):
+    """What a connector's task knows about its progress, and its offsets do not show.
+
+    `stalled_since_ms`: when a source last committed or found no input, unless that was just now. `has_unreadable`: a
+    source skips input that it cannot read. `hold_ms`: how long the task may collect records before it commits them.
+    """
+
+    stalled_since_ms: int | None = None
+    has_unreadable: bool = False
+    hold_ms: int = 0
+
+
 class ConnectorActivity(msgspec.Struct, frozen=True):
     """`records`: committed records. `skipped`: by errors.tolerance, with or without a dead letter, or lost."""
 
@@ -35,6 +47,7 @@ class ConnectorActivity(msgspec.Struct, frozen=True):
     records: int = 0
     skipped: int = 0
     errors: list[PipelineError] = []
+    tasks: list[TaskProgress] = []
 
 
 class TopologyStep(msgspec.Struct, frozen=True):
@@ -198,3 +211,27 @@ class ProjectionReport(msgspec.Struct, frozen=True):
     is_lag_exact: bool = False
     parked: int = 0
     other_topics: list[str] = []
+
+
+class PartitionReport(msgspec.Struct, frozen=True):
+    """`offset`: of the oldest unfinished event. `problem`: why the partition makes no progress."""
+
+    offset: int = 0
+    lag: int = 0
+    parked: int = 0
+    problem: str = ""
+
+
+class SubscriptionReport(msgspec.Struct, frozen=True):
+    """Of one process: `lag` and `parked` cover the `partitions` that it owns. Counters start with the process."""
+
+    name: str
+    topic: str
+    state: NodeState
+    partitions: dict[int, PartitionReport]
+    lag: int
+    parked: int
+    events: int
+    failures: int
+    errors: list[PipelineError]
+    group: str = ""

@@ -74,6 +74,7 @@ class AssignedTasks:
                     records=view.records,
                     skipped=view.skipped,
                     errors=view.errors,
+                    progress=view.progress,
                 )
                 # UNASSIGNED would tell the others that the task is released.
                 state = TaskState.RESTARTING if view.state is TaskState.UNASSIGNED else view.state

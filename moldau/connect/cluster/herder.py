@@ -216,7 +216,14 @@ class ClusterHerder:
         if local is not None and local.state is status.state:
             return task_view(local, status.worker_id)  # its counters are newer
         return TaskView(
-            status.state, status.worker_id, status.trace or "", own.failure, own.records, own.skipped, own.errors
+            status.state,
+            status.worker_id,
+            status.trace or "",
+            own.failure,
+            own.records,
+            own.skipped,
+            own.errors,
+            own.progress,
         )
 
 

@@ -16,6 +16,7 @@ from contextlib import suppress
 import msgspec
 
 from moldau.client.pipeline.model import PipelineError
+from moldau.client.pipeline.reports import TaskProgress
 from moldau.connect.cluster.config_state import TaskId, TopicRecord
 from moldau.connect.runtime.tasks import TaskState
 from moldau.core.base.decoding import prepared
@@ -33,6 +34,7 @@ class StatusDetails(msgspec.Struct, frozen=True, omit_defaults=True):
     records: int = 0
     skipped: int = 0
     errors: list[PipelineError] = []
+    progress: TaskProgress = TaskProgress()
 
 
 class Status(msgspec.Struct, frozen=True):

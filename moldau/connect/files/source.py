@@ -9,6 +9,7 @@ files -> FileFollower -> blocks of bytes -> lines, or joined records -> values -
 
 from __future__ import annotations
 
+import errno
 import logging
 import os
 import time
@@ -76,6 +77,7 @@ _LONG_RECORD = (
     "record. Check the multiline settings or the quotes of CSV, or raise that limit. "
     "The counter long_records has further ones."
 )
+_READ_ERRORS = frozenset(os.strerror(code) for code in errno.errorcode if code != errno.ENOENT)
 _SLASHES = (
     "%s: the slashes of multiline.start=%s match slashes in a line. If they are delimiters, as in Fluent Bit, remove "
     "them. Otherwise write the first one as [/] to avoid this warning."
@@ -391,6 +393,18 @@ class FileSource(FileSettings, SourceConnector):
             self._left_out.add(path)
             if self._is_excluded is None or not self._is_excluded(path):
                 logger.warning("%s: %s is not read: %s", self.name, printable(path), notices.left_out[path])
+
+    @property
+    def unreadable_inputs(self) -> list[str]:
+        problems = []
+        for path, reason in self.left_out.items():
+            if reason in _READ_ERRORS and not (self._is_excluded and self._is_excluded(path)):
+                try:  # the follower keeps a reason after the file has become readable
+                    os.close(os.open(path, os.O_RDONLY | os.O_NONBLOCK))
+                except OSError as error:
+                    if error.strerror in _READ_ERRORS:
+                        problems.append(f"{printable(path)} is not read: {error.strerror}; fix that, or exclude it")
+        return problems
 
     def _warn_once(self, message: str, path: str, *details: object) -> None:
         if (message, path) not in self._warned:

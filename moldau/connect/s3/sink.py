@@ -30,7 +30,7 @@ from moldau.connect.s3.formats import Bytes, FileFormat, JsonLines
 from moldau.connect.s3.paths import Paths, escaped, joined
 from moldau.connect.s3.settings import S3Settings
 from moldau.connect.s3.workers import Workers
-from moldau.connect.s3.writer import PartitionWriter
+from moldau.connect.s3.writer import PartitionWriter, longest_open_ms
 from moldau.connect.settings import BadSettings
 from moldau.connect.transforms.data import parsed
 from moldau.core.base.errors import MoldauError
@@ -51,6 +51,10 @@ class S3Sink(S3Settings, BatchingSink, FingerprintingSink):
     clock: Callable[[], float] = staticmethod(time.time)
 
     _pools: tuple[Workers, ...] = ()
+
+    @property
+    def commit_delay_ms(self) -> int:
+        return longest_open_ms(self)
 
     def check(self) -> None:
         super().check()

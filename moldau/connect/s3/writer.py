@@ -140,7 +140,7 @@ class PartitionWriter:
 
     def _due_ms(self, now_ms: int) -> int:
         settings = self.settings
-        due = [now_ms + (settings.flush_ms or max(_FLUSH_MS, settings.rotate_ms, settings.schedule_ms))]
+        due = [now_ms + longest_open_ms(settings)]
         if settings.schedule_ms > 0:
             due.append(self.paths.next_scheduled_ms(now_ms))
         if settings.rotate_ms > 0 and settings.extractor == "Wallclock":
@@ -178,3 +178,8 @@ class PartitionWriter:
             self.commits.store(self._closed[0])
             self.stored = self._closed[0].offset
             count(self._closed.popleft())
+
+
+def longest_open_ms(settings: S3Settings) -> int:
+    """Return how long a file stays open at most, before it is uploaded."""
+    return settings.flush_ms or max(_FLUSH_MS, settings.rotate_ms, settings.schedule_ms)

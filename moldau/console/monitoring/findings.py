@@ -19,6 +19,7 @@ from moldau.client.diagnostics.connectivity import FULL_BYTES
 from moldau.client.diagnostics.remote_health import RemoteProblem
 from moldau.client.groups.in_flight import InFlight
 from moldau.client.groups.lag import GroupLag
+from moldau.client.pipeline.model import Health, PipelineNode
 from moldau.console.monitoring.cluster_monitor import ClusterSnapshot, disk_name
 from moldau.console.monitoring.trends import TrendDirection, Trends
 from moldau.core.base.errors import ErrorCode, some_of
@@ -221,6 +222,19 @@ def dead_letter_findings(share_groups: Mapping[str, InFlight]) -> Iterator[Healt
             text = f"Group {name} cannot write its dead letters, so {_count(in_flight.blocked, 'partition')} will stall"
             step = "Check its dead-letter topic. The log of the partition's leader has the reason."
             yield HealthFinding(Severity.PROBLEM, text, step, ("groups", "show"), {"group": name})
+
+
+def health_findings(nodes: Iterable[PipelineNode]) -> Iterator[HealthFinding]:
+    """Report the parts that are blocked or degraded, and those that have rejected records before."""
+    for node in nodes:
+        title, page = f"{node.kind.capitalize()} {node.name}", (("map",), {"focus": node.id})
+        step = f"Last error: {node.errors[0].message}" if node.errors else "See its page, and the log of its process."
+        if node.problem:
+            severity = Severity.PROBLEM if node.problem.state is Health.BLOCKED else Severity.WARNING
+            yield HealthFinding(severity, f"{title} is {node.problem}", step, *page)
+        elif node.error_count:
+            text = f"{title} has had {_count(range(node.error_count), 'error')}, but none recently"
+            yield HealthFinding(Severity.NOTE, text, step, *page)
 
 
 def service_findings(away: Mapping[str, str]) -> Iterator[HealthFinding]:

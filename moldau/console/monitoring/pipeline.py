@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -11,20 +11,22 @@ from msgspec import structs
 from moldau.client.connect_rest import connector_topics
 from moldau.client.model import is_authorized
 from moldau.client.pipeline.builder import PipelineSample
-from moldau.client.pipeline.model import PipelineError, PipelineGraph
+from moldau.client.pipeline.health_file import read_health
+from moldau.client.pipeline.model import NodeKind, PipelineError, PipelineGraph, PipelineNode
 from moldau.client.pipeline.monitor import PipelineSampler, empty_sample
 from moldau.client.pipeline.reports import NEEDS_DESCRIBE_CONFIGS, without_message
 from moldau.console.auth.cache import CachedValue, RefreshingCache
 from moldau.console.auth.sessions import ClusterLogin
-from moldau.console.page import PageContext
+from moldau.console.page import PROBLEMS, PageContext
 from moldau.console.services import visible_connectors
 from moldau.console.site import Site
 from moldau.security.acl import AclOperation
 
 KEY = "pipeline"
-FRESH_S, STALE_S = 1.0, 8.0  # only while a page asks for it
+FRESH_S, STALE_S = 1.0, 8.0
 
 _MASKED = "The message is hidden: it may quote a record that has masked fields."
+_LOCAL = "The message is hidden, because it may quote any record. `moldau status` shows it."
 
 
 class PipelineView(NamedTuple):
@@ -41,9 +43,13 @@ def pipeline_graph(context: PageContext) -> CachedValue[PipelineGraph]:
 
 
 def pipeline_view(context: PageContext) -> CachedValue[PipelineView]:
-    login = context.login
+    return login_pipeline(context.site, context.login)
+
+
+def login_pipeline(site: Site, login: ClusterLogin) -> CachedValue[PipelineView]:
+    """Return the pipeline as a login sees it, and sample it again if it is old."""
     if KEY not in login.store:
-        login.store.setdefault(KEY, _LoginPipeline(context.site, login))
+        login.store.setdefault(KEY, _LoginPipeline(site, login))
     pipeline: _LoginPipeline = login.store[KEY]
     return pipeline.cache.get(KEY, pipeline.load)
 
@@ -55,17 +61,47 @@ class _LoginPipeline:
         options = site.options_of(login)
         self._login = login
         self._masking = options.masking
+        self._is_in_platform = login.tenant == options.own_tenant
         self._sampler = PipelineSampler(
-            login.connection.settings, options.connect, options.programs, options.projections
+            login.connection.settings,
+            options.connect,
+            options.programs,
+            options.projections,
+            health_timeout_ms=options.health_timeout_ms,
         )
         self.cache = RefreshingCache(site.executor, fresh_s=FRESH_S, stale_s=STALE_S)
 
     def load(self) -> PipelineView:
-        sample = self._sampler.with_parts(empty_sample())
+        observed = read_health() if self._is_in_platform else {}
+        services = [
+            replace(node, errors=())
+            for node in observed.values()
+            if node.kind is NodeKind.SERVICE and (node.name.startswith("services.") or node.problem)
+        ]
+        sample = self._sampler.with_parts(replace(empty_sample(), services=services))
         with self._login.brokers() as brokers:
             sample = self._with_safe_errors(_visible(self._sampler.with_cluster(sample, brokers)))
         sample = _without_hidden_topics(sample)
-        return PipelineView(self._sampler.graph(sample), sample)
+        graph = self._sampler.graph(sample)
+        if observed and sample.shows_missing:
+            graph = replace(graph, nodes=tuple(self._with_observed(graph, observed, sample)))
+        self._login.store[PROBLEMS] = [node for node in graph.nodes if node.problem]
+        return PipelineView(graph, sample)
+
+    def _with_observed(
+        self, graph: PipelineGraph, observed: Mapping[str, PipelineNode], sample: PipelineSample
+    ) -> Iterator[PipelineNode]:
+        """Yield the nodes with the health that `moldau up` has observed, and with the errors that only it knows."""
+        # The error of a service or of a subscription's handler may quote a record of any topic.
+        topics = [topic for topic in sample.cluster.topics if not topic.internal]
+        is_masked = self._masking.touches([topic.name for topic in topics])
+        may_read = all("READ" in topic.may for topic in topics) and not is_masked
+        may_read &= is_authorized(sample.cluster.operations, AclOperation.DESCRIBE_CONFIGS)
+        for node in graph.nodes:
+            known, errors = observed.get(node.id, node), node.errors
+            if node.kind in (NodeKind.GROUP, NodeKind.SERVICE):
+                errors = known.errors if may_read else tuple(without_message(error, _LOCAL) for error in known.errors)
+            yield replace(node, health=known.health, errors=errors)
 
     def _with_safe_errors(self, sample: PipelineSample) -> PipelineSample:
         """A message may quote a record. It is shown to who may read the topics, unless they have masking rules."""
@@ -135,5 +171,6 @@ def _visible(sample: PipelineSample) -> PipelineSample:
         connect=connect,
         programs=[part for part in sample.programs if (part.report or part).name in sample.groups],
         projections=[part for part in sample.projections if part.report and part.report.topic in topics],
+        services=(),
         shows_missing=False,
     )

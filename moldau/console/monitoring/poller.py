@@ -1,24 +1,26 @@
-"""Polls clusters in the background for every active login, so that trends exist when a page is opened."""
+"""Polls clusters in the background for every active login, so that trends and health exist when a page is opened."""
 
 from __future__ import annotations
 
 import logging
 from threading import Event
 
-from moldau.console.auth.sessions import BrowserSessions
 from moldau.console.monitoring.cluster_monitor import latest_snapshot, monitor_of
+from moldau.console.monitoring.pipeline import login_pipeline
+from moldau.console.site import Site
 
 EVERY_S = 10.0
 log = logging.getLogger("moldau.console")
 
 
-def poll_until(stopped: Event, sessions: BrowserSessions) -> None:
+def poll_until(stopped: Event, site: Site) -> None:
     """Each round also closes expired sessions."""
     while not stopped.wait(EVERY_S):
-        sessions.expire_idle()
-        for login in sessions.logins():
+        site.sessions.expire_idle()
+        for login in site.sessions.logins():
             try:
                 if not stopped.is_set() and not login.ended.is_set() and monitor_of(login).is_due():
                     latest_snapshot(login)
+                    login_pipeline(site, login)
             except Exception as error:  # noqa: BLE001 - an unreachable cluster must not stop the thread
                 log.debug("cannot poll %s: %s", login.target.name, error)

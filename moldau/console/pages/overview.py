@@ -5,7 +5,15 @@ from __future__ import annotations
 from starlette.responses import JSONResponse, Response
 
 from moldau.console.monitoring.cluster_monitor import latest_snapshot, monitor_of
-from moldau.console.monitoring.findings import HealthFinding, Severity, connector_findings, findings, service_findings
+from moldau.console.monitoring.findings import (
+    HealthFinding,
+    Severity,
+    connector_findings,
+    findings,
+    health_findings,
+    service_findings,
+)
+from moldau.console.monitoring.pipeline import pipeline_graph
 from moldau.console.page import ConsolePage, PageContext
 from moldau.console.pages.balancer import status_while_on
 from moldau.console.pages.groups import group_row
@@ -25,6 +33,12 @@ def show(context: PageContext) -> Response:
     found, age_s, problem = latest_snapshot(context.login)
     watch = monitor_of(context.login)
     wrong = all_findings(context)
+    if not problem:
+        # A finding about a connector is more specific than the fact that it is degraded.
+        named = {finding.query.get("connector") for finding in wrong}
+        nodes = pipeline_graph(context).value.nodes
+        wrong += health_findings(node for node in nodes if node.name not in named or node.shown_state == "blocked")
+        wrong.sort(key=lambda finding: -finding.severity)
     behind = [group_row(watch, found, lag) for lag in found.groups.values() if lag.records]
     behind.sort(key=lambda row: (row["members"] == 0, -(row["seconds"] or 0), -row["records"]))
     own_topics = [topic for topic in found.state.topics if topic.name not in found.internal]

@@ -15,6 +15,7 @@ KIND_TITLES = {
     NodeKind.PROJECTION: "Projection",
     NodeKind.SINK: "Sink connector",
     NodeKind.GROUP: "Consumer group",
+    NodeKind.SERVICE: "Service",
 }
 
 WIDTH_MIN, WIDTH_MAX = 164, 292

@@ -7,6 +7,7 @@
 - A dashed line leads to a dead letter topic.
 - `failed`, `unreachable` and `3 errors` link to the record that caused the error, or else to the node's page. A
   listener's dropped datagrams and rejected events count as errors.
+- `blocked` and `degraded` are a part's [health](../operate/health.md).
 - `2 parked` links to a subscription's parked events. They are counted for the first 10 event stores by name.
 - A frame holds seven or more nodes with the same neighbours, such as the consumer groups of one topic.
 
@@ -22,7 +23,15 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import NamedTuple
 
-from moldau.client.pipeline.model import NodeKind, NodeState, PipelineError, PipelineGraph, PipelineNode
+from moldau.client.pipeline.model import (
+    SHARE_GROUP,
+    Health,
+    NodeKind,
+    NodeState,
+    PipelineError,
+    PipelineGraph,
+    PipelineNode,
+)
 from moldau.console.pipeline_map.labels import KIND_TITLES, compact, node_label
 from moldau.console.pipeline_map.layout import Drawing, Line, layout
 from moldau.console.pipeline_map.selection import MapFilter, select
@@ -61,27 +70,38 @@ class NodeCard:
 
     @property
     def kind_title(self) -> str:
+        if self.node.kind is NodeKind.GROUP and self.node.detail.startswith(SHARE_GROUP):
+            return "Share group"
         return "Subscription" if self.subscription else KIND_TITLES[self.node.kind]
+
+    @property
+    def is_blocked(self) -> bool:
+        return self.node.health is not None and self.node.health.state is Health.BLOCKED
 
     @property
     def tone(self) -> str:
         """The colour: bad or warn for a problem, idle, or good."""
-        if self.node.state in DOWN:
+        if self.node.state in DOWN or self.is_blocked:
             return "bad"
-        if self.node.error_count or self.node.is_waiting or self.lagging or self.parked:
+        if self.node.problem or self.node.error_count or self.node.is_waiting or self.lagging or self.parked:
             return "warn"
-        return "good" if self.node.state is NodeState.RUNNING else "idle"
+        is_measured = self.node.health is None or self.node.health.state is Health.OK
+        return "good" if self.node.state is NodeState.RUNNING and is_measured else "idle"
 
     @property
     def status(self) -> str:
         """The most important thing to know about it, in a word or two; empty if it runs without problems."""
         count, state = self.node.error_count, self.node.state
+        if self.is_blocked and state not in DOWN:
+            return Health.BLOCKED
         if self.node.is_waiting and state not in DOWN:
             return "waiting"
         if count and state not in DOWN:
             return f"{compact(count)} error{'' if count == 1 else 's'}"
         if self.parked:
             return f"{compact(self.parked)} parked"
+        if self.node.problem and state not in DOWN:
+            return Health.DEGRADED
         if state is NodeState.RUNNING:
             return "lagging" if self.lagging else ""
         return {NodeState.EMPTY: "no members", NodeState.MISSING: "not created"}.get(state, state.value)
@@ -105,8 +125,10 @@ class NodeCard:
                 return self.url("programs", "show", program=name)
             case NodeKind.PROJECTION:
                 return self.url("projections", "show", projection=name)
-            case NodeKind.GROUP:
-                return self.url("groups", "show", group=name)
+            case NodeKind.SERVICE if not self.node.group:
+                return self.url("map", focus=self.node.id)
+            case NodeKind.GROUP | NodeKind.SERVICE:
+                return self.url("groups", "show", group=self.node.group or name)
 
     @property
     def status_address(self) -> str:

@@ -26,6 +26,7 @@ from typing import Any, Protocol, TypeVar
 
 from msgspec import structs
 
+from moldau.client.pipeline.reports import PartitionReport
 from moldau.core.base.errors import MoldauError
 from moldau.core.protocol.event_records import DELETED_VERSION
 from moldau.eventstore.errors import EventsLost
@@ -45,7 +46,6 @@ from moldau.eventstore.subscriptions.delivery import Delivery
 from moldau.eventstore.subscriptions.parking import OWNER_KEY, Owner, Parked, ledger_of, parked_in
 from moldau.eventstore.subscriptions.spans import handler_span
 from moldau.eventstore.subscriptions.start import Start, find_start
-from moldau.eventstore.subscriptions.status import PartitionReport
 
 T = TypeVar("T")
 

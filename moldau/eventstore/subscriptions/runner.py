@@ -15,6 +15,7 @@ from uuid import UUID
 from msgspec import structs
 
 from moldau.client.errors import NotFound
+from moldau.client.pipeline.reports import PartitionReport
 from moldau.core.base.backoff import Backoff
 from moldau.core.base.errors import MoldauError
 from moldau.eventstore.cluster_watch import watching_cluster
@@ -38,7 +39,7 @@ from moldau.eventstore.subscriptions.parking import PARKED_SUFFIX, Parked, Regis
 from moldau.eventstore.subscriptions.partition import Handling, PartitionWorker, Timeouts
 from moldau.eventstore.subscriptions.processes.step_log import PROCESSES_SUFFIX
 from moldau.eventstore.subscriptions.start import OffsetUnknown
-from moldau.eventstore.subscriptions.status import PartitionReport, SubscriptionStatus
+from moldau.eventstore.subscriptions.status import SubscriptionStatus
 from moldau.eventstore.writing.arguments import text_of
 
 logger = logging.getLogger("moldau.eventstore")

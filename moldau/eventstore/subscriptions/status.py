@@ -2,7 +2,7 @@
 
 The address is `listener` in `platform.toml`, or `--http HOST:PORT`.
 
-- `GET /status` has `name`, `topic`, `state`, `partitions`, `lag`, `parked`, `events`, `failures` and `errors`.
+- `GET /status` has `name`, `topic`, `group`, `state`, `partitions`, `lag`, `parked`, `events`, `failures` and `errors`.
 - `GET /metrics` has `moldau_subscription_events`, `moldau_subscription_failures`, `moldau_subscription_lag`,
   `moldau_subscription_parked` and `moldau_subscription_running`.
 - `GET /health` returns 503 after about 5 seconds without the cluster, until the cluster responds again. The
@@ -11,35 +11,12 @@ The address is `listener` in `platform.toml`, or `--http HOST:PORT`.
 
 from __future__ import annotations
 
-import msgspec
-
 from moldau.client.pipeline.model import NodeState, PipelineError
+from moldau.client.pipeline.reports import PartitionReport, SubscriptionReport
 from moldau.eventstore.status_routes import SUBSCRIPTION_GAUGES, status_routes
+from moldau.eventstore.subscriptions.parking import group_id
 from moldau.worker.failures import RECENT_MAX
 from moldau.worker.rest import RestRoute
-
-
-class PartitionReport(msgspec.Struct, frozen=True):
-    """`offset`: of the oldest unfinished event. `problem`: why the partition makes no progress."""
-
-    offset: int = 0
-    lag: int = 0
-    parked: int = 0
-    problem: str = ""
-
-
-class SubscriptionReport(msgspec.Struct, frozen=True):
-    """Of one process: `lag` and `parked` cover the `partitions` that it owns. Counters start with the process."""
-
-    name: str
-    topic: str
-    state: NodeState
-    partitions: dict[int, PartitionReport]
-    lag: int
-    parked: int
-    events: int
-    failures: int
-    errors: list[PipelineError]
 
 
 class SubscriptionStatus:
@@ -71,8 +48,9 @@ class SubscriptionStatus:
         if any(each.problem for each in partitions.values()):
             state = NodeState.FAILED
         lag, parked = sum(each.lag for each in partitions.values()), sum(each.parked for each in partitions.values())
+        group = group_id(self._topic, self._name)
         return SubscriptionReport(
-            self._name, self._topic, state, partitions, lag, parked, self.events, self._failures, errors
+            self._name, self._topic, state, partitions, lag, parked, self.events, self._failures, errors, group
         )
 
     def routes(self) -> list[RestRoute]:

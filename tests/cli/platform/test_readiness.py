@@ -9,7 +9,7 @@ import pytest
 
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
-from moldau.cli.platform import missing_extras, status_report
+from moldau.cli.platform import health_watch, missing_extras
 from moldau.cli.platform.parts.messages import PartKind, PartSpec
 from moldau.cli.platform.parts.service_ports import guess_listener
 from tests.support.apps.platform_project import BROKER, Project
@@ -116,6 +116,6 @@ def test_ready_waits_for_ports_but_only_warns_of_what_the_user_must_provide(tmp_
 
 
 def test_a_server_that_listens_but_does_not_react_hangs(monkeypatch):
-    monkeypatch.setattr(status_report, "_PROBE_S", 0.01)
+    monkeypatch.setattr(health_watch, "_PROBE_S", 0.01)
     with socket.create_server(("127.0.0.1", 0)) as frozen:
-        assert status_report._hangs(f"http://127.0.0.1:{frozen.getsockname()[1]}")
+        assert health_watch._hangs(f"http://127.0.0.1:{frozen.getsockname()[1]}")

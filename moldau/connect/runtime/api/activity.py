@@ -5,6 +5,7 @@
   created. They restart from zero when a task moves. Counters of other workers are up to two seconds old.
 - `errors` has each task's failure and its last ten skipped records. A sink gives the `record`'s topic, partition and
   offset. A source gives an `origin`, such as the file and the position after the batch.
+- `tasks` has what the [health](../../operate/health.md) of a connector needs besides its offsets.
 
 A failure that a record caused stays listed across the task's automatic restarts, until the task has got past it. With
 logins, a message also needs `read` on the topic, because it may quote the record.
@@ -37,4 +38,5 @@ def _activity(connector: ConnectorView, caller: Permissions) -> ConnectorActivit
         errors = readable_errors(errors, [*topics, *connector_topics(connector.given)], caller)
     else:
         errors = [without_message(error, NEEDS_DESCRIBE_CONFIGS) for error in errors]
-    return ConnectorActivity(topics, sum(task.records for task in tasks), sum(task.skipped for task in tasks), errors)
+    records, skipped = sum(task.records for task in tasks), sum(task.skipped for task in tasks)
+    return ConnectorActivity(topics, records, skipped, errors, [task.progress for task in tasks])

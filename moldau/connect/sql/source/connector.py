@@ -64,6 +64,11 @@ class SqlSource(SqlSourceSettings, SourceConnector):
         self._due_s = time.monotonic()
         self._open()
 
+    @property
+    def unreadable_inputs(self) -> list[str]:
+        skipped = [name for name in self._names if name in self._unusable and name not in self._pollers]
+        return [f"the table {name} is not read: {self._unusable[name][1]}" for name in skipped]
+
     def _open(self) -> None:
         self._database = self.open_database(writes=False)
         self._pollers: dict[TableName, TablePoller] = {}

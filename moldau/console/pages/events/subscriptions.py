@@ -81,6 +81,7 @@ def show(context: PageContext) -> Response:
         "subscriptions",
         topic=topic,
         page=page,
+        names=[row["group"] or row["name"] for row in rows],
         denied=denied,
         age_s=age_s,
         problem=problem,

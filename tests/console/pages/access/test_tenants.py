@@ -14,6 +14,9 @@ from moldau.cli.common.errors import CliError
 from moldau.cli.services.console import _tenant_services
 from moldau.client.admin import acls, tenants
 from moldau.client.admin.admin_client import Admin
+from moldau.client.pipeline.health_file import write_health
+from moldau.client.pipeline.last_report import STATUS_DIR
+from moldau.client.pipeline.model import Health, NodeKind, PartHealth, PipelineError, PipelineGraph, PipelineNode
 from moldau.client.pipeline.parts import PartAddress
 from moldau.console.navigation import PAGES
 from moldau.console.records import masking
@@ -86,6 +89,21 @@ def test_a_tenant_sees_only_its_own_on_every_page(site: Site) -> None:
         assert "1.0 GiB" in limits
         assert "Audit log" not in limits
         assert "Tenants" not in limits
+
+
+def test_only_operators_see_what_the_operators_platform_has_observed(site, tmp_path, monkeypatch):
+    monkeypatch.setenv(STATUS_DIR, str(tmp_path))
+    errors, health = (PipelineError("no mail for ann"),), PartHealth(Health.BLOCKED, 0, "it hangs")
+    service = PipelineNode(NodeKind.SERVICE, "services.payroll", errors=errors, health=health)
+    site.add_user("guest")
+    site.add_user("watcher")
+    acls.create_acls(site.root, acl_text.parse("allow User:watcher describe on cluster"))
+    with console(site) as web:
+        for user, visible in (("root", 2), ("watcher", 1), ("guest", 0), ("azure/admin", 0)):
+            write_health(PipelineGraph((service,)), str(tmp_path))
+            log_in(web, user)
+            for text in (web.get("/map").text, web.get("/overview").text):
+                assert ("services.payroll" in text, "no mail for ann" in text) == (visible > 0, visible > 1), user
 
 
 def test_a_tenants_user_without_rights_is_still_in_its_tenant(site: Site) -> None:

@@ -1,0 +1,70 @@
+"""Watches the health of a platform's parts for as long as `moldau up` runs."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import time
+
+from moldau.cli.platform.health_export import HealthExporter, pause_s
+from moldau.cli.platform.parts.messages import PartKind
+from moldau.cli.platform.parts.supervised_part import PartState, SupervisedPart
+from moldau.cli.platform.state_dir import STATUS
+from moldau.cli.platform.supervisor import SERVERS, PlatformSupervisor
+from moldau.client.config import split_address
+from moldau.client.pipeline.health_file import write_health
+from moldau.client.pipeline.model import NodeKind, NodeState, PartProgress, PipelineError, PipelineGraph, PipelineNode
+
+_PROBE_S = 5.0
+_NODE_STATES = {PartState.FINISHED: NodeState.STOPPED, PartState.RESTARTING: NodeState.FAILED}
+
+
+async def watch_health(supervisor: PlatformSupervisor, exporter: HealthExporter) -> None:
+    """Sample the platform and publish its health, until cancelled."""
+    while True:
+        began_s = time.monotonic()
+        try:
+            graph = await observe(supervisor)
+            exporter.update(graph)
+            await asyncio.to_thread(write_health, graph, str(supervisor.state.path / STATUS))
+        except Exception as error:  # noqa: BLE001 - a fault of the observer must not stop the platform
+            supervisor.note(f"warning: the health of the parts is not known: {error!r}")
+        await asyncio.sleep(pause_s(supervisor.platform.file.config.health_timeout_ms, time.monotonic() - began_s))
+
+
+async def observe(supervisor: PlatformSupervisor) -> PipelineGraph:
+    """Probe the servers and services, and return a new sample that has a node for each."""
+    probes = (_service_node(part, supervisor.is_cluster_down) for part in supervisor.of_kind(*SERVERS))
+    supervisor.services = await asyncio.gather(*probes)
+    return await supervisor.sample()
+
+
+async def _service_node(part: SupervisedPart, is_cluster_down: bool) -> PipelineNode:
+    spec, group = part.spec, part.spec.values.get("group")
+    state = _NODE_STATES.get(part.state, NodeState.STARTING if part.waits_for else NodeState.RUNNING)
+    if spec.kind is PartKind.CONNECT and part.state is PartState.RUNNING:
+        state = NodeState.RUNNING  # a worker waits for its connectors, which have nodes of their own
+    if state is NodeState.RUNNING and spec.url:
+        # A broker would count a probe as a failed login.
+        is_down = is_cluster_down if spec.kind is PartKind.BROKER else await asyncio.to_thread(_hangs, spec.url)
+        state = NodeState.UNREACHABLE if is_down else state
+    progress = PartProgress(
+        rejections={("it was restarted", ""): part.restarts},
+        unmeasured="" if spec.url or group else "its section has no `listener` or `group` to watch",
+    )
+    errors = (PipelineError(part.error),) if part.error else ()
+    return PipelineNode(NodeKind.SERVICE, spec.name, state, errors=errors, group=group, progress=progress)
+
+
+def _hangs(url: str) -> bool:
+    """Return whether a server is frozen, or no longer listens.
+
+    A working server closes a connection that ends without a request. This test needs neither TLS nor a login.
+    """
+    try:
+        with socket.create_connection(split_address(url), _PROBE_S) as probe:
+            probe.shutdown(socket.SHUT_WR)
+            probe.recv(1)
+    except OSError as error:
+        return isinstance(error, TimeoutError | ConnectionRefusedError)
+    return False

@@ -1,0 +1,61 @@
+"""`moldau monitor`: export the health of parts that do not run under `moldau up`."""
+
+from __future__ import annotations
+
+import time
+from contextlib import closing
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from moldau.cli.common.options import connection_options
+from moldau.cli.common.output import message
+from moldau.cli.services.part_options import part_address, part_option, watch_options
+
+if TYPE_CHECKING:
+    from moldau.client.config import Connection
+
+
+@click.command()
+@click.option("--listen", default="127.0.0.1:9645", show_default=True, metavar="HOST:PORT", help="The listen address.")
+@click.option("--errors", is_flag=True, help="Put each part's last error into the metrics. It may quote a record.")
+@watch_options
+@part_option("subscription", "a subscription")
+@connection_options
+def monitor(connection: Connection, listen: str, errors: bool, **given: Any) -> None:
+    """Watch a cluster's groups and the given parts, and serve their health as /metrics.
+
+    It logs each part that becomes blocked or degraded, or recovers. Sinks and stream programs are found by their
+    groups; their URLs add their errors. The listener has no logins. `moldau up` does the same for its own parts.
+
+    \b
+    Example:
+      moldau monitor -b localhost:9092 --connect http://localhost:8083 --listen 0.0.0.0:9645
+    """
+    from moldau.cli.common.readiness import notify_ready
+    from moldau.cli.platform.health_export import HealthExporter, pause_s
+    from moldau.client.pipeline.model import NodeKind, PipelineError, PipelineNode
+    from moldau.client.pipeline.monitor import PipelineMonitor
+    from moldau.worker.shutdown import ShutdownFlag, shutdown_on_signals
+
+    programs, projections, subscriptions = (
+        [part_address(f"--{kind}", text) for text in given[f"{kind}s"]]
+        for kind in ("program", "projection", "subscription")
+    )
+    timeout_ms = int(given["health_timeout"] * 1000)
+    pipeline = PipelineMonitor(
+        connection, given["connect"], programs, projections, subscriptions, health_timeout_ms=timeout_ms
+    )
+    exporter, stopping = HealthExporter(message, with_errors=errors), ShutdownFlag()
+    problems: tuple[str, ...] = ()
+    with closing(pipeline), shutdown_on_signals(stopping), exporter.serving(listen, "--listen"):
+        notify_ready()
+        while not stopping.is_requested:
+            began_s = time.monotonic()
+            # A monitor that cannot read the cluster or the worker knows no parts, so it reports itself.
+            causes = tuple(map(PipelineError, problems))
+            own = PipelineNode(NodeKind.SERVICE, "monitor", errors=causes, is_waiting=bool(problems))
+            graph = pipeline.sample([own])
+            exporter.update(graph)
+            problems = graph.problems
+            stopping.wait(pause_s(timeout_ms, time.monotonic() - began_s))

@@ -1,0 +1,48 @@
+"""The options with which `moldau console` and `moldau monitor` learn the addresses of the parts that they watch."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import click
+
+from moldau.cli.common.options import NumberRange
+from moldau.client.pipeline.model import HEALTH_TIMEOUT_MS
+
+if TYPE_CHECKING:
+    from moldau.client.pipeline.parts import PartAddress
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+
+def part_option(kind: str, title: str) -> Callable[[F], F]:
+    """Return the repeatable option `--KIND`, whose values the command gets as `KINDs`."""
+    text = f"The HTTP listener of {title}; may be repeated."
+    return click.option(f"--{kind}", f"{kind}s", multiple=True, metavar="[NAME=]URL", help=text)
+
+
+def watch_options(command: F) -> F:
+    """Add --health-timeout, --connect, --program and --projection to a command."""
+    timeout = click.option(
+        "--health-timeout",
+        type=NumberRange(1, 604_800),
+        default=HEALTH_TIMEOUT_MS / 1000,
+        show_default=True,
+        help="The seconds without progress after which a part is blocked.",
+    )
+    connect = click.option("--connect", default="", metavar="URL", help="A Kafka Connect or `moldau connect` REST API.")
+    command = part_option("program", "a stream program")(part_option("projection", "a projection")(command))
+    return timeout(connect(command))
+
+
+def part_address(flag: str, text: str) -> PartAddress:
+    """Parse `[NAME=]URL`, in which a password may contain "=" too. Raise ConfigError if the URL is invalid."""
+    from moldau.client.net.http_client import parse_base_url
+    from moldau.client.pipeline.parts import PartAddress
+
+    name, equals, url = text.partition("=")
+    if not equals or "//" in name:
+        name, url = "", text
+    parse_base_url(url, f"the value of {flag}")
+    return PartAddress(name, url)

@@ -1,0 +1,138 @@
+"""Derives the health of every part from successive samples of its offsets and counters. Pure: the time is an argument.
+
+No rule here looks at the text of an error, so a part is found to be blocked whatever the cause (decision D20).
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field, replace
+from typing import NamedTuple
+
+from moldau.client.pipeline.model import (
+    HEALTH_TIMEOUT_MS,
+    Health,
+    NodeKind,
+    NodeState,
+    PartHealth,
+    PipelineGraph,
+    PipelineNode,
+    WaitingInput,
+)
+
+_IDLE_STATES = {NodeState.EMPTY: "has no members", NodeState.PAUSED: "is paused", NodeState.STOPPED: "is stopped"}
+_DOWN_STATES = (NodeState.FAILED, NodeState.UNREACHABLE)
+
+
+class _Wait(NamedTuple):
+    """An input that has not moved since `since_ms`. It has not yet reached `goal`, which was its end at `goal_ms`."""
+
+    waiting: WaitingInput
+    since_ms: int
+    goal: int
+    goal_ms: int
+
+
+@dataclass(slots=True)
+class _History:
+    """What earlier samples have shown of one part. `rejection` describes the last counter that rose, and when."""
+
+    counters: dict[tuple[str, str], int]
+    seen_ms: int = 0
+    waits: dict[str, _Wait] = field(default_factory=dict)
+    rejection: tuple[str, int] | None = None
+    health: PartHealth | None = None
+
+
+class HealthTracker:
+    """Remembers since when each input has stood still, and when each part last rejected a record."""
+
+    def __init__(self, timeout_ms: int = HEALTH_TIMEOUT_MS) -> None:
+        self._timeout_ms = timeout_ms
+        self._histories: dict[str, _History] = {}
+        self._has_sample = False
+
+    def assess(self, graph: PipelineGraph, now_ms: int) -> PipelineGraph:
+        """Add a sample, and return it with the health of each node that is not a topic."""
+        nodes = tuple(
+            node if node.kind is NodeKind.TOPIC else replace(node, health=self._assess(node, now_ms))
+            for node in graph.nodes
+        )
+        # A group is missing from a few samples while its coordinator moves, and must keep its history.
+        oldest_ms = now_ms - self._timeout_ms
+        self._histories = {name: history for name, history in self._histories.items() if history.seen_ms >= oldest_ms}
+        self._has_sample = True
+        return replace(graph, nodes=nodes)
+
+    def _assess(self, node: PipelineNode, now_ms: int) -> PartHealth:
+        counters = node.progress.rejections
+        # The counts of the very first sample may be days old. Those of a part that appears later are new.
+        history = self._histories.setdefault(node.id, _History({} if self._has_sample else dict(counters)))
+        for counter, count in counters.items():
+            if count > history.counters.get(counter, 0):
+                history.rejection = counter[0], now_ms
+        history.counters.update(counters)
+        history.waits = self._advance(history.waits, _waiting_inputs(node), now_ms)
+        health = self._judge(node, history, now_ms)
+        if history.health is not None and history.health.state is health.state:
+            health = replace(health, since_ms=history.health.since_ms)
+        history.health, history.seen_ms = health, now_ms
+        return health
+
+    def _advance(self, before: dict[str, _Wait], inputs: list[WaitingInput], now_ms: int) -> dict[str, _Wait]:
+        """Return the waits after this sample. The clock of an input restarts when it moves."""
+        waits, busy_readers = {}, set()
+        for waiting in inputs:
+            wait = before.get(waiting.name) or _Wait(waiting, now_ms, waiting.end, now_ms)
+            if (waiting.offset, waiting.work) != (wait.waiting.offset, wait.waiting.work):
+                if waiting.offset >= wait.goal:
+                    wait = wait._replace(goal=waiting.end, goal_ms=now_ms)
+                elif now_ms - wait.goal_ms >= self._timeout_ms / 2:
+                    busy_readers.add(waiting.reader)
+                wait = wait._replace(since_ms=now_ms)
+            waits[waiting.name] = wait._replace(waiting=waiting)
+        # A consumer works off a backlog one partition after the other. Its other partitions only wait for their turn.
+        return {
+            name: wait._replace(since_ms=now_ms) if wait.waiting.reader in busy_readers else wait
+            for name, wait in waits.items()
+        }
+
+    def _judge(self, node: PipelineNode, history: _History, now_ms: int) -> PartHealth:
+        progress = node.progress
+        if node.state in _IDLE_STATES:
+            backlog = f", with a lag of {node.lag}" if node.lag else ""
+            return PartHealth(Health.IDLE, now_ms, f"it {_IDLE_STATES[node.state]}{backlog}")
+        limit_ms = self._timeout_ms + (0 if node.is_waiting or node.state in _DOWN_STATES else progress.hold_ms)
+        if overdue := [wait for wait in history.waits.values() if now_ms - wait.since_ms >= limit_ms]:
+            oldest = min(overdue, key=lambda wait: wait.since_ms)
+            return PartHealth(Health.BLOCKED, oldest.since_ms, oldest.waiting.description)
+        if reason := self._degradation(node, history, now_ms):
+            return PartHealth(Health.DEGRADED, now_ms, reason)
+        if progress.missing_topics:
+            return PartHealth(Health.IDLE, now_ms, f"its topic {progress.missing_topics[0]} does not exist")
+        if node.state in (NodeState.STARTING, NodeState.UNREACHABLE):
+            return PartHealth(Health.UNKNOWN, now_ms, f"it is {node.state}")
+        return PartHealth(Health.UNKNOWN if progress.unmeasured else Health.OK, now_ms, progress.unmeasured)
+
+    def _degradation(self, node: PipelineNode, history: _History, now_ms: int) -> str:
+        """Return why the part is degraded, or an empty string."""
+        recent_ms = now_ms - self._timeout_ms
+        if node.state is NodeState.FAILED:
+            return "it has failed"
+        if node.progress.set_aside:
+            return node.progress.set_aside
+        if history.rejection is not None and history.rejection[1] > recent_ms:
+            return history.rejection[0]
+        if node.is_waiting or any(error.time_ms is not None and error.time_ms > recent_ms for error in node.errors):
+            return "it reports errors"
+        return ""
+
+
+def _waiting_inputs(node: PipelineNode) -> list[WaitingInput]:
+    """Return the inputs that have to move. A part that cannot tell whether input waits counts as having some."""
+    if node.state in _IDLE_STATES:
+        return []
+    inputs = list(node.progress.inputs)
+    if node.state in _DOWN_STATES or (node.state is NodeState.STARTING and node.lag is None):
+        reason = "it does not respond" if node.state is NodeState.UNREACHABLE else "it does not run"
+        inputs.append(WaitingInput("process", reason, reader="process"))
+    return inputs

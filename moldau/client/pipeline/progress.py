@@ -1,0 +1,64 @@
+"""Extracts from a group's offsets and from a connector's report what `health` needs to know. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from moldau.client.consumer.record_counts import RecordCount
+from moldau.client.groups.group_admin import SHARE
+from moldau.client.model import GroupDescription, PartitionKey
+from moldau.client.pipeline.model import PartProgress, WaitingInput
+from moldau.client.pipeline.reports import ConnectorActivity
+
+REJECTS = "it rejects records"
+
+
+def waiting_partitions(
+    unread: Mapping[PartitionKey, RecordCount | None],
+    offsets: Mapping[PartitionKey, int],
+    ends: Mapping[PartitionKey, int],
+    group: GroupDescription | None,
+    work: int,
+) -> Iterator[WaitingInput]:
+    """Yield the partitions that have unread records, or no leader that could tell. `work`: see `WaitingInput`."""
+    owners = {} if group is None or group.kind == SHARE else group.owners_of(unread)
+    share_counts = {} if group is None else group.share_counts
+    for key, count in unread.items():
+        # One offset that could not be read may be a transaction marker, which no consumer commits.
+        if count is not None and count.records <= (0 if count.is_exact else 1):
+            continue
+        name, offset = f"{key[0]}-{key[1]}", offsets.get(key, 0)
+        description = f"{name} is unavailable" if count is None else f"it does not get past offset {offset} of {name}"
+        # One slow record holds back a share group's start offset, while its members finish the others.
+        finished = share_counts[key].accepted + share_counts[key].rejected if key in share_counts else 0
+        reader = owners[key].id if key in owners else ""
+        yield WaitingInput(name, description, offset, ends.get(key, 0), work + finished, reader)
+
+
+def share_rejections(group: GroupDescription) -> dict[tuple[str, str], int]:
+    """Return a share group's counters, the most serious last. Each partition's counters restart with its leader."""
+    reasons = {"redelivered": "its records are redelivered", "expired": "its locks expire", "rejected": REJECTS}
+    return {
+        (reason, str(key)): getattr(counts, counter)
+        for counter, reason in reasons.items()
+        for key, counts in group.share_counts.items()
+    }
+
+
+def connector_progress(activity: ConnectorActivity) -> PartProgress:
+    """Return what a connector's tasks report. A source has no lag, so only its tasks know whether input waits."""
+    inputs = [
+        WaitingInput(f"task {number}", f"task {number} makes no progress", work=task.stalled_since_ms)
+        for number, task in enumerate(activity.tasks)
+        if task.stalled_since_ms is not None
+    ]
+    unreadable = "some of its input cannot be read" if any(task.has_unreadable for task in activity.tasks) else ""
+    if unreadable:
+        inputs.append(WaitingInput("unreadable", unreadable, work=activity.records))
+    hold_ms = max((task.hold_ms for task in activity.tasks), default=0)
+    return PartProgress(tuple(inputs), {(REJECTS, ""): activity.skipped}, unreadable, hold_ms=hold_ms)
+
+
+def parked_events(count: int) -> str:
+    """Describe a part's parked events. Return an empty string if there are none."""
+    return f"{count} {'event is' if count == 1 else 'events are'} parked" if count else ""

@@ -1,0 +1,152 @@
+"""Health from successive samples: what is blocked, degraded or idle, and what only looks so."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from moldau.client.admin.metadata import ClusterState
+from moldau.client.connect_rest import ConnectorStatus, TaskStatus
+from moldau.client.groups.in_flight import InFlight
+from moldau.client.model import (
+    BrokerNode,
+    GroupDescription,
+    MemberDescription,
+    PartitionInfo,
+    ShareCounts,
+    TopicDescription,
+)
+from moldau.client.pipeline.builder import PipelineSample, build_graph
+from moldau.client.pipeline.health import HealthTracker
+from moldau.client.pipeline.model import NodeKind, NodeState, PipelineNode
+from moldau.client.pipeline.parts import ConnectStatus, PartStatus
+from moldau.client.pipeline.read_lag import LogExtents
+from moldau.client.pipeline.reports import (
+    ConnectorActivity,
+    ProgramReport,
+    ProjectionReport,
+    RestoreProgress,
+    TaskProgress,
+    TopologyStep,
+)
+
+TIMEOUT_S = 10
+A, B = ("a", 0), ("b", 0)
+TOPICS = tuple(TopicDescription(name, name, False, (PartitionInfo(0, 1, (1,), (1,)),)) for name in "ab")
+CLUSTER = ClusterState("", 1, (BrokerNode(1, "here", 1, None),), TOPICS)
+
+
+def group(offsets, members=((A, B),), name="g", kind="classic", **more):
+    described = tuple(MemberDescription(f"m{n}", "c", "", None, keys) for n, keys in enumerate(members))
+    return GroupDescription(name, "stable" if members else "empty", kind, 1, "range", described, offsets, **more)
+
+
+def sample(*groups, a=1000, b=1000, **parts):
+    ends = {key: end for key, end in ((A, a), (B, b)) if end is not None}
+    return PipelineSample(CLUSTER, {one.name: one for one in groups}, LogExtents(ends=ends, is_read=True), **parts)
+
+
+def connector(kind, task, *groups, state="RUNNING", trace="", **counts):
+    config = {"topics": "a"} if kind == "sink" else {}
+    tasks = (TaskStatus(0, state, "", trace),)
+    status = ConnectorStatus(name="c", kind=kind, state=state, worker="", trace="", tasks=tasks, config=config)
+    return sample(*groups, connect=ConnectStatus((status,), {"c": ConnectorActivity(tasks=[task], **counts)}, True))
+
+
+def queue(**counts):
+    return sample(group({A: 5}, kind="share", share_lag={A: 9}, share_counts={A: ShareCounts(**counts)}))
+
+
+def program(problem="", **fields):
+    report = ProgramReport("g", NodeState.RUNNING, [TopologyStep("source")], inputs=["a"], **fields)
+    return [PartStatus("job", "", report, problem)]
+
+
+def projection(position, **fields):
+    state = NodeState.RUNNING if position else NodeState.STARTING
+    return sample(projections=[PartStatus("view", "", ProjectionReport("view", state, "a", [], position, **fields))])
+
+
+def changes(sample_at):
+    """Sample the only part each second, and return the seconds at which its health changes, and its last health."""
+    tracker, seen, last = HealthTracker(TIMEOUT_S * 1000), {}, None
+    for second in range(4 * TIMEOUT_S):
+        for node in tracker.assess(build_graph(sample_at(second)), second * 1000).nodes:
+            if node.health and (last is None or node.health.state != last.state):
+                seen[second] = node.health.state
+            last = node.health or last
+    return seen, last
+
+
+OK, BLOCKED = {0: "ok"}, {0: "ok", TIMEOUT_S: "blocked"}
+SINK_GROUP = group({A: 5}, name="connect-c")
+SERVICE = PipelineNode(NodeKind.SERVICE, "services.mail", group="g")
+CASES = {
+    "a group stands still": (lambda t: sample(group({A: 5})), BLOCKED),
+    "it has no input": (lambda t: sample(group({A: 1000})), OK),
+    "one unread offset may be a marker": (lambda t: sample(group({A: 999})), OK),
+    "it is slow": (lambda t: sample(group({A: t // 9})), OK),
+    "it recovers": (lambda t: sample(group({A: max(t, 20)})), BLOCKED | {21: "ok"}),
+    "input arrives after a pause": (lambda t: sample(group({A: 5}), a=5 if t < 20 else 9), OK | {30: "blocked"}),
+    "one partition is stuck": (lambda t: sample(group({A: 5, B: 10 * t}), b=10 * t + 25), BLOCKED),
+    "a partition waits for its turn": (lambda t: sample(group({A: 5, B: t})), OK),
+    "another member has the backlog": (lambda t: sample(group({A: 5, B: t}, [(A,), (B,)])), BLOCKED),
+    "it no longer reads a topic": (lambda t: sample(group({A: 5, B: 1000}, [(B,)])), OK),
+    "it rebalances for ever": (lambda t: sample(replace(group({A: 5}, [()]), state="preparingrebalance")), BLOCKED),
+    "its partition has no leader": (lambda t: sample(group({A: 5}), a=None), BLOCKED),
+    "its coordinator moves": (lambda t: sample() if t == 5 else sample(group({A: 5})), BLOCKED),
+    "it has no members": (lambda t: sample(group({A: 5}, [])), {0: "idle"}),
+    "it has never committed": (lambda t: sample(group({})), {0: "unknown"}),
+    "a service has never committed": (lambda t: sample(group({}), services=[SERVICE]), BLOCKED),
+    "a service has left its group": (lambda t: sample(group({A: 1000}, []), services=[SERVICE]), BLOCKED),
+    "a queue has one slow job": (lambda t: queue(accepted=t), OK),
+    "a queue finishes nothing": (lambda t: queue(redelivered=t), BLOCKED | {1: "degraded"}),
+    "a queue rejects once": (lambda t: queue(accepted=t, rejected=7 + (t >= 3)), OK | {3: "degraded", 13: "ok"}),
+    "its jobs wait for a retry": (
+        lambda t: replace(queue(), in_flight={"g": InFlight({}, {}, {}, {A: 9})}),
+        {0: "degraded"},
+    ),
+    "its counters restart": (lambda t: queue(accepted=t, rejected=7 * (t < 3)), OK),
+    "a new queue has rejected": (lambda t: queue(accepted=t, rejected=7) if t else sample(), {1: "degraded", 11: "ok"}),
+    "a sink has never committed": (lambda t: connector("sink", TaskProgress()), BLOCKED),
+    "a sink is paused": (lambda t: connector("sink", TaskProgress(), SINK_GROUP, state="PAUSED"), {0: "idle"}),
+    "a sink fills a file": (
+        lambda t: connector("sink", TaskProgress(hold_ms=20_000), SINK_GROUP),
+        OK | {30: "blocked"},
+    ),
+    "its target is down": (
+        lambda t: connector("sink", TaskProgress(hold_ms=20_000), SINK_GROUP, trace="waiting for the target"),
+        {0: "degraded", 10: "blocked"},
+    ),
+    "a source has no input": (lambda t: connector("source", TaskProgress()), OK),
+    "a source hangs": (lambda t: connector("source", TaskProgress(7)), BLOCKED),
+    "a source polls slowly": (lambda t: connector("source", TaskProgress(t // 8)), OK),
+    "a source skips records": (lambda t: connector("source", TaskProgress(), skipped=t), OK | {1: "degraded"}),
+    "one file is unreadable": (lambda t: connector("source", TaskProgress(None, True), records=t), {0: "degraded"}),
+    "the only file is": (lambda t: connector("source", TaskProgress(None, True)), {0: "degraded", 10: "blocked"}),
+    "a program has left its group": (lambda t: sample(group({A: 5}, []), programs=program()), BLOCKED),
+    "a program restores": (lambda t: sample(group({A: 5}), programs=program(restore=RestoreProgress(t, 99))), OK),
+    "it drops by design": (lambda t: sample(group({A: t}), programs=program(dropped={"unmatched": t})), OK),
+    "it drops late records": (
+        lambda t: sample(group({A: t}), programs=program(dropped={"late": t})),
+        OK | {1: "degraded"},
+    ),
+    "it is frozen": (lambda t: sample(group({A: 1000}), programs=program("timeout")), {0: "unknown", 10: "blocked"}),
+    "ACLs hide its group": (lambda t: sample(programs=program(), shows_missing=False), {0: "unknown"}),
+    "a projection's second store waits": (lambda t: projection([1000, 5], other_topics=["b"]), BLOCKED),
+    "it has a parked event": (lambda t: projection([1000], parked=1), {0: "degraded"}),
+    "it cannot read its checkpoint": (lambda t: projection([]), {0: "unknown", 10: "blocked"}),
+}
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_health_follows_from_offsets_and_counters(case):
+    sample_at, expected = CASES[case]
+    assert changes(sample_at)[0] == expected
+
+
+def test_a_part_is_blocked_since_its_last_progress_and_names_the_record():
+    _, health = changes(lambda t: sample(group({A: min(t, 7)})))
+    assert health.since == "1970-01-01T00:00:07Z"
+    assert "offset 7 of a-0" in health.reason
