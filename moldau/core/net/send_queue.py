@@ -58,7 +58,11 @@ Chunk = bytes | SendableSlice
 
 
 class SendQueue:
-    """Sends chunks in order. Calls `on_drained` when the queue has emptied and `on_broken` when the peer is gone."""
+    """Sends chunks in order. Calls `on_drained` when the queue has emptied and `on_broken` when sending has failed.
+
+    If the peer has closed the connection, the queue discards its chunks and counts as drained. The socket may still
+    hold requests that need no response, so the connection must last until its reader reaches the end.
+    """
 
     __slots__ = (
         "_budget",
@@ -111,8 +115,8 @@ class SendQueue:
                 sent = os.write(self._descriptor, data)
             except BlockingIOError:
                 sent = 0
-            except OSError:
-                self._fail()
+            except OSError as error:
+                self._fail(error)
                 return
             if sent == len(data):
                 return
@@ -163,8 +167,8 @@ class SendQueue:
         except BlockingIOError:
             self._watch()
             return
-        except OSError:
-            self._fail()
+        except OSError as error:
+            self._fail(error)
             return
         self._unwatch()
         self._on_drained()
@@ -220,10 +224,11 @@ class SendQueue:
             self._loop.remove_writer(self._watchable_socket().fileno())
             self._waits_for = ""
 
-    def _fail(self) -> None:
-        on_broken = self._on_broken  # closing drops it
+    def _fail(self, error: Exception | None = None) -> None:
+        is_peer_gone = isinstance(error, BrokenPipeError | ConnectionResetError)
+        notify = self._on_drained if is_peer_gone else self._on_broken  # closing drops them
         self.close()
-        on_broken()
+        notify()
 
     def _read_cold(self, chunk: SendableSlice, position: int) -> None:
         """Load an uncached range on the cold-read pool, holding a reference to the slice meanwhile."""

@@ -73,8 +73,8 @@ class TlsSendQueue(SendQueue):
         try:
             self._encryptor.encrypt(data)
             gone = self._encryptor.flush()
-        except (OSError, ValueError):
-            self._fail()
+        except (OSError, ValueError) as error:
+            self._fail(error)
             return
         if not gone:
             self._count([data])
@@ -120,8 +120,8 @@ class TlsSendQueue(SendQueue):
                 if left <= 0 and self.waiting:
                     self._watch()
                     return
-        except (OSError, ValueError):
-            self._fail()
+        except (OSError, ValueError) as error:
+            self._fail(error)
             return
         self._unwatch()
         self._on_drained()

@@ -158,12 +158,12 @@ def test_a_lost_connection_lets_go_of_what_waits(content: tuple[int, bytes]) -> 
     run(body)
 
 
-def test_a_peer_that_is_gone_is_reported_once(content: tuple[int, bytes]) -> None:
+def test_a_peer_that_is_gone_drains_the_queue_once(content: tuple[int, bytes]) -> None:
     async def body(ends: Ends) -> None:
         ends.far.close()
         ends.outbox.write(b"a")
         ends.outbox.write(b"b")
-        assert ends.events == ["broken"]
+        assert ends.events == ["drained"]
 
     run(body)
 

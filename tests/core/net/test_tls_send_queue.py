@@ -173,7 +173,7 @@ def test_a_slice_that_must_be_proven_waits_for_the_disk(content: tuple[int, byte
     run(body)
 
 
-def test_a_closed_peer_breaks_the_queue_and_releases_its_slice(content: tuple[int, bytes]) -> None:
+def test_a_closed_peer_drains_the_queue_and_releases_its_slice(content: tuple[int, bytes]) -> None:
     handle, _ = content
 
     async def body(ends: Ends) -> None:
@@ -181,7 +181,7 @@ def test_a_closed_peer_breaks_the_queue_and_releases_its_slice(content: tuple[in
         piece = Piece(handle, 0, 1 << 20)
         ends.outbox.write_chunks([piece])
         await async_wait_until(lambda: ends.events)
-        assert ends.events == ["broken"]
+        assert ends.events == ["drained"]
         assert piece.released == 1
 
     run(body)
