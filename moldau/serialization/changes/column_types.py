@@ -5,9 +5,9 @@ The functions raise AttributeError, LookupError, TypeError and ValueError for a 
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from functools import lru_cache
+from functools import cache, lru_cache
 from typing import Any
 
 from moldau.serialization.schemas.avro.types import AvroArray, AvroMap, AvroRecord, AvroType, AvroUnion
@@ -95,9 +95,19 @@ def from_types_header(packed: Any) -> ColumnType:
 
 
 def from_avro(schema: AvroType, depth: int = _DEPTH) -> ColumnType:
+    """Read an Avro schema. The uses of a named type share one result, because they multiply at each level."""
+
+    @cache
+    def convert(part: AvroType, depth: int) -> ColumnType:
+        return _from_avro(part, depth, convert)
+
+    return convert(schema, depth)
+
+
+def _from_avro(schema: AvroType, depth: int, convert: Callable[[AvroType, int], ColumnType]) -> ColumnType:
     if isinstance(schema, AvroUnion):
         branches = [branch for branch in schema.branches if branch.kind != "null"]
-        return from_avro(branches[0], depth) if len(branches) == 1 else UNKNOWN_TYPE
+        return convert(branches[0], depth) if len(branches) == 1 else UNKNOWN_TYPE
     properties = schema.properties
     logical = _AVRO_NAMES.get((schema.logical or "").removeprefix("local-"))
     columns = schema.fields if depth and isinstance(schema, AvroRecord) else ()
@@ -105,8 +115,8 @@ def from_avro(schema: AvroType, depth: int = _DEPTH) -> ColumnType:
     return ColumnType(
         logical or _semantic(properties.get("connect.name", schema.label)) or schema.kind,
         properties.get("scale", 0) if logical else _scale(properties.get("connect.parameters")),
-        {column.name: from_avro(column.type, depth - 1) for column in columns},
-        from_avro(items, depth - 1) if depth and items is not None else None,
+        {column.name: convert(column.type, depth - 1) for column in columns},
+        convert(items, depth - 1) if depth and items is not None else None,
         _is_local(properties.get("connect.name")),
     )
 

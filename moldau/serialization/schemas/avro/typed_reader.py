@@ -1,7 +1,9 @@
 """Reads Avro's binary encoding as Python values, resolving the writer's schema to the reader's.
 
 A pair of schemas is compiled to Python source with one function per record, array and map, which is several times as
-fast as a call per value. Text from a schema enters that source only through `repr` or as a named constant.
+fast as a call per value. Text from a schema enters that source only through `repr` or as a named constant. Python's
+compiler needs up to 250 KB for one field. So each function is compiled alone, and only a schema's first records have
+their fields inline. The others call a function for each field, which fields of the same type share.
 
 Resolution follows the specification, and like Java it compares the names of types only to choose a union's branch.
 A part that cannot be resolved is an error only for the records that contain it. A logical type is converted with the
@@ -11,7 +13,7 @@ writer's unit or scale, so a change from milliseconds to microseconds keeps the 
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, Final, NoReturn
 
 from moldau.serialization.schemas import limits
@@ -32,10 +34,12 @@ from moldau.serialization.schemas.errors import SchemaError, excerpt
 from moldau.serialization.schemas.values import ReadOptions, TypedReader, UnionValue
 
 _INLINE_BRANCHES_MAX: Final = 4
+_INLINE_FIELDS_MAX: Final = 500  # of all records together
 _OTHER_SCHEMA: Final = "it is damaged, or was written with another schema"
 
 # In the generated source, `d` is the data, `p` the position, and `s` a list with the number of empty items left.
 Lines = list[str]
+_Reader = Callable[[bytes, int, list[int]], tuple[Any, int]]
 
 
 def compile_reader(writer: AvroType, reader: AvroType, options: ReadOptions) -> TypedReader:
@@ -111,10 +115,14 @@ def _sized(target: str, suffix: str) -> Lines:
 class _ReaderCompiler:
     def __init__(self, options: ReadOptions) -> None:
         self._options = options
-        self._source: Lines = []
+        self._inline_fields_left = _INLINE_FIELDS_MAX
+        self._compiled: dict[str, _Reader] = {}
+        self._symbols: dict[tuple[int, int], str] = {}
+        self._empty_records: dict[int, bool] = {}
         self._functions: dict[tuple[int, int, bool], str] = {}
         self._names: dict[str, Any] = {
             "fail": _fail,
+            "excerpt": excerpt,
             "damaged": _damaged,
             "unconvertible": _unconvertible,
             "block": _block,
@@ -123,10 +131,17 @@ class _ReaderCompiler:
             "read_double": struct.Struct("<d").unpack_from,
         }
 
-    def build(self, writer: AvroType, reader: AvroType) -> Callable[[bytes, int, list[int]], tuple[Any, int]]:
+    def build(self, writer: AvroType, reader: AvroType) -> _Reader:
         name = self._function(writer, reader, "the value", raw=not self._options.logical_types)
-        exec(compile("\n".join(self._source), "<avro reader>", "exec"), self._names)
         return self._names[name]  # type: ignore[no-any-return]
+
+    def _compile(self, body: Lines) -> _Reader:
+        """Return a function that runs `body`, which reads a value into `v`."""
+        source = "\n".join(["def read(d, p, s):", *_indented(body), " return v, p"])
+        if source not in self._compiled:
+            exec(compile(source, "<avro reader>", "exec"), self._names)
+            self._compiled[source] = self._names["read"]
+        return self._compiled[source]
 
     def _constant(self, value: Any) -> str:
         name = f"c{len(self._names)}"
@@ -146,13 +161,13 @@ class _ReaderCompiler:
                 body = self._record(writer, reader, raw)
             case AvroArray(), AvroArray():
                 item = [*self._value(writer.items, reader.items, "x", where, raw), "v.append(x)"]
-                body = _blocks("[]", item, "s" if _is_empty(writer.items, {}) else "None")
+                body = _blocks("[]", item, "s" if _is_empty(writer.items, self._empty_records) else "None")
             case AvroMap(), AvroMap():
                 item = [*_sized("y", ".decode()"), *self._value(writer.values, reader.values, "x", where, raw)]
                 body = _blocks("{}", [*item, "v[y] = x"], "None")
             case _:
                 body = self._value(writer, reader, "v", where, raw)
-        self._source += [f"def {name}(d, p, s):", *_indented(body), " return v, p"]
+        self._names[name] = self._compile(body)
         return name
 
     def _value(self, writer: AvroType, reader: AvroType, target: str, where: str, raw: bool) -> Lines:
@@ -164,8 +179,8 @@ class _ReaderCompiler:
             if branch is None:
                 return _mismatch(writer, reader, target, where)
             lines = self._value(writer, branch, target, where, raw)
-            others = [each for each in reader.branches if each.kind != "null"]
-            if self._options.tag_unions and len(others) > 1 and branch.kind != "null":
+            has_others = any(other is not branch and other.kind != "null" for other in reader.branches)
+            if self._options.tag_unions and has_others and branch.kind != "null":
                 lines.append(f"{target} = UnionValue({branch.label!r}, {target})")
             return lines
         if not _is_readable(writer, reader):
@@ -188,13 +203,11 @@ class _ReaderCompiler:
     def _union(self, writer: AvroUnion, reader: AvroType, target: str, where: str, raw: bool) -> Lines:
         lines = _varint("n")
         if len(writer.branches) > _INLINE_BRANCHES_MAX:
-            table = self._constant(None)
-            functions = [self._function(branch, reader, where, raw=raw) for branch in writer.branches]
-            self._source.append(f"{table} = ({', '.join(f'lambda *a: {each}(*a)' for each in functions)})")
+            functions = [self._compile(self._value(branch, reader, "v", where, raw)) for branch in writer.branches]
             return [
                 *lines,
                 f"if not 0 <= n < {len(functions)}: damaged('union branch')",
-                f"{target}, p = {table}[n](d, p, s)",
+                f"{target}, p = {self._constant(functions)}[n](d, p, s)",
             ]
         lines.append(f"if not 0 <= n < {len(writer.branches)}: damaged('union branch')")
         for index, branch in enumerate(writer.branches):
@@ -202,19 +215,37 @@ class _ReaderCompiler:
         return lines
 
     def _enum(self, writer: AvroEnum, reader: AvroEnum, target: str, where: str) -> Lines:
-        known = set(reader.symbols)
-        symbols = [symbol if symbol in known else reader.default for symbol in writer.symbols]
+        if (key := (id(writer), id(reader))) not in self._symbols:
+            known = set(reader.symbols)
+            self._symbols[key] = self._constant([name if name in known else reader.default for name in writer.symbols])
         lines = [
             *_varint("n"),
-            f"if not 0 <= n < {len(symbols)}: damaged('enum symbol')",
-            f"{target} = {self._constant(symbols)}[n]",
+            f"if not 0 <= n < {len(writer.symbols)}: damaged('enum symbol')",
+            f"{target} = {self._symbols[key]}[n]",
         ]
-        if None in symbols:
-            problems = [f"{where}: the reader's enum has no symbol {excerpt(each)}" for each in writer.symbols]
-            lines.append(f"if {target} is None: fail({self._constant(problems)}[n])")
+        if writer is not reader:
+            problem = f"{where}: the reader's enum has no symbol "
+            lines.append(f"if {target} is None: fail({problem!r} + excerpt({self._constant(writer.symbols)}[n]))")
         return lines
 
     def _record(self, writer: AvroRecord, reader: AvroRecord, raw: bool) -> Lines:
+        names = [field.name for field in reader.fields]
+        if (count := max(len(writer.fields), len(names))) <= self._inline_fields_left:
+            self._inline_fields_left -= count
+            lines = [line for _, body in self._fields(writer, reader, "v{}", raw) for line in body]
+            return [*lines, f"v = {{{', '.join(f'{name!r}: v{index}' for index, name in enumerate(names))}}}"]
+        readers = [(index, self._compile(body)) for index, body in self._fields(writer, reader, "v", raw)]
+        return [
+            f"x = [None] * {len(names) + 1}",
+            f"for i, f in {self._constant(readers)}: x[i], p = f(d, p, s)",
+            f"v = dict(zip({self._constant(names)}, x))",
+        ]
+
+    def _fields(self, writer: AvroRecord, reader: AvroRecord, target: str, raw: bool) -> Iterator[tuple[int, Lines]]:
+        """Yield each field's index in the reader, and the statements that read it into `target.format(index)`.
+
+        A field that the reader lacks gets the index after the last.
+        """
         written = {field.name for field in writer.fields}
         own = {field.name: (index, field) for index, field in enumerate(reader.fields)}
         targets = {name: own[name] for name in own if name in written}
@@ -222,18 +253,17 @@ class _ReaderCompiler:
             alias = next((name for name in field.aliases if name in written and name not in targets), None)
             if field.name not in written and alias is not None:
                 targets[alias] = index, field
-        lines: Lines = []
         for source in writer.fields:
             if source.name in targets:
                 index, field = targets[source.name]
-                lines += self._value(source.type, field.type, f"v{index}", _place(reader, field), raw)
+                yield index, self._value(source.type, field.type, target.format(index), _place(reader, field), raw)
             else:
-                lines += self._value(source.type, source.type, "x", _place(writer, source), True)
-        found = {index for index, _ in targets.values()}
+                index = len(reader.fields)
+                yield index, self._value(source.type, source.type, target.format(index), _place(writer, source), True)
+        filled = {index for index, _ in targets.values()}
         for index, field in own.values():
-            if index not in found:
-                lines += self._default(field, f"v{index}", _place(reader, field), raw)
-        return [*lines, f"v = {{{', '.join(f'{field.name!r}: v{index}' for index, field in own.values())}}}"]
+            if index not in filled:
+                yield index, self._default(field, target.format(index), _place(reader, field), raw)
 
     def _default(self, field: AvroField, target: str, where: str, raw: bool) -> Lines:
         """The default is decoded for each record, so that records do not share a list or dict."""

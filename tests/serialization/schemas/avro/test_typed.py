@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+import tracemalloc
 from datetime import UTC, date, datetime, time
 from decimal import Decimal
 from random import Random
@@ -16,6 +17,7 @@ from moldau.serialization.schemas import parse
 from moldau.serialization.schemas.avro import AvroSchema
 from moldau.serialization.schemas.errors import SchemaError
 from moldau.serialization.schemas.values import ReadOptions, UnionValue
+from moldau.serialization.structs.readers import struct_reader
 from tests.support.registry.avro_schemas import Endless, SchemaMaker, ValueMaker, changed
 
 MOMENT = datetime(2024, 1, 31, 12, 0, 0, 5000, UTC)
@@ -175,3 +177,37 @@ def test_random_schemas_agree_with_fastavro_and_with_the_compatibility_check() -
             resolved += 1
     assert compared > 100
     assert resolved > 30
+
+
+def repeated(name: str, count: int, first: Any, others: Any) -> dict[str, Any]:
+    return record(name, **{f"f{index}": others if index else first for index in range(count)})
+
+
+UNION = ["int", "long", "string", "bytes"]
+LARGE_SCHEMAS = {
+    "wide": repeated("R", 600, UNION, UNION),
+    "many": record("R", **{f"f{index}": repeated(f"R{index}", 10, UNION, UNION) for index in range(30)}),
+    "enum": repeated("R", 600, enum(*(f"s{index}" for index in range(3000))), "E"),
+    "reused": repeated("A", 18, repeated("B", 18, repeated("C", 18, repeated("D", 18, "int", "int"), "D"), "C"), "B"),
+}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", LARGE_SCHEMAS)
+def test_the_reader_of_a_large_schema_needs_little_memory(name: str) -> None:
+    schema = parse("AVRO", json.dumps(LARGE_SCHEMAS[name]))
+    tracemalloc.start()
+    try:
+        struct_reader(schema, dict)
+        assert tracemalloc.get_traced_memory()[1] < 8 << 20
+    finally:
+        tracemalloc.stop()
+
+
+def test_a_wide_record_is_resolved_like_a_narrow_one() -> None:
+    numbers = {f"f{index}": index for index in range(600)}
+    fields = dict.fromkeys(numbers, "int")
+    writer = record("R", gone="string", **fields, old=MILLIS)
+    reader = record("R", new=(MICROS, {"aliases": ["old"]}), added=("int", {"default": 7}), **fields)
+    value = read(writer, write(writer, {"gone": "x", **numbers, "old": MOMENT}), reader)
+    assert list(value.items()) == [("new", MOMENT), ("added", 7), *numbers.items()]
