@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from moldau.core.base.decoding import described
 from moldau.core.protocol.partitioner import partition_of
 from moldau.serialization.changes.column_types import UNKNOWN_TYPE
 from moldau.serialization.schema_cache import wait_for_registry
@@ -351,7 +352,7 @@ class TestDriver:
                     f"cannot write a dict to {topic} as {form}, because it has no schema: send the row as an "
                     "instance of its class, or None to delete it"
                 )
-            value = msgspec.convert(value, StructMirror(declared.type, is_read=True).struct)
+            value = msgspec.convert(value, described(StructMirror(declared.type, is_read=True).struct))
         key = topic, type(value)
         if key not in self._encoders:
             self._encoders[key] = wait_for_registry(lambda: self._formats.new_encoder(topic, form, value_type(key[1])))

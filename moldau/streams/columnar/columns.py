@@ -13,6 +13,7 @@ from uuid import UUID
 import msgspec
 import polars as pl
 
+from moldau.core.base.decoding import described
 from moldau.serialization.schemas.values import EPOCH
 from moldau.streams.dsl.values.expression_types import EXACT_FLOAT_MAX
 from moldau.streams.dsl.values.field_types import DECIMAL_DIGITS, PRESENCE, WIDE_INTEGER_HINT, FieldType
@@ -85,7 +86,7 @@ def to_column(
 
 def _validated(field: str, kind: FieldType, values: Sequence[Any]) -> list[Any]:
     try:
-        found: list[Any] = msgspec.convert(values, list[kind.python | None])  # type: ignore[name-defined]
+        found: list[Any] = msgspec.convert(values, described(list[kind.python | None]))  # type: ignore[name-defined]
     except msgspec.ValidationError as error:
         reason = str(error).partition(" - at ")[0]
         raise TypeError(f"{field} is read as {kind.value} ({reason}); col(NAME, TYPE) sets another type") from None

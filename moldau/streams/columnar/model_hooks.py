@@ -12,6 +12,7 @@ from typing import Any
 
 import msgspec
 
+from moldau.core.base.decoding import described
 from moldau.streams.dsl.values.value_classes import is_model, restored_model
 
 
@@ -52,7 +53,7 @@ def write_internal(value: Any) -> Any:
 def _field(annotation: Any, value: Any) -> Any:
     is_strict = value not in ("NaN", "Infinity", "-Infinity")
     try:
-        return msgspec.convert(value, annotation, strict=is_strict, dec_hook=read_internal)
+        return msgspec.convert(value, described(annotation), strict=is_strict, dec_hook=read_internal)
     except (TypeError, msgspec.ValidationError):  # a type that only pydantic knows, such as a union of models
         return _adapter(annotation).validate_json(msgspec.json.encode(value), by_name=True)
 

@@ -43,7 +43,8 @@ class StructMirror:
     def writer(self, write: Callable[[Any], bytes]) -> Callable[[Any], bytes]:
         if self.struct is self._kind:
             return write
-        return lambda value: write(msgspec.convert(_to_builtins(value), self.struct))
+        struct = described(self.struct)
+        return lambda value: write(msgspec.convert(_to_builtins(value), struct))
 
 
 def accepted_names(kind: Any) -> dict[str, mi.Type]:
@@ -124,4 +125,4 @@ def _default(cls: Any, field: ValueField, kind: Any) -> Any:
         return msgspec.field(default=default)
     if isinstance(default, list | dict | set) and not default:
         return msgspec.field(default_factory=type(default))
-    return msgspec.field(default_factory=lambda: msgspec.convert(_to_builtins(default), kind))
+    return msgspec.field(default_factory=lambda: msgspec.convert(_to_builtins(default), described(kind)))

@@ -10,6 +10,7 @@ import threading
 import msgspec
 from moldau.core.base.decoding import prepared
 from moldau.eventstore.events.typed_json import TypedJson
+from moldau.streams.columnar.model_hooks import _field
 
 results = []
 other = threading.Thread(target=lambda: results.append(decode()))
@@ -38,7 +39,14 @@ assert results == [Outer(Inner(7))] * 2
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("decode", ["msgspec.json.decode(data, type=prepared(Outer))", "TypedJson(Outer).decode(data)"])
+@pytest.mark.parametrize(
+    "decode",
+    [
+        "msgspec.json.decode(data, type=prepared(Outer))",
+        "TypedJson(Outer).decode(data)",
+        "_field(Outer, msgspec.json.decode(data))",
+    ],
+)
 def test_a_second_thread_waits_until_a_struct_is_described(decode):
     program = PROGRAM.replace("DECODE", decode)
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
