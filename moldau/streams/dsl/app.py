@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from moldau.serialization.changes.renames import DeclaredRename, checked_renames
 from moldau.streams.dsl.async_steps import Lifespan
 from moldau.streams.dsl.captured_tables import check_changes, read_captured_table
-from moldau.streams.dsl.key_formats import check_key_format
+from moldau.streams.dsl.key_formats import KeyType, check_key_format, checked_key_types
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.dsl.stream import SourceTable, Stream, Table
 from moldau.streams.dsl.table_lookups import GlobalTable, table_source
@@ -106,6 +106,7 @@ class App:
         ahead: timedelta = AHEAD,
         repeated_rows: bool = False,
         key_format: str | None = None,
+        key_type: KeyType = (),
         changes: str | None = None,
         renames: Sequence[DeclaredRename] = (),
     ) -> Stream:
@@ -134,6 +135,8 @@ class App:
             key_format: The encoding of the keys: "long", "int", "short", "double" or "float" for Java's serializers, or
                 one of the formats of values. A key is then equal to the fields with its values. By default, keys are
                 compared as they are.
+            key_type: The type of the keys: `str`, `int`, `Decimal`, `datetime`, `date` or `UUID`, or a tuple with one
+                for each part. Equal values are then one key in any spelling, and a `str` loses its trailing spaces.
             changes: With "debezium", the records are change events, as envelopes or flattened. The stream has the new
                 row of each insert and update, with the values of its primary key as the key.
             renames: The renames of columns, as for `table`.
@@ -166,13 +169,14 @@ class App:
             timestamp,
             errors,
             dead_letters,
-            partitioned_by_key and not (key_format or changes),  # a decoded key has another partition
+            partitioned_by_key and not (key_format or key_type or changes),  # a decoded key has another partition
             *times,
             checked_format(format),
             repeated_rows,
             key_format,
             changes,
             checked_renames(renames),
+            checked_key_types(key_type),
         )
         root = Step(source, found, has_source_keys=True)
         self._roots.append(root)
@@ -192,6 +196,7 @@ class App:
         errors: str = "stop",
         dead_letters: str | None = None,
         key_format: str | None = None,
+        key_type: KeyType = (),
         changes: str | None = None,
         snapshot_wait: timedelta = SNAPSHOT_WAIT,
         renames: Sequence[DeclaredRename] = (),
@@ -218,6 +223,7 @@ class App:
             dead_letters: A topic that receives such records, as for `stream`. A table that is not stored only skips
                 and counts them.
             key_format: The encoding of the keys, as for `stream`.
+            key_type: The type of the keys, as for `stream`.
             changes: With "debezium", the records are change events, as envelopes or flattened. A row's key is the
                 values of its primary key, and deletes and truncates remove rows. Such a table is always stored.
             snapshot_wait: With `changes`, how long idle partitions may take to deliver the missing rows of a repeated
@@ -237,6 +243,7 @@ class App:
             topic, value_type(value), format, timestamp, history, history_rows, partitioned_by_key=partitioned_by_key
         )
         _check_errors(errors, dead_letters)
+        source = replace(source, key_types=checked_key_types(key_type))
         source = _with_decoding(source, key_format, changes, "skip" if dead_letters else errors, renames)
         source = replace(source, snapshot_wait_ms=milliseconds(snapshot_wait, "snapshot_wait"))
         read = cache(partial(self._stored_table, source, name, errors, dead_letters))
@@ -248,7 +255,9 @@ class App:
 
     def _stored_table(self, table: TableSource, name: str, errors: str, dead_letters: str | None) -> Step:
         node = SourceNode(table.topic, None, errors, dead_letters, format=table.format, repeated_rows=True)
-        node = replace(node, key_format=table.key_format, changes=table.changes, renames=table.renames)
+        node = replace(
+            node, key_format=table.key_format, changes=table.changes, renames=table.renames, key_types=table.key_types
+        )
         if table.changes:
             root, step = read_captured_table(node, table, name, self._register)
         else:
@@ -266,6 +275,7 @@ class App:
         history: timedelta = HISTORY,
         history_rows: int = HISTORY_ROWS,
         key_format: str | None = None,
+        key_type: KeyType = (),
         changes: str | None = None,
         errors: str = "stop",
         renames: Sequence[DeclaredRename] = (),
@@ -285,6 +295,7 @@ class App:
             history_rows: The maximum number of replaced rows that are kept in each partition. The oldest are deleted
                 first.
             key_format: The encoding of the keys, as for `stream`.
+            key_type: The type of the keys, as for `stream`.
             changes: With "debezium", the records are change events, as for `table`.
             errors: What happens to a record whose key or change event cannot be read, as for `stream`.
             renames: The renames of columns, as for `table`.
@@ -298,6 +309,7 @@ class App:
         """
         source = table_source(topic, value_type(value), format, timestamp, history, history_rows, is_global=True)
         _check_errors(errors, None)
+        source = replace(source, key_types=checked_key_types(key_type))
         source = _with_decoding(source, key_format, changes, errors, renames)
         return GlobalTable(source, cache(partial(self._stored_table, source, "", errors, None)))
 
@@ -525,7 +537,7 @@ def _with_decoding(
 ) -> TableSource:
     check_key_format(key_format)
     check_changes(changes, table.value, renames)
-    if not (key_format or changes):
+    if not (key_format or table.key_types or changes):
         return replace(table, errors=errors)
     # A decoded key has another partition than its producer has chosen.
     return replace(

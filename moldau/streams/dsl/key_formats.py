@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from datetime import date, datetime
+from decimal import Decimal
 from struct import Struct
 from typing import Any
+from uuid import UUID
 
 from moldau.streams.dsl.topology import FORMATS
 
@@ -17,6 +20,8 @@ JAVA_NUMBERS = {
 }
 KEY_FORMATS = (*JAVA_NUMBERS, *FORMATS)
 
+KeyType = type | tuple[type, ...]
+
 
 def check_key_format(key_format: str | None, key_type: Any = str) -> None:
     """Raises ValueError and TypeError."""
@@ -26,3 +31,11 @@ def check_key_format(key_format: str | None, key_type: Any = str) -> None:
         raise TypeError(f"key_type must be a type such as int, or a class with a field for each part, not {key_type!r}")
     if key_type is not str and key_format not in FORMATS:
         raise ValueError(f"key_type needs one of these as key_format: {', '.join(map(repr, FORMATS))}")
+
+
+def checked_key_types(key_type: KeyType) -> tuple[type, ...]:
+    """Return the type of each part of an input's keys. Raises TypeError."""
+    kinds = key_type if isinstance(key_type, tuple) else (key_type,)
+    if any(kind not in (str, int, Decimal, datetime, date, UUID) for kind in kinds):
+        raise TypeError(f"key_type must be str, int, Decimal, datetime, date, UUID or a tuple of these: {key_type!r}")
+    return kinds

@@ -120,6 +120,7 @@ class SourceNode:
     key_format: str | None = None
     changes: str | None = None
     renames: tuple[DeclaredRename, ...] = ()
+    key_types: tuple[type, ...] = ()  # of the parts of a key, if they are declared
 
     @property
     def tolerant(self) -> bool:
@@ -296,10 +297,11 @@ class TableSource:
     errors: str = "stop"  # for a record whose key or change event cannot be read
     snapshot_wait_ms: int = milliseconds(SNAPSHOT_WAIT, "snapshot_wait")
     renames: tuple[DeclaredRename, ...] = ()
+    key_types: tuple[type, ...] = ()  # of the parts of a key, if they are declared
 
     def has_same_rows(self, other: TableSource) -> bool:
         """Whether the keys, times and encoded values are the same."""
-        options = "topic", "timestamp", "is_global", "key_format", "changes", "renames"
+        options = "topic", "timestamp", "is_global", "key_format", "key_types", "changes", "renames"
         return all(getattr(self, option) == getattr(other, option) for option in options)
 
 

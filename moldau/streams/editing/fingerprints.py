@@ -81,7 +81,9 @@ class _Fingerprints:
         own = self._own(step, _IGNORED | _LOGIC_ONLY) if any(map(_is_updated, inputs)) else ""
         if isinstance(stage, JoinPlan) and stage.copied:
             table = stage.what.table  # the copy has its values as they are in the topic
-            own = _text([table.topic, table.timestamp, table.key_format], _IGNORED, [table.value.type])
+            own = _text(
+                [table.topic, table.timestamp, table.key_format, *table.key_types], _IGNORED, [table.value.type]
+            )
         meaning = _digest([own, *map(self.meaning, inputs)])
         # Waiting records have passed the earlier steps. They alone are no reason to repeat all async calls.
         logic = meaning if isinstance(step.what, AsyncNode) and not inputs else self.logic(step)

@@ -8,8 +8,12 @@ With `key_format=`, an input decodes its keys, and `to` encodes them. `"long"`, 
 stands for the values of its fields in their order. Its schema id may be in the header `__key_schema_id`. An output
 registers the subject `TOPIC-key`.
 
-A record fails if its key does not fit the format, or has its fields in another order than the previous key. An output
-without `key_format` gets decoded keys as text, such as `7`. Decoded keys are always repartitioned, so
+With `key_type=`, an input reads each key as a value of that type. So `1.50` becomes `1.5`, `007` becomes `7`, and a
+`str` loses its trailing spaces. A `datetime` is ISO 8601 text, in UTC unless it has a zone. If you add `key_type` to a
+stored table, the program asks for a rebuild.
+
+A record fails if its key does not fit the format or type, or has its fields in another order than the previous key. An
+output without `key_format` gets decoded keys as text, such as `7`. Decoded keys are always repartitioned, so
 `partitioned_by_key` has no effect on them.
 
 Implementation:
@@ -19,17 +23,21 @@ Translates between the keys of topics and the keys inside a program, which are a
 
 from __future__ import annotations
 
+import re
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from datetime import UTC, date, datetime
 from decimal import Decimal
 from typing import Any
 
 import msgspec
 import numpy as np
 
+from moldau.core.base.decoding import described
 from moldau.serialization.changes.column_types import UNKNOWN_TYPE, ColumnType, effective_type
 from moldau.serialization.changes.column_values import TIME_UNITS, dump_json, key_part, load_json
 from moldau.serialization.changes.payloads import UNREADABLE, Payload, PayloadReader, json_payload, msgpack_payload
+from moldau.serialization.schemas.limits import MAX_DECIMAL_DIGITS
 from moldau.serialization.wire_format import schema_in
 from moldau.streams.columnar.serde import key_of
 from moldau.streams.dsl.key_formats import JAVA_NUMBERS
@@ -37,6 +45,7 @@ from moldau.streams.dsl.key_formats import JAVA_NUMBERS
 KeyEncoder = Callable[[bytes], bytes]
 
 _MSGPACK_MAPS = range(0x81, 0x90)  # their first byte, with which no UTF-8 text begins
+_NANOSECONDS = re.compile(r"[.,]\d{6}0*[1-9]")
 
 
 def decoded_key(read: PayloadReader, data: bytes, declared: ColumnType = UNKNOWN_TYPE) -> bytes | None:
@@ -53,6 +62,31 @@ def decoded_key(read: PayloadReader, data: bytes, declared: ColumnType = UNKNOWN
         return None if key is None else key_of([key_part(types, key)])
     except UNREADABLE as error:
         raise ValueError(f"the key {data[:60]!r} cannot be read: {error}") from None
+
+
+def typed_key(key: bytes | None, kinds: Sequence[type]) -> bytes | None:
+    """Return a decoded key as fields of these types would spell it. Raises ValueError."""
+    if key is None or not kinds:
+        return key
+    try:
+        parts = load_json(key) if len(kinds) > 1 else [key.decode()]
+        if not isinstance(parts, list) or len(parts) != len(kinds):
+            raise ValueError(f"it is not an array of {len(kinds)} parts; a JSON object needs key_format")
+        return key_of(list(map(_typed_part, parts, kinds)))
+    except UNREADABLE as error:
+        reason = "it is not a number" if isinstance(error, ArithmeticError) else error
+        raise ValueError(f"the key {key[:60]!r} does not fit key_type: {reason}") from None
+
+
+def _typed_part(part: Any, kind: type) -> Any:
+    if part is None:
+        return None
+    text = str(part).rstrip(" ")
+    value: Any = kind.fromisoformat(text) if issubclass(kind, date) else kind(text)
+    has_nanoseconds = kind is datetime and _NANOSECONDS.search(text)
+    if has_nanoseconds or (kind is Decimal and abs(value.adjusted()) > MAX_DECIMAL_DIGITS):
+        raise ValueError("it has too many digits")
+    return value.replace(tzinfo=UTC) if kind is datetime and value.tzinfo is None else value
 
 
 def in_one_order(read: PayloadReader) -> PayloadReader:
@@ -106,7 +140,7 @@ def java_number_encoder(key_format: str) -> KeyEncoder:
 
 def key_encoder(key_format: str, kind: Any, write: Callable[[Any], bytes]) -> KeyEncoder:
     """`write` takes a `kind`, which is a scalar type or a Struct. The result raises ValueError."""
-    fields = msgspec.structs.fields(kind) if issubclass(kind, msgspec.Struct) else ()
+    fields = msgspec.structs.fields(described(kind)) if issubclass(kind, msgspec.Struct) else ()
 
     def typed(key: bytes) -> Any:
         if not fields:

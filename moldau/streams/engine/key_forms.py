@@ -6,6 +6,8 @@
 | `"ann"`, with the quotes | `key_format="json"` |
 | a number from Java's serializers | `key_format="long"`, `"int"` or `"short"` |
 | a schema id and a value | `key_format="avro"`, `"protobuf"` or `"json-schema"` |
+| text with trailing spaces | `key_type=str` |
+| `007`, `1.50` or `2026-03-01 13:00:00+01` | `key_type=int`, `Decimal` or `datetime` |
 
 `join` itself raises an error if the types cannot match, such as a date and a number, or different numbers of fields.
 """
@@ -31,23 +33,36 @@ _NOT_TEXT = re.compile("[\0-\x08\x0e-\x1f\ufffd]")
 _JAVA_NUMBERS = {8: "long", 4: "int", 2: "short"}
 _REGISTRY_HEADER = 5  # a zero byte and the schema's id
 _SHOWN_BYTES = 60
+_SAMPLES = 200  # of batches; only some keys of a column show its padding
+# Keys, or quoted parts of them, that `key_type` would spell differently.
+_SPELLING = re.compile(
+    rb'(?:^|")(?:(?P<str>[^",][^"]* )|(?P<int>0\d+)|(?P<Decimal>-?\d+\.\d*0)'
+    rb'|(?P<datetime>\d{4}-\d\d-\d\d(?!T[\d:]{8}(?:\.(?!0{6})\d{6})?Z)[T ]\d\d:[^"]+))(?:$|"[],])'
+)
 
 
 class KeyForms:
-    """Compares samples of the keys of both sides, until they have a form in common or it has warned."""
+    """Compares the forms and spellings of the first keys of both sides, and warns at most once."""
 
     def __init__(self, join: str) -> None:
         self.is_decided = False
         self._join = join
         self._samples: tuple[dict[str, bytes], dict[str, bytes]] = ({}, {})
+        self._spellings: tuple[dict[str | None, bytes], ...] = ({}, {})
+        self._samples_left = _SAMPLES
 
     def add(self, side: int, *keys: bytes | None) -> None:
         self._samples[side].update((_form(key), key) for key in keys if key)
+        self._spellings[side].update((_spelling(key), key) for key in keys if key)
         left, right = self._samples
         if self.is_decided or not (left and right):
             return
-        self.is_decided = True
-        if left.keys().isdisjoint(right):
+        self._samples_left -= side == 0 and bool(keys)  # a table's sample comes at each commit, also without input
+        self.is_decided = self._samples_left <= 0
+        if not left.keys().isdisjoint(right):
+            self._compare_spellings()
+        else:
+            self.is_decided = True
             (left_form, left_key), (right_form, right_key) = left.popitem(), right.popitem()
             logger.warning(
                 "%s: the keys can never match, because the left side's key %r is %s and the table's key %r is %s: %s",
@@ -58,6 +73,25 @@ class KeyForms:
                 right_form,
                 _advice(left_key if right_form.startswith((_TEXT, _ARRAY)) and left_form != _TEXT else right_key),
             )
+
+    def _compare_spellings(self) -> None:
+        for own, other in (self._spellings, self._spellings[::-1]):
+            for kind, key in own.items():
+                # A key of the same length may be from a padded column that it fills.
+                if kind and kind not in other and len(other.get(None, key)) != len(key):
+                    self.is_decided = True
+                    logger.warning(
+                        "%s: equal keys may not match, because one side spells them like %r and the other like %r. "
+                        "Read the first one's topic with key_type=%s, or a tuple of types for a key with several "
+                        "parts. If it is a field, convert it in on=",
+                        *(self._join, key[:_SHOWN_BYTES], other[None][:_SHOWN_BYTES], kind),
+                    )
+                    return
+
+
+def _spelling(key: bytes) -> str | None:
+    """Return the name of the `key_type` that would change a key, if there is one."""
+    return match.lastgroup if (match := _SPELLING.search(key)) and _form(key) != _BINARY else None
 
 
 _by_join: WeakKeyDictionary[JoinNode | OperatorNode, KeyForms] = WeakKeyDictionary()

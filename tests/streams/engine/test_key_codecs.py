@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from datetime import date
+from datetime import UTC, date, datetime
+from decimal import Decimal
 from typing import Any
 
 import msgspec
 import pytest
 
-from moldau.streams import App, TaskFailed, count
+from moldau.streams import App, TaskFailed, col, count
 from moldau.streams.dsl.topology import FORMATS, REGISTRY_FORMATS
+from moldau.streams.editing.fingerprints import program_manifest
+from moldau.streams.editing.program_graph import ProgramGraph
 from moldau.streams.testing import TestDriver
 
 
@@ -102,3 +105,71 @@ def test_key_parts_of_other_types_cause_a_warning(caplog: pytest.LogCaptureFixtu
     driver.send("left", {}, key="[7,1]")
     driver.send("right", {}, key='["7",1]')
     assert "can never match" in caplog.text
+
+
+NOON = datetime(2026, 3, 1, 12, tzinfo=UTC)
+SPELLINGS = [("ab   ", "ab"), ("1.50", Decimal("1.50")), ("2026-03-01 13:00:00.000+01", NOON), ("007", 7)]
+
+
+def matches(key: str, fields: tuple[Any, ...], use: str = "table", **options: Any) -> int:
+    """Return the number of results when a record with `fields` looks up a row with `key`."""
+    app = App("a")
+    left = msgspec.defstruct("Left", [(f"f{index}", type(field)) for index, field in enumerate(fields)])
+    app.stream("left", value=left).join(getattr(app, use)("right", **options), on=left.__struct_fields__).to("out")
+    driver = TestDriver(app, partitions=3)
+    driver.send("right", {"town": "Brno"}, key=key)
+    driver.send("left", left(*fields))
+    return len(driver.read("out"))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("options", [{}, {"use": "global_table"}, {"changes": "debezium"}])
+@pytest.mark.parametrize(("key", "field"), SPELLINGS)
+def test_a_key_in_another_spelling_needs_its_type(key, field, options, caplog) -> None:
+    assert matches(key, (field,), **options) == 0  # stored state has such keys as they are
+    assert f"key_type={type(field).__name__}" in caplog.text
+    caplog.clear()
+    assert matches(key, (field,), key_type=type(field), **options) == 1
+    assert not caplog.text
+
+
+def test_each_part_of_a_key_has_a_type(caplog) -> None:
+    key, fields = '{"code":"ab  ","size":2,"at":"2026-03-01T12:00:00"}', ("ab", Decimal(2), NOON)
+    assert matches(key, fields, changes="debezium", key_type=(str, Decimal, datetime)) == 1
+    assert matches('{"id":7,"code":"ab  "}', (7, "ab"), changes="debezium") == 0
+    assert "key_type=str" in caplog.text
+
+
+def test_keys_that_are_padded_on_both_sides_match_without_a_warning(caplog) -> None:
+    assert matches("ab   ", ("ab   ",), changes="debezium") == 1
+    assert matches("ab   ", ("abcde",), changes="debezium") == 0
+    assert not caplog.text
+
+
+@pytest.mark.parametrize(
+    ("key_type", "key"),
+    [
+        (int, "1.5"),
+        (Decimal, "ann"),
+        (Decimal, "1e999999999"),
+        (datetime, "2026-03-01T12:00:00.0000001Z"),
+        ((int, int), "[1]"),
+        ((int, int), '"12"'),
+    ],
+)
+def test_a_key_that_does_not_fit_its_type_is_rejected(key_type: Any, key: str) -> None:
+    app = App("a")
+    app.stream("in", key_type=key_type).to("out")
+    with pytest.raises(TaskFailed, match="does not fit key_type"):
+        TestDriver(app, partitions=1).send("in", {}, key=key)
+
+
+@pytest.mark.parametrize("changes", [None, "debezium"])
+def test_stored_rows_depend_on_the_type_of_their_keys(changes: str | None) -> None:
+    meanings = set()
+    for key_type in ((), str, Decimal, datetime):
+        app = App("a")
+        table = app.table("right", changes=changes, key_type=key_type)
+        app.stream("left").join(table, on=col("code").str.strip_chars()).to("out")
+        meanings.add(tuple(stage.meaning for stage in program_manifest(ProgramGraph(app.plan())).stages.values()))
+    assert len(meanings) == 4

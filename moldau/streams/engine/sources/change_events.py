@@ -8,8 +8,8 @@ the rows that were in the table's topic when its record was fetched. Some events
 - MariaDB and MySQL may give the statement's time, in whole seconds. Use a `grace` as long as your transactions.
 
 The key `{"id":7}` becomes `7`, and `{"shop":"a","id":7}` becomes `["a",7]`. A table rejects an event without a key. A
-field of `on=` needs the type of its key column, such as `Decimal` for a numeric one. A decimal or timestamp that the
-key has as plain text, without a schema type, matches only a `str` with the same text.
+field of `on=` needs the type of its key column, such as `Decimal` for a numeric one. Set `key_type=` if the key has
+padding, or a decimal or timestamp as plain text.
 
 Keys may be JSON, MessagePack or the text of one column. They may have schema ids if the values do. For other keys, set
 `key_format=`. `Struct{id=7}`, which Java's `StringConverter` writes, is rejected.
@@ -45,7 +45,7 @@ from moldau.streams.columnar.struct_mirror import accepted_names, accepts_any_na
 from moldau.streams.dsl.topology import REGISTRY_FORMATS, SourceNode, TableSource
 from moldau.streams.dsl.values.row_formats import row_format
 from moldau.streams.dsl.values.schema import ValueType
-from moldau.streams.engine.key_codecs import decoded_key
+from moldau.streams.engine.key_codecs import decoded_key, typed_key
 from moldau.streams.engine.sources.formatted_rows import RowsWithKeys
 from moldau.streams.engine.sources.source_records import ConvertedRecords, Reject, framed
 from moldau.streams.engine.topic_formats import TopicFormats
@@ -143,7 +143,8 @@ class _EventDecoder:
             event = self._events.event(record.value, headers, record.timestamp)
             if self._rows is not None:
                 return self._rows.captured(record.key, event, headers)
-            return None if record.key is None else decoded_key(self._read_key, record.key, headers.key_type), event
+            key = None if record.key is None else decoded_key(self._read_key, record.key, headers.key_type)
+            return typed_key(key, self._source.key_types), event
         except ColumnReplaced as error:  # skipping the record would not correct the earlier rows
             declared = self._source.renames
             time = max([record.timestamp + 1, *(rename[2] for rename in declared)])

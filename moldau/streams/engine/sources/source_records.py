@@ -11,7 +11,7 @@ from moldau.serialization.changes.headers import WRITER_HEADER
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.dsl.topology import JSON, REGISTRY_FORMATS, SourceNode, TableSource
 from moldau.streams.dsl.values.schema import ValueType
-from moldau.streams.engine.key_codecs import decoded_key
+from moldau.streams.engine.key_codecs import decoded_key, typed_key
 from moldau.streams.engine.sources.schema_headers import with_schema_prefixes
 from moldau.streams.engine.topic_formats import TopicFormats, keys_may_have_schemas
 
@@ -46,14 +46,15 @@ class PlainRecords:
         if self._is_json and (self._is_table or _is_captured(records)) and records.has_value(JSON_NULL):
             values = [None if value == JSON_NULL else value for value in records.values]
             records = RecordColumns(records.keys, values, records.timestamps, records.offsets, headers=records.headers)
-        if self._read_key is None:
+        if self._read_key is None and not self._source.key_types:
             return ConvertedRecords(records)
         keys, indexes = [], []
         known: dict[bytes | None, bytes | None] = {None: None}
         for index, key in enumerate(records.keys.to_list()):
             try:
                 if key not in known:
-                    known[key] = decoded_key(self._read_key, key)
+                    decoded = key if self._read_key is None else decoded_key(self._read_key, key)
+                    known[key] = typed_key(decoded, self._source.key_types)
             except ValueError as error:
                 reject(index, error)
             else:
