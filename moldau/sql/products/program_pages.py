@@ -42,7 +42,8 @@ class TablePages:
     def __iter__(self) -> Iterator[list[Row]]:
         """Yield the rows of all windows that the program keeps. Raises QueryError."""
         for window in self._get({"first": 0}).windows if self._table.window_ms else [""]:
-            yield from self._pages({"window": window, "first": PAGE_ROWS})
+            # In the order of text, a page of record keys is read from an index.
+            yield from self._pages({"window": window, "first": PAGE_ROWS, "compare": "text"})
 
     def sample(self) -> list[Row]:
         """Return one row of the latest window, unless that is empty."""

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from decimal import Decimal
 
+from moldau.streams.dsl.key_formats import JAVA_NUMBERS
 from moldau.streams.dsl.keyed_rows import KeyedRowsNode
 from moldau.streams.dsl.over.step import OverNode
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.stateless import KeyNode
-from moldau.streams.dsl.topology import AggregationNode, FilterNode, MapNode, StatelessNode, Step
+from moldau.streams.dsl.topology import AggregationNode, FilterNode, MapNode, SourceNode, StatelessNode, Step
 from moldau.streams.dsl.values.expression_types import type_of
 from moldau.streams.dsl.values.expressions import Expr
 from moldau.streams.dsl.values.schema import FieldType
@@ -19,21 +21,33 @@ _CLASSES = {"int": "number", "decimal": "number", "bool": "bool", "date": "date"
 _UNQUOTED = (FieldType.INT, FieldType.BOOL)  # in the JSON array of a key with several fields
 
 
-def key_types(step: Step) -> list[FieldType]:
+def key_types(step: Step, of_source: Callable[[SourceNode], list[FieldType]] = lambda _: []) -> list[FieldType]:
     """The types of the fields that the keys of a step's records are made of. Empty if they are unknown."""
     what, source = step.what, step.previous
+    if isinstance(what, SourceNode):
+        return of_source(what)
     if isinstance(what, StoredAggregationNode):
         what = what.aggregation
     if source is None or isinstance(what, OverNode):
         return []
     if isinstance(what, AggregationNode):
-        return list(what.group.kinds.values()) if what.group.by else key_types(source)
+        return list(what.group.kinds.values()) if what.group.by else key_types(source, of_source)
     if isinstance(what, KeyNode) and isinstance(what.key, Expr):
         kind = type_of(what.key, source.value.schema)
         return [kind] if kind.family.lower() in _CLASSES else []
     if isinstance(what, StatelessNode):
-        return key_types(source) if what.keeps_key else []
-    return key_types(source) if step.is_table or isinstance(what, FilterNode | MapNode | KeyedRowsNode) else []
+        return key_types(source, of_source) if what.keeps_key else []
+    keeps_key = step.is_table or isinstance(what, FilterNode | MapNode | KeyedRowsNode)
+    return key_types(source, of_source) if keeps_key else []
+
+
+def has_number_keys(step: Step) -> bool:
+    """Whether the program declares that the keys of a step's records are numbers, or have a part that is one."""
+
+    def numbers(source: SourceNode) -> list[FieldType]:
+        return [FieldType.INT] if source.key_format in JAVA_NUMBERS or {int, Decimal} & {*source.key_types} else []
+
+    return any(_CLASSES.get(kind.family.lower()) == "number" for kind in key_types(step, numbers))
 
 
 def check_key_types(left: Step, on: Sequence[FieldType], table: Step) -> None:

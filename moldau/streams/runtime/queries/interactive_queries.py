@@ -29,7 +29,7 @@ from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.errors import TableUnavailable
 from moldau.streams.metrics import DROPPED_RECORDS, RECORDS, WATERMARK
 from moldau.streams.runtime.queries.peers import QueryPeers, QueryResponse
-from moldau.streams.runtime.queries.queried_tables import Row, Windowing, queried_tables
+from moldau.streams.runtime.queries.queried_tables import NUMBER, Row, Windowing, queried_tables
 from moldau.streams.runtime.queries.query_parameters import parse_query
 from moldau.streams.runtime.queries.table_views import WholeTableView
 from moldau.worker.access import any_user, anyone, metrics_route, require_group, require_topics
@@ -109,7 +109,11 @@ class TableQuery:
             rows = named_floats(self._table.returned(query, self._view.merged(query, shares)))
         windows = self._table.kept_windows(each for share in shares for each in share.windows)
         start = (query.window or 0) if windows and not query.has_times else None
-        return {"window_start": start, "windows": windows, "rows": rows}
+        response: dict[str, Any] = {"window_start": start, "windows": windows, "rows": rows}
+        bounds = (*query.start, *query.stop) if self._table.has_record_keys and not query.compare else ()
+        if any(NUMBER.fullmatch(bound) or bound.startswith("[") for bound in bounds):
+            response["warning"] = "keys were compared as text, so 10 is before 9; add compare=numbers or compare=text"
+        return response
 
     def row(self, window: str, key: str) -> Row:
         with _as_http_errors():

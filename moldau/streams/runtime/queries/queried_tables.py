@@ -7,6 +7,10 @@
   `start` also returns `_key`, with which you can read the next page.
 - A processor has `_key` and `state`.
 
+A record's `_key` is text. Queries compare it as a number if a bound is a Python number, if the URL has
+`compare=numbers`, or if the program declares a number, as with `key_type=int` or `key_format="long"`. The parts of a
+key are then compared one by one, numbers come before other text, and the query reads all rows.
+
 Queries also see spilled state. A query by key reads an index, and a query with `by` reads the whole window in slices. A
 range reads only its own rows if the key is one string, or if the table has plain aggregates with fixed windows or none.
 Otherwise it reads all rows. Except in those plain aggregates, the first range query, and the first after a spill, sorts
@@ -19,10 +23,11 @@ The tables that can be queried, and how one partition of each kind is read, as o
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from copy import copy
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import date, datetime
 from decimal import Decimal
 from enum import Enum
@@ -33,12 +38,15 @@ from uuid import UUID
 import msgspec
 import polars as pl
 
+from moldau.serialization.changes.column_values import load_json
+from moldau.serialization.changes.payloads import UNREADABLE
 from moldau.streams.aggregation.dynamic.dynamic_windows import DynamicWindows
 from moldau.streams.aggregation.partial.partial_aggregates import ignore_failure
 from moldau.streams.aggregation.partial.table_partition import TablePartition
 from moldau.streams.columnar.keys import group_key, plain_key
 from moldau.streams.columnar.serde import key_of, to_json
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
+from moldau.streams.dsl.key_types import has_number_keys
 from moldau.streams.dsl.keyed_rows import KeyedRowsNode
 from moldau.streams.dsl.materialized import MaterializedNode, RecentResultsNode
 from moldau.streams.dsl.plan import ExecutionPlan, OperatorPlan
@@ -59,6 +67,7 @@ from moldau.streams.state.keyed_store import KeyedStore
 
 Row = dict[str, Any]
 KEY_COLUMN = "_key"  # of a table whose rows do not contain their key
+NUMBER = re.compile(r"-?\d+(\.\d+)?([eE][-+]?\d{1,4})?")
 
 _PAGE_ROWS = 10_000
 _TEXT_IN_JSON = (datetime, date, Decimal, bytes)
@@ -87,6 +96,7 @@ class RowQuery:
     by: str = ""
     first: int = 100
     ascending: bool = False
+    compare: str = ""  # record keys as "numbers" or as "text"; by default, the table and the bounds decide
 
     @property
     def has_times(self) -> bool:
@@ -115,6 +125,22 @@ class QueriedTable(NamedTuple):
     has_nulls: bool = False  # null is a group
     hides_key: bool = False  # KEY_COLUMN is returned only if the query has a `start`
     keep_ms: int | None = None  # a window that is further before the newest may be gone from some partitions
+    has_number_keys: bool = False  # its record keys are compared as numbers by default
+
+    @property
+    def has_record_keys(self) -> bool:
+        """Whether its keys are the text of record keys, whatever they stand for."""
+        return not self.key_columns and self.keys == [FieldType.STR]
+
+    def with_comparison(self, query: RowQuery) -> RowQuery:
+        """Decide whether a query compares record keys as numbers. If so, its bounds become record keys too."""
+        if not self.has_record_keys:
+            return replace(query, compare="")
+        has_numbers = any(isinstance(part, int | float | Decimal) for part in (*query.start, *query.stop))
+        if query.compare or not (has_numbers or self.has_number_keys):
+            return query
+        start, stop = (bound and (key_of(bound).decode(),) for bound in (query.start, query.stop))
+        return replace(query, start=start, stop=stop, compare="numbers")
 
     def kept_windows(self, starts: Iterable[int]) -> list[int]:
         windows = sorted(set(starts))
@@ -125,18 +151,29 @@ class QueriedTable(NamedTuple):
             return rows
         return [{name: value for name, value in row.items() if name != KEY_COLUMN} for row in rows]
 
-    def key_order(self, values: Sequence[Any]) -> tuple[Any, ...]:
+    def key_order(self, values: Sequence[Any], compare: str = "") -> tuple[Any, ...]:
         """A key, or its first fields, in a form that can be compared. Null is first, and NaN last."""
+        if compare == "numbers" and values:
+            return _number_order(values[0])
         parts = map(comparable, values, self.keys)
         return tuple((0,) if part is None else (1, part) if part == part else (2,) for part in parts)
 
     def record_key(self, values: Sequence[Any]) -> bytes:
         return group_key(values, nulls=self.has_nulls)
 
-    def key_in(self, row: Row) -> tuple[Any, ...]:
+    def key_in(self, row: Row, compare: str) -> tuple[Any, ...]:
         if self.key_columns:
             return self.key_order([row[name] for name in self.key_columns])
-        return self.key_order(row[KEY_COLUMN] if len(self.keys) > 1 else [row[KEY_COLUMN]])
+        return self.key_order(row[KEY_COLUMN] if len(self.keys) > 1 else [row[KEY_COLUMN]], compare)
+
+
+def _number_order(key: str) -> tuple[Any, ...]:
+    """Return the parts of a record key in a form that can be compared, with numbers before text."""
+    parts = [key] if key else []
+    if key.startswith("["):
+        with suppress(*UNREADABLE):
+            parts = list(map(str, load_json(key)))
+    return tuple((0, Decimal(part)) if NUMBER.fullmatch(part) else (1, part) for part in parts)
 
 
 def typed(value: Any, kind: FieldType | None) -> Any:
@@ -182,7 +219,7 @@ def _operator_table(plan: OperatorPlan) -> QueriedTable | None:
             group.has_nulls,
         )
     if isinstance(what, CapturedRowsNode | LatestRowsNode | TableJoinNode | KeyedRowsNode) and plan.step.is_table:
-        return QueriedTable(*place, [FieldType.STR], [], columns)
+        return QueriedTable(*place, [FieldType.STR], [], columns, has_number_keys=has_number_keys(plan.step))
     return QueriedTable(*place, list(what.kinds), [], {}) if isinstance(what, ProcessNode) else None
 
 
@@ -315,15 +352,16 @@ class _OperatorPartition:
                 found = self._of_key(table.record_key(query.key), query, window)
             yield found
             return
-        if table.keys == [FieldType.STR] and not table.has_nulls:
+        if table.keys == [FieldType.STR] and not table.has_nulls and query.compare != "numbers":
             start, stop = (key_of(each) if each else None for each in (query.start, query.stop))
             rows = self._between(start or b"", stop, query, window)
             rows = rows if query.by else islice(rows, query.first)
         else:
-            low, high = table.key_order(query.start), table.key_order(query.stop)
+            low, high = (table.key_order(bound, query.compare) for bound in (query.start, query.stop))
             rows = self._between(b"", None, query, window)
             if low or high:
-                rows = (row for row in rows if low <= (key := table.key_in(row)) and (not high or key < high))
+                keyed = ((table.key_in(row, query.compare), row) for row in rows)
+                rows = (row for key, row in keyed if low <= key and (not high or key < high))
         while page := list(islice(rows, _PAGE_ROWS)):
             yield page
 

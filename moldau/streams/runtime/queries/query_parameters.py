@@ -6,6 +6,7 @@
 | `by`, `order` | the column to sort by; highest first, unless `order=asc` |
 | `first` | the number of rows; by default 100, and at most 10,000 |
 | `start`, `stop` | the rows with `start <= key < stop`, in the order of the keys unless `by` is given |
+| `compare` | `numbers` or `text`: how to compare `_key`; the default is `text`, unless the program declares a number |
 | `since`, `until` | all windows that start in that time, or all sessions and sliding windows that overlap it |
 
 For a key with several fields, `start` and `stop` are arrays of the first fields.
@@ -43,12 +44,14 @@ def parse_query(given: Mapping[str, str], table: QueriedTable) -> RowQuery:
         raise RestError(400, f"first must be a number up to {MAX_ROWS}, not {first!r}")
     if order not in ("asc", "desc"):
         raise RestError(400, f"order must be asc or desc, not {order!r}")
+    if (compare := given.get("compare", "")) not in ("", "numbers", "text"):
+        raise RestError(400, f"compare must be numbers or text, not {compare!r}")
     key = _key(given["key"], table) if "key" in given else ()
     start, stop = (_bound(given[name], table) if name in given else () for name in ("start", "stop"))
     window, since, until = (
         _time(given[name], name) if name in given else None for name in ("window", "since", "until")
     )
-    return RowQuery(key, start, stop, window, since, until, given.get("by", ""), int(first), order == "asc")
+    return RowQuery(key, start, stop, window, since, until, given.get("by", ""), int(first), order == "asc", compare)
 
 
 def parameters_of(query: RowQuery, table: QueriedTable) -> dict[str, str]:
@@ -58,6 +61,7 @@ def parameters_of(query: RowQuery, table: QueriedTable) -> dict[str, str]:
         **{name: _key_text(values, table) for name, values in keys.items() if values},
         **{name: str(time) for name, time in times.items() if time is not None},
         "by": query.by,
+        "compare": query.compare,
         "first": str(query.first),
         "order": "asc" if query.ascending else "desc",
     }

@@ -7,6 +7,7 @@ from contextlib import suppress
 from dataclasses import replace
 from datetime import date, datetime
 from decimal import Decimal
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -119,6 +120,7 @@ class TableView:
             first: The maximum number of rows. A view of the whole table allows at most 10,000.
             ascending: Whether `by` sorts the lowest value first.
             start: The lowest key to include. For a key with several fields, a bound is a tuple of the first ones.
+                If a bound is a number, the keys of a topic's table are compared as numbers.
             stop: The key at which to stop, which is excluded.
             since: The start of a range of windows, as for `history`. It cannot be combined with `window`.
             until: The end of that range, which is excluded.
@@ -179,6 +181,7 @@ class TableView:
             raise ValueError(f"{table.name} has no windows, so since and until do not apply")
         if query.has_times and query.window is not None:
             raise ValueError("give either window, or since and until")
+        query = table.with_comparison(query)
         if max(len(query.start), len(query.stop)) > len(table.keys):
             raise ValueError(f"a bound has more fields than a key of {table.name}")
         if table.windowing is Windowing.FIXED and query.window is None and not query.has_times:
@@ -280,8 +283,9 @@ class WholeTableView(TableView):
 def _first_rows(table: QueriedTable, query: RowQuery, rows: list[Row]) -> list[Row]:
     by, kind = query.by, table.columns.get(query.by)
     if not by:
+        key_in = partial(table.key_in, compare=table.with_comparison(query).compare)
         with suppress(TypeError):  # a key may be a struct
-            rows = sorted(rows, key=lambda row: (table.key_in(row), row.get(WINDOW_START) if table.key_columns else 0))
+            rows = sorted(rows, key=lambda row: (key_in(row), row.get(WINDOW_START) if table.key_columns else 0))
         return rows[: query.first]
     if rows and by not in rows[0]:
         raise ValueError(f"{table.name} has no column {by!r}; it has {', '.join(rows[0])}")

@@ -123,3 +123,40 @@ def test_uncommitted_state_is_not_shown() -> None:
     for task in driver._engine.operators.values():
         task.store.delete_range(b"")
     assert (app.view("state").get("a")["state"], app.view("visits").get("a")["n"]) == (1, 1)
+
+
+def table_with(record_keys: list[Any], **options: Any) -> tuple[App, TestDriver]:
+    app = App("test")
+    app.table("rows", name="rows", **options)
+    driver = TestDriver(app, partitions=2)
+    for key in record_keys:
+        driver.put("rows", {"n": 1}, key=key)
+    driver.run()
+    return app, driver
+
+
+def test_bounds_that_are_numbers_compare_record_keys_as_numbers() -> None:
+    app, driver = table_with([f'{{"id":{number}}}' for number in (10, -3, 2, 100, 9, 9.5)], changes="debezium")
+    view, query = app.view("rows", whole=True), TableQuery(driver._engine, "rows", None)
+    assert keys(view.rows(start=9, stop=100)) == ["9", "9.5", "10"]
+    assert keys(view.rows(start=-5, first=3)) == ["-3", "2", "9"]
+    assert keys(view.rows(start="1", stop="2")) == ["10", "100"]
+    table = queried_tables(app.plan())["rows"]
+    for_peers = parameters_of(view.resolved(table, RowQuery(start=(9,), stop=(100,))), table)
+    assert keys(query.rows(for_peers)["rows"]) == ["9", "9.5", "10"]
+    assert "compare=numbers" in query.rows({"start": "9", "stop": "100"})["warning"]
+    assert "warning" not in query.rows({"start": "9", "compare": "text"})
+
+
+def test_a_record_key_with_several_parts_is_compared_part_by_part() -> None:
+    app, _driver = table_with(['["a",10]', '["a",9]', '["a",2]', '["b",1]'])
+    assert keys(app.view("rows", whole=True).rows(start=("a", 9), stop="b")) == ['["a",9]', '["a",10]']
+
+
+@pytest.mark.parametrize(
+    ("options", "encode"), [({"key_type": int}, str), ({"key_format": "long"}, lambda number: number.to_bytes(8))]
+)
+def test_keys_that_are_declared_as_numbers_are_in_their_order(options: dict[str, Any], encode: Any) -> None:
+    app, driver = table_with(list(map(encode, (10, 2, 100, 9))), **options)
+    assert keys(app.view("rows").rows()) == ["2", "9", "10", "100"]
+    assert keys(TableQuery(driver._engine, "rows", None).rows({"start": "9", "stop": "100"})["rows"]) == ["9", "10"]
