@@ -48,6 +48,10 @@ class FieldPaths:
         with _unless_invisible():
             uses = registry.uses(schema_id, deleted=True, topic=topics) if schema_id >= 0 else []
             subjects.update(subject for subject, _ in uses)
+        self.add_subjects(registry, subjects)
+
+    def add_subjects(self, registry: RegistryClient, subjects: Iterable[str]) -> None:
+        """Add all versions of those subjects that exist and that the user may read."""
         for subject in sorted(subjects):
             with _unless_invisible():
                 for version in registry.versions(subject, deleted=True):

@@ -1,11 +1,11 @@
 """A program's table is masked by the rules for its changelog and for the program's input and output topics.
 
-A column is masked if a rule matches its name, a field that it is computed from, or a part of that field. A field needs
-its own rule if an earlier step renames it, or takes it from the key or a header. A masked column can be neither sorted
-nor looked up, because either would reveal its values.
+A column is masked if a rule matches its name, a field that it is computed from, or a part of that field. A masked
+column can be neither sorted nor looked up, because either would reveal its values.
 
-The tables of SQL queries, `materialize` and `keep_recent` need no further rules: their columns are traced back to the
-input topics, with names in any case. A column from a header, a `map` or a processor is masked if any rule applies.
+Columns are traced back through all steps to the input topics, with names in any case. A rule also covers a field's
+other names in the subject `TOPIC-value`. A column from a header or a Python function, such as a `map`, a `reduce` or a
+processor, is masked if any rule applies. Use `select` instead of `map` to keep the other columns visible.
 
 With masking rules, reading a table needs DESCRIBE on all topics that the program reads and writes.
 
@@ -16,8 +16,9 @@ Queries a table of a stream program, and masks and formats its rows.
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from functools import cache, partial
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode
 
@@ -31,9 +32,11 @@ from moldau.console.monitoring.pipeline import pipeline_view
 from moldau.console.page import PageContext
 from moldau.console.records.masking import FieldMask, TopicMask, mask_fields
 from moldau.console.rendering.filters import NONE, moment, number
-from moldau.console.services import TIMEOUT_S
+from moldau.console.services import TIMEOUT_S, registry
 from moldau.console.site import ConsoleOptions
 from moldau.console.sql.messages import ReadableTable
+from moldau.core.base.errors import MoldauError
+from moldau.serialization.masked_paths import FieldPaths
 
 _ENVELOPES = ("payload", "before", "after")  # of Kafka Connect and Debezium, which a declared table removes
 LIMITS = ("100", "1000", "10000")  # rows; the last is the most that a program returns
@@ -78,7 +81,7 @@ class _TableResponse(msgspec.Struct):
 def read_table(context: PageContext, url: str, program: ProgramReport, table: TableReport) -> TableRows:
     """The rows that the query string selects with `window`, `key`, `sort` and `limit`."""
     query, options = context.query, context.options
-    if (masks := _table_masks(options, program, table)) is None:
+    if (masks := _table_masks(options, program, table, partial(_topic_mask, context))) is None:
         raise PageError("With masking rules, reading a table needs DESCRIBE on all topics of its program.", 403)
     client = PartClient(_configured_url(options, url), context.login.connection.settings, TIMEOUT_S)
 
@@ -135,21 +138,36 @@ def readable_tables(context: PageContext) -> list[ReadableTable]:
         return []
     sample = pipeline_view(context).value.sample
     readable = {topic.name for topic in sample.cluster.topics if "READ" in topic.may}
+    mask_of = cache(partial(_topic_mask, context))
     return [
         ReadableTable(part.name, _configured_url(options, part.url), table, masks)
         for part in sorted(sample.programs, key=lambda part: bool(part.problem))
         if part.report is not None
         for table in part.report.tables
-        if table.changelog in readable and (masks := _table_masks(options, part.report, table)) is not None
+        if table.changelog in readable and (masks := _table_masks(options, part.report, table, mask_of)) is not None
     ]
 
 
-def _table_masks(options: ConsoleOptions, program: ProgramReport, table: TableReport) -> list[TopicMask] | None:
+def _table_masks(
+    options: ConsoleOptions, program: ProgramReport, table: TableReport, mask_of: Callable[[str], TopicMask]
+) -> list[TopicMask] | None:
     """None if rules may apply that cannot be looked up, because the user does not see their topics."""
     if program.has_hidden_topics and options.masking.touches(()):
         return None
-    topics = (table.changelog, *program.source_topics, *program.joined_topics, *program.outputs)
-    return [options.masking.of(topic) for topic in topics]
+    topics = (*program.source_topics, *program.joined_topics, *program.outputs)
+    return [options.masking.of(table.changelog), *map(mask_of, topics)]
+
+
+def _topic_mask(context: PageContext, topic: str) -> TopicMask:
+    """Return a topic's rules, extended to the names that their fields have in any version of its schema."""
+    mask, names = context.options.masking.of(topic), FieldPaths()
+    if context.registry and any(rule.fields for rule in mask.value):
+        try:
+            with registry(context) as client:
+                names.add_subjects(client, [f"{topic}-value"])
+        except (ValueError, MoldauError, PageError):
+            return replace(mask, value=[FieldMask(whole=True, text="Hidden: the schema registry cannot be read.")])
+    return replace(mask, value=[replace(rule, fields=rule.paths(names.synonyms)) for rule in mask.value])
 
 
 def _configured_url(options: ConsoleOptions, url: str) -> str:
@@ -169,8 +187,9 @@ def _key_text(typed: str, table: TableReport) -> str:
 
 def masked_row(row: dict[str, Any], table: TableReport, masks: Sequence[TopicMask]) -> dict[str, Any]:
     for mask in masks:
-        for column in row.keys() & table.origins.keys() if mask else ():
-            if texts := _replacements(mask, table.origins[column]):
+        for column in row if mask else ():
+            origin = table.origins.get(column) or table.origins.get("*")
+            if origin and (texts := _replacements(mask, origin)):
                 row = {**row, column: texts[0]}
         for rule in mask.key:  # a key column does not say which field of the record's key it is
             row = {name: rule.text if name in table.keys else value for name, value in row.items()}

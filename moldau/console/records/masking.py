@@ -63,6 +63,10 @@ class FieldMask:
     def __bool__(self) -> bool:
         return self.whole or bool(self.fields)
 
+    def paths(self, synonyms: Mapping[str, frozenset[str]]) -> tuple[FieldPath, ...]:
+        """Return its fields under all their names."""
+        return tuple(path for field in self.fields for path in product(*(synonyms.get(name, [name]) for name in field)))
+
 
 @dataclass(frozen=True, slots=True)
 class TopicMask:
@@ -168,8 +172,7 @@ def apply_rules(rules: Sequence[FieldMask], synonyms: Mapping[str, frozenset[str
         return UNDECODED
     try:
         for rule in rules:
-            paths = (path for field in rule.fields for path in product(*(synonyms.get(name, [name]) for name in field)))
-            value = mask_fields(value, (*paths, *_OPAQUE_FIELDS), rule.text)
+            value = mask_fields(value, (*rule.paths(synonyms), *_OPAQUE_FIELDS), rule.text)
     except RecursionError:
         return UNDECODED
     return value

@@ -37,7 +37,7 @@ from moldau.client.pipeline.reports import (
 )
 from moldau.security.acl import AclOperation
 from moldau.streams.dsl.drawing import graph
-from moldau.streams.dsl.materialized import MaterializedNode, RecentResultsNode
+from moldau.streams.dsl.materialized import RecentResultsNode
 from moldau.streams.dsl.plan import ExecutionPlan, TablePlan
 from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.regrouping import StoredAggregationNode
@@ -60,12 +60,11 @@ from moldau.streams.dsl.values.field_types import TYPE_MARK
 from moldau.streams.dsl.windowing import DynamicWindowNode
 from moldau.streams.editing.program_graph import ProgramGraph
 from moldau.streams.runtime.process_pool import ProcessPool
-from moldau.streams.runtime.queries.column_origins import RECORD_KEY, column_origin
+from moldau.streams.runtime.queries.column_origins import table_origins
 from moldau.streams.runtime.queries.queried_tables import (
     KEY_COLUMN,
     QueriedTable,
     Windowing,
-    column_names,
     queried_tables,
 )
 from moldau.streams.runtime.worker import StreamWorker
@@ -242,12 +241,7 @@ def _operator_table(plan: ExecutionPlan, table: QueriedTable) -> TableReport:
 def _with_origins(program: ProgramGraph, report: TableReport) -> TableReport:
     plan = program.plan
     step = (plan.tables.get(report.name) or plan.operators[report.name]).step
-    is_result = isinstance(step.what, MaterializedNode | RecentResultsNode)
-    if not is_result and report.name not in plan.sql_stages:
-        return report
-    fields = {KEY_COLUMN: RECORD_KEY} | {column: name for name, column in column_names(step.value).items()}
-    origins = {column: column_origin(program, step, name) for column, name in fields.items()}
-    return structs.replace(report, origins=origins)
+    return structs.replace(report, origins=table_origins(program, step))
 
 
 def _input_fields(what: AggregationNode) -> dict[str, list[str]]:

@@ -2,23 +2,26 @@
 
 from dataclasses import dataclass
 
+import msgspec
+import pydantic
 import pytest
 
 from moldau.console.monitoring.program_tables import masked_row
 from moldau.console.records.masking import FieldMask, TopicMask
-from moldau.streams import App
+from moldau.streams import App, col, count, record_key
 from moldau.streams.runtime.status import described
 
 pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore:.*grows without bound")]
 
 TABLES = """CREATE TABLE t (id TEXT PRIMARY KEY, Email TEXT, "e-mail" TEXT, doc JSON, n BIGINT);
-    CREATE TABLE s (who TEXT, ms BIGINT) WITH (timestamp = 'ms');"""
+    CREATE TABLE s (who TEXT, ms BIGINT) WITH (timestamp = 'ms');
+    CREATE TABLE captured (id TEXT PRIMARY KEY, email TEXT, n BIGINT) WITH (changes = 'debezium');"""
 
 
-def masked_columns(app, path):
+def masked_columns(app, path, *undeclared):
     (table,) = (table for table in described(app.plan()).tables if table.name == "v")
     mask = TopicMask(value=[FieldMask(fields=(tuple(path.split(".")),))]) if path else TopicMask([FieldMask(True)])
-    row = masked_row(dict.fromkeys([*table.columns, *table.keys]), table, [mask])
+    row = masked_row(dict.fromkeys([*table.columns, *table.keys, *undeclared]), table, [mask])
     return " ".join(column for column, value in row.items() if value)
 
 
@@ -29,6 +32,7 @@ def masked_columns(app, path):
         ("lag(email) OVER (ORDER BY n) a, n b, upper(id) c FROM t", {"email": "a", "": "c _key"}),
         ("unnest(string_split(email, '@')) a, n b FROM t", {"email": "a _key"}),
         ("""doc->>'iban' a, "e-mail" b, _key c FROM t""", {"**.iban": "a", "e-mail": "b", "id": "c _key"}),
+        ("id, email a, n b FROM captured", {"email": "a"}),
         ("count(*) a FROM t GROUP BY email", {"email": "_key"}),
         ("who a, ms b FROM s UNION SELECT email, n FROM t", {"email": "a"}),
         ("who a, string_agg(email, '') b FROM s LEFT JOIN t ON who = id GROUP BY who", {"email": "b"}),
@@ -53,3 +57,67 @@ def test_any_rule_masks_the_results_of_a_python_function():
     swapped = app.stream("users", value=User).map(lambda user: User(user.email, user.name), value=User)
     app.sql("CREATE MATERIALIZED VIEW v AS SELECT name, count(*) n FROM t GROUP BY name", tables={"t": swapped})
     assert masked_columns(app, "email") == "name"
+
+
+class Renamed(msgspec.Struct, rename={"contact": "email"}):
+    name: str
+    contact: str
+
+
+class Aliased(pydantic.BaseModel):
+    name: str
+    contact: str = pydantic.Field(validation_alias=pydantic.AliasChoices("mail", "email"))
+
+
+@pytest.mark.parametrize("value", [Renamed, Aliased])
+@pytest.mark.parametrize("changes", [None, "debezium"])
+def test_masks_follow_the_field_names_of_a_class(value, changes):
+    app = App("shop")
+    app.table("users", value=value, name="v", changes=changes)
+    assert masked_columns(app, "email") == "contact"
+
+
+@pytest.mark.parametrize(
+    "rename",
+    [
+        lambda users: users.select(who=col("email")),
+        lambda users: users.map(lambda user: {"who": user.email}, value=dict),
+        lambda users: users.with_key("email").select(who=record_key()),
+    ],
+)
+def test_masks_follow_the_steps_before_an_aggregation(rename):
+    app = App("shop")
+    rename(app.stream("users", value=User)).group_by("who").aggregate("v", n=count())
+    assert masked_columns(app, "email") == "who"
+
+
+def test_masks_follow_the_prefix_of_a_join():
+    app = App("shop")
+    app.table("users", value=User).join(app.table("bosses", value=User), prefix="boss_", name="v")
+    assert masked_columns(app, "email") == "email boss_email"
+
+
+def test_undeclared_columns_are_masked_by_name_unless_a_function_computes_them():
+    plain, processed, reduced = App("a"), App("b"), App("c")
+    plain.table("users", name="v")
+    processed.stream("users", value=User).group_by("name").process("v", lambda _user, _context: None, state=str)
+    reduced.stream("users", value=User).group_by("name").reduce("v", lambda _, user: user)
+    assert masked_columns(plain, "email", "email", "name") == "email"
+    assert masked_columns(processed, "email", "state") == "state"
+    assert "value" in masked_columns(reduced, "email", "value")
+    assert "name" not in masked_columns(reduced, "email", "value")
+
+
+@pytest.mark.parametrize(("use", "options"), [("table", {}), ("global_table", {}), ("table", {"changes": "debezium"})])
+def test_masks_follow_a_lookup(use, options):
+    app = App("shop")
+    bosses = getattr(app, use)("bosses", value=Renamed, **options)
+    joined = app.stream("users", value=User).select("name").join(bosses, on="name", prefix="boss_")
+    joined.group_by("name", "boss_contact").aggregate("v", n=count())
+    assert masked_columns(app, "email") == "boss_contact"
+
+
+def test_masks_follow_a_join_by_foreign_key():
+    app = App("shop")
+    app.table("users", value=User).join(app.table("bosses", value=Renamed), on="name", prefix="boss_", name="v")
+    assert masked_columns(app, "email") == "email boss_contact"

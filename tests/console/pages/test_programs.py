@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import sys
 from collections.abc import Iterator
+from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
@@ -28,6 +31,8 @@ from tests.support.apps.shop_processes import HOSTILE, START_MS, ShopProcess, fi
 from tests.support.console.asgi_client import Answer, Web
 from tests.support.console.browser import Chromium, Console
 from tests.support.console.sql_queries import run_query
+from tests.support.registry.memory_registry import MemoryTopic
+from tests.support.registry.registry_api import Api
 from tests.support.security.limited_user import Team, team_in
 from tests.support.waiting import wait_until
 
@@ -140,6 +145,22 @@ def test_masking_rules_hide_columns_and_messages(shop: Shop, tmp_path: Path) -> 
         assert not [each for each in ("ann@", "Look up", "aria-sort") if each in page.source]
         assert "Brno 1 7 •••" in web.get(BY_CITY).text  # the column `last` is max(time)
         assert "it may quote a record that has masked fields" in web.get("/programs/show?program=sales").text
+
+
+@pytest.mark.slow
+def test_a_rule_covers_the_other_names_of_a_field_in_its_schema(shop: Shop, tmp_path: Path) -> None:
+    (tmp_path / "rules").write_text('[[mask]]\ntopics = ["orders"]\nvalue = ["mail"]\n')
+    options, api = shop.options(masking=masking.read(str(tmp_path / "rules"))), Api(MemoryTopic())
+    schema = {"type": "record", "name": "Order", "fields": [{"name": "email", "type": "string", "aliases": ["mail"]}]}
+    with Web({"here": shop.team.admin}, replace(options, registry=f"http://{api.listener.address}")) as web:
+        with closing(api):
+            log_in(web, "alice", "secret")
+            assert "ann@" in web.get(BY_CUSTOMER).text
+            api.register("orders-value", json.dumps(schema))
+            assert "••• 1500 1" in web.get(BY_CUSTOMER).text
+        page = web.get(BY_CUSTOMER).text
+        assert "the schema registry cannot be read" in page
+        assert "ann@" not in page
 
 
 @pytest.mark.slow
