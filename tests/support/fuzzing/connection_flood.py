@@ -47,7 +47,7 @@ class Barrage:
                 fired += 1
             for key, events in self._selector.select(0.02):
                 self._move(key, events)
-            self._give_up(last=fired == count)
+            self._give_up()
         return self.outcomes
 
     def _open(self, data: bytes) -> None:
@@ -82,15 +82,19 @@ class Barrage:
         except OSError:
             self._close(connection, "answered" if shot.heard else "closed")
 
-    def _give_up(self, *, last: bool) -> None:
-        """`last`: nobody comes later."""
+    def _give_up(self) -> None:
         now = time.monotonic()
         waiting = list(self._selector.get_map().values())
-        late = [key for key in waiting if key.data.give_up < now]
-        for key in late:
-            if last or len(late) == len(waiting) or key.data.give_up < self._served:
+        if passed := [key for key in waiting if key.data.give_up < self._served]:
+            for key in passed:
                 assert isinstance(key.fileobj, socket.socket)
                 self._close(key.fileobj, "answered" if key.data.heard else "silence")
+        elif waiting and all(key.data.give_up < now for key in waiting):
+            # The broker may just have had no CPU. Once it has closed a newer connection, it has seen these too.
+            with contextlib.suppress(OSError), socket.create_connection((self.host, self.port), 30) as probe:
+                probe.shutdown(socket.SHUT_WR)
+                probe.recv(1)
+            self._served = now
 
     def _close(self, connection: socket.socket, outcome: str) -> None:
         self._selector.unregister(connection)
