@@ -115,7 +115,7 @@ class EventFeed:
         batch = Batch(
             events, start.behind(partition, reader.offset, reader.anchor), dict.fromkeys(page.traces.values())
         )
-        batch.skipped, batch.stored = skipped, records
+        batch.skipped, batch.stored, batch.fetched = skipped, records, page.events
         return batch
 
     def _deleted(self, partition: int, offset: int, page: EventPage) -> str:

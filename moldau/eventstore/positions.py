@@ -3,6 +3,7 @@
 3,0,5@0f6c…   the offsets, then the topic's id in hex
 3,0,5         without an id: accepted for any topic with as many partitions
 3,0,5@0f6c…~2.9ab1…,,4.77e0…   with the anchors of the first and third partition
+0,0,5@0f6c…!be43   the position of a write, with a checksum of its id
 """
 
 from __future__ import annotations
@@ -11,6 +12,13 @@ import zlib
 from typing import Any, NamedTuple, Self
 
 from moldau.eventstore.logs.log import StoredEvent
+
+CHECKSUM_LENGTH = 4
+
+
+def id_checksum(id: str) -> str:
+    """Return the checksum of a write's id, which tells it from another write that gets its offset after a loss."""
+    return f"{zlib.crc32(id.encode()) & 0xFFFF:04x}"
 
 
 def stream_hash(stream: str) -> int:
@@ -79,6 +87,7 @@ class Position(_Offsets):
         offsets: The next offset of each partition, by partition number.
         topic_id: The id of the topic. If it is empty, the position is not checked against the store's topic id.
         anchors: For each partition, the last record that was read. Without one, a restore may go unnoticed.
+        write_checksum: In the position of a write, the checksum by which `wait_for` recognizes it. Otherwise empty.
 
     Example:
         >>> position = Position.parse("3,0,5")
@@ -87,6 +96,7 @@ class Position(_Offsets):
     """
 
     topic_id: str = ""
+    write_checksum: str = ""
     _anchors: tuple[Anchor | None, ...] = ()
     _record: StoredEvent | None = None  # each event has a position, and few are stored, so its anchor is made on demand
 
@@ -108,11 +118,14 @@ class Position(_Offsets):
         return tuple(anchors)
 
     def __getstate__(self) -> dict[str, Any]:
-        return {"topic_id": self.topic_id, "_anchors": self.anchors}  # the record may have personal values
+        # The record is left out, because it may have personal values.
+        return {"topic_id": self.topic_id, "_anchors": self.anchors, "write_checksum": self.write_checksum}
 
     def __str__(self) -> str:
         offsets = ",".join(map(str, self.offsets))
         text, anchors = f"{offsets}@{self.topic_id}" if self.topic_id else offsets, self.anchors
+        if self.write_checksum:
+            text += f"!{self.write_checksum}"
         return f"{text}~{','.join(str(anchor or '') for anchor in anchors)}" if any(anchors) else text
 
     @classmethod
@@ -120,16 +133,31 @@ class Position(_Offsets):
         """Return the position that `str(position)` has written.
 
         Args:
-            text: The offsets separated by commas, optionally followed by "@" and the topic id, and by "~" and the
-                anchors.
+            text: The offsets separated by commas, optionally followed by "@" and the topic id, by "!" and a
+                write's checksum, and by "~" and the anchors.
 
         Raises:
             ValueError: The text is not a position.
         """
         place, _, rest = text.strip().partition("~")
+        place, _, checksum = place.partition("!")
+        if len(checksum) not in (0, CHECKSUM_LENGTH):
+            raise ValueError(f"{checksum!r} is not the end of a position; it may have been cut off")
         offsets, _, topic_id = place.partition("@")
         anchors = tuple(Anchor.parse(part) if part else None for part in rest.split(",")) if rest else ()
-        return cls(tuple(int(part) for part in offsets.split(",")), topic_id, anchors)
+        position = cls(tuple(int(part) for part in offsets.split(",")), topic_id, anchors)
+        position.write_checksum = checksum
+        return position
+
+    def of_write(self, id: str) -> Position:
+        """Return these offsets as the position of a write. For internal use.
+
+        Args:
+            id: The id of the write, which the record before each offset has.
+        """
+        position = Position(self.offsets, self.topic_id)
+        position.write_checksum = id_checksum(id)
+        return position
 
     def behind(self, partition: int, next_offset: int, anchor: Anchor | None = None) -> Position:
         """Return a copy of the position with a different offset for one partition.

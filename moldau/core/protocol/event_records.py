@@ -41,6 +41,12 @@ def receipt_name(partition: int, id: str, stream: str = "") -> str:
     return f"{RECEIPT_PREFIX}{partition}:{len(id)}:{id}:{stream}"
 
 
+def id_in_receipt(name: str) -> str:
+    """Return the id that `receipt_name` was given, or "" for any other name."""
+    length, _, rest = name.removeprefix(RECEIPT_PREFIX).partition(":")[2].partition(":")
+    return rest[: int(length)] if name.startswith(RECEIPT_PREFIX) and length.isdecimal() else ""
+
+
 def partition_of_stream(key: bytes, partitions: int) -> int:
     """The only partition that may hold a key."""
     if key.startswith(_RECEIPT_PREFIX):

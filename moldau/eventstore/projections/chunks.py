@@ -18,18 +18,21 @@ class Chunk(NamedTuple):
     records: Sequence[Record]
     position: Position
     traces: Collection[str] = ()
+    fetched: Sequence[StoredEvent] = ()  # the whole batch that it is a part of, with receipts
 
     @classmethod
     def of(cls, batch: Batch) -> Chunk:
         if len(batch.events) == len(batch.stored) and all(recorded.is_last_part for recorded in batch.events):
-            return cls(list(zip(batch.stored, zip(batch.events), strict=True)), batch.position, batch.traces)
+            records: list[Record] = list(zip(batch.stored, zip(batch.events), strict=True))
+            return cls(records, batch.position, batch.traces, batch.fetched)
         decoded: dict[int, list[Recorded] | None] = dict.fromkeys(stored.offset for stored in batch.skipped)
         parts = []
         for recorded in batch.events:
             parts.append(recorded)
             if recorded.is_last_part:
                 decoded[recorded.position.offsets[batch.stored[0].partition] - 1], parts = parts, []
-        return cls([(stored, decoded.get(stored.offset, ())) for stored in batch.stored], batch.position, batch.traces)
+        records = [(stored, decoded.get(stored.offset, ())) for stored in batch.stored]
+        return cls(records, batch.position, batch.traces, batch.fetched)
 
     def decoded(self) -> list[Sequence[Recorded]]:
         """The events of each record that has any."""
@@ -41,6 +44,6 @@ class Chunk(NamedTuple):
         for index in [index for index, (_, events) in enumerate(self.records) if events][size - 1 : -1 : size]:
             _, events = self.records[index]
             assert events
-            yield Chunk(self.records[start : index + 1], events[-1].position, self.traces)
+            yield Chunk(self.records[start : index + 1], events[-1].position, self.traces, self.fetched)
             start = index + 1
         yield self._replace(records=self.records[start:])

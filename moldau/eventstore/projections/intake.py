@@ -39,6 +39,7 @@ class Intake:
         topic_id = chunk.position.topic_id
         source = lineage.sources[topic_id]
         source.place = str(chunk.position)
+        source.note_writes(chunk.fetched, chunk.position)
         records = self._park(chunk, connection, lineage, error) if lineage.parked or error else chunk.records
         return self.note(self.inputs[topic_id], source, records)
 

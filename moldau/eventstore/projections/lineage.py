@@ -5,18 +5,26 @@ It is stored as JSON in `moldau_projection_lineage`, in the transaction that mov
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Sequence
 
 import msgspec
 
 from moldau.core.base.decoding import prepared
-from moldau.eventstore.positions import Position
+from moldau.core.protocol.event_records import id_in_receipt
+from moldau.eventstore.logs.log import StoredEvent
+from moldau.eventstore.positions import CHECKSUM_LENGTH, Position, id_checksum
 
 EXTENDED = "see-lineage"  # in place of a checkpoint's topic id
 
 # In place of the name of a decoded type.
 UNKNOWN = "moldau.unknown"
 DROPPED = "moldau.dropped"  # an upcaster returned no event
+
+# Each transaction writes the whole lineage, so a store's partitions share these checksums.
+RECENT_OFFSETS = 400
+_RECENT_OFFSETS_MIN = 25  # for each partition
+_NOT_READ = "-" * CHECKSUM_LENGTH  # a transaction marker, or an event of a deleted stream
 
 Offsets = dict[int, int]  # by partition
 TypeOffsets = dict[str, dict[str, Offsets]]  # by stored name, then by the name of the type that it was decoded to
@@ -34,6 +42,7 @@ class Source(msgspec.Struct, omit_defaults=True):
         settled: The offset before which events may have been applied or parked. A rewind must not go further back.
         unrecorded: The offset before which an earlier release of Moldau may have read events, which records no types.
         undelivered: The offset from which no `Deleted` was passed to a handler.
+        recent: For each partition, an offset and the joined `id_checksum` of each of the last offsets before it.
     """
 
     topic: str
@@ -44,6 +53,7 @@ class Source(msgspec.Struct, omit_defaults=True):
     settled: Offsets = {}
     unrecorded: Offsets = {}
     undelivered: Offsets = {}
+    recent: dict[int, tuple[int, str]] = {}
 
     @classmethod
     def unread(cls, topic: str, end: Position) -> Source:
@@ -62,12 +72,35 @@ class Source(msgspec.Struct, omit_defaults=True):
         offsets = self.skipped.setdefault(name, {}).setdefault(decoded, {})
         offsets[partition] = min(offset, offsets.get(partition, offset))
 
+    def note_writes(self, records: Sequence[StoredEvent], position: Position) -> None:
+        """Remember which writes have the last offsets before `position`. The records are of one partition."""
+        if not records:
+            return
+        partition, kept = records[0].partition, max(_RECENT_OFFSETS_MIN, RECENT_OFFSETS // len(position.offsets))
+        noted_end, text = self.recent.get(partition, (0, ""))
+        end = min(position.offsets[partition], records[-1].offset + 1)
+        start = max(noted_end, end - kept)
+        first, stop = (bisect_left(records, offset, key=lambda stored: stored.offset) for offset in (start, end))
+        # The id header of a receipt may name the attempt instead of the write.
+        ids = {stored.offset: id_in_receipt(stored.stream) or stored.id for stored in records[first:stop]}
+        text += "".join([id_checksum(ids[offset]) if offset in ids else _NOT_READ for offset in range(start, end)])
+        self.recent[partition] = max(noted_end, end), text[-kept * CHECKSUM_LENGTH :]
+
+    def has_other_write(self, write: Position) -> bool:
+        """Return whether the view is known to have read another write where this one ends."""
+        for partition, (end, text) in self.recent.items() if write.write_checksum else ():
+            index = len(text) - (end - write.offsets[partition] + 1) * CHECKSUM_LENGTH
+            if index >= 0 and text[index : index + CHECKSUM_LENGTH] not in ("", _NOT_READ, write.write_checksum):
+                return True
+        return False
+
     def settle(self, partition: int, next_offset: int) -> None:
         self.settled[partition] = max(next_offset, self.settled.get(partition, 0))
 
     def rewind(self, partition: int, position: Position) -> None:
         """Go back in one partition, and forget what was skipped from there."""
         self.place = str(position)
+        self.recent.pop(partition, None)
         for offsets in [self.undelivered, *(offsets for types in self.skipped.values() for offsets in types.values())]:
             if offsets.get(partition, -1) >= position.offsets[partition]:
                 del offsets[partition]

@@ -243,7 +243,7 @@ class Projection:
 
         Raises:
             ViewTimeout: The view did not reach the write in time, or has parked it.
-            EventsLost: The view has stopped, because its store lost events.
+            EventsLost: The store has lost this write, or events that the view was built from.
             ForeignPosition: The position belongs to another topic.
             ValueError: The text is not a position, or the timeout is negative.
         """
@@ -265,7 +265,7 @@ class Projection:
 
         Raises:
             ViewTimeout: The view did not reach the write in time, or has parked it.
-            EventsLost: The view has stopped, because its store lost events.
+            EventsLost: The store has lost this write, or events that the view was built from.
             ForeignPosition: The position belongs to another topic.
             ValueError: The text is not a position, or the timeout is negative.
             TypeError: The database has an asyncio driver.

@@ -6,6 +6,9 @@
 - While an older release of your projection runs, it can return for a write that the older release has skipped. It keeps
   waiting only for a tagged struct with its own handler, and only if the new release can still go back and apply the
   event.
+- It raises `EventsLost` if the view has read another write at the same offset, because the store has lost one of them.
+  A view remembers its last 400 offsets for this, divided among the partitions, and at least 25 of each. It cannot
+  compare older writes, deletions, or offsets that now hold a transaction marker.
 - It reads only the database. After a restore, start projections before the programs that wait for them.
 """
 
@@ -20,7 +23,7 @@ from typing import TYPE_CHECKING
 from sqlalchemy import Connection, Engine, inspect
 from sqlalchemy.exc import DBAPIError
 
-from moldau.eventstore.errors import ForeignPosition, ViewTimeout
+from moldau.eventstore.errors import EventsLost, ForeignPosition, ViewTimeout
 from moldau.eventstore.events.event_types import tag_of
 from moldau.eventstore.positions import Position
 from moldau.eventstore.projections.bridges import GreenletBridge
@@ -91,13 +94,16 @@ class ViewWaiter:
 
     def _is_reached(self) -> bool:
         try:
-            self._obstacle = self._look() or self._skipped_type()
+            self._obstacle = self._look() or self._check_lineage()
         except DatabaseUnavailable as error:
             self._obstacle = str(error)
         return not self._obstacle
 
-    def _skipped_type(self) -> str:
-        """An older release may run the view. Only a struct's tag tells the stored name of a type without a store."""
+    def _check_lineage(self) -> str:
+        """Return why a write that the checkpoint has passed is not in the view, or "". Raise EventsLost for a loss.
+
+        An older release may run the view. Only a struct's tag tells the stored name of a type without a store.
+        """
         lineage, wanted = None, self._wanted
         with (
             suppress(DBAPIError),
@@ -108,6 +114,12 @@ class ViewWaiter:
         source = None if lineage is None else lineage.sources.get(wanted.topic_id)
         if source is None:
             return ""
+        if source.has_other_write(wanted):
+            raise EventsLost(
+                f"the view {self._view} has another write at position {Position(wanted.offsets)}: {source.topic} has "
+                "lost events, as after a restore or an unclean election. Read the stream, and repeat the write if it "
+                "is missing. If it is there, rebuild the view"
+            )
         # Only if nothing was applied since the skip is it certain that the write was not applied.
         unapplied = [range(source.settled.get(partition, 0), end) for partition, end in enumerate(wanted.offsets)]
         for name, types in source.skipped.items():

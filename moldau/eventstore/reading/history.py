@@ -8,7 +8,7 @@ These cannot be checked:
 
 - A version that you have kept, as in a web form, may now belong to another event. `append(expected=...)` raises
   `Conflict` for a loss only if the store notices the loss during that call.
-- The position of a write has no checksums. Neither has a position that was built from offsets or stored before 0.4.
+- The position of a write has no anchors. Neither has a position that was built from offsets or stored before 0.4.
   Reading after it fails only if the log is shorter. Later positions of that reader are checked.
 - Retention or `moldau topic trim` may have deleted the record. If the record was removed with a deleted stream, it can
   be checked only if it was among that stream's last 10,000 events.

@@ -55,13 +55,15 @@ class StreamWriter:
             found = (await self._head(stream, id)).found
             if found is None and history != self.parts.log.history:
                 raise HistoryChanged(stream, expected)
-            return await self._append(stream, events, expected, own) if found is None else self._earlier(stream, found)
+            if found is not None:
+                return self._earlier(stream, found, id)
+            return await self._append(stream, events, expected, own)
         retries = ConflictRetries(self.conflict_timeout_s)
         async with self.queues.take(stream):
             while True:
                 head = await self._head(stream, id)
                 if head.found is not None:
-                    return self._earlier(stream, head.found)
+                    return self._earlier(stream, head.found, id)
                 try:
                     return await self._append(stream, events, head.version, own)
                 except Conflict as conflict:
@@ -84,9 +86,9 @@ class StreamWriter:
         receipt = [StreamQuery(receipt_name(parts.log.partition_of(stream), id, stream), limit=1)] if id else []
         loaded = await self.loader.load(decider, stream, id=id, others=receipt, rebuilds=1)
         if loaded.page.found is not None:
-            return self._earlier(stream, loaded.page.found)
+            return self._earlier(stream, loaded.page.found, id)
         if id and (stored := loaded.others[0]).version:
-            return self._earlier(stream, IdMatch(versions_in(stored)[stream], stored.events[0].offset))
+            return self._earlier(stream, IdMatch(versions_in(stored)[stream], stored.events[0].offset), id)
         events, state = await decide(parts, decider, stream, command, loaded.state, loaded.rebuild, metadata)
         if loaded.page.history != parts.log.history:
             return HistoryChanged(stream, loaded.version)
@@ -124,8 +126,8 @@ class StreamWriter:
             found = (await self._head(stream, id)).found if conflict.actual >= expected else None
             if found is None:
                 raise
-            return self._earlier(stream, found)
-        return Appended(expected + len(events), parts.position_after(stream, offset + len(events)))
+            return self._earlier(stream, found, id)
+        return Appended(expected + len(events), parts.position_after(stream, offset + len(events)).of_write(id))
 
     async def _head(self, stream: str, id: str) -> StreamPage:
         (head,) = await self.parts.log.read_streams([StreamQuery(stream, limit=0, id=id)])
@@ -133,8 +135,8 @@ class StreamWriter:
             raise StreamDeleted(stream) from None
         return head
 
-    def _earlier(self, stream: str, found: IdMatch) -> Appended:
-        return Appended(found.version, self.parts.position_after(stream, found.offset + 1))
+    def _earlier(self, stream: str, found: IdMatch, id: str) -> Appended:
+        return Appended(found.version, self.parts.position_after(stream, found.offset + 1).of_write(id))
 
 
 async def decide(

@@ -179,7 +179,7 @@ class TransactionRun:
             else:
                 self._cache.forget(stream)
         offsets = tuple([ends.get(partition, 0) for partition in range(log.partitions)])
-        return Committed(versions, Position(offsets, log.identity), value)
+        return Committed(versions, Position(offsets, log.identity).of_write(self._id), value)
 
     async def _earlier(self) -> Committed | None:
         """The result in the receipt, if there is one."""
@@ -193,7 +193,7 @@ class TransactionRun:
         last = await self._read([StreamQuery(stream, version - 1, limit=1) for stream, version in versions.items()])
         for event in (event for each in (page, *last.values()) for event in each.events):
             offsets[event.partition] = max(offsets[event.partition], event.offset + 1)
-        return Committed(versions, Position(tuple(offsets), log.identity), None, repeated=True)
+        return Committed(versions, Position(tuple(offsets), log.identity).of_write(self._id), None, repeated=True)
 
     async def _changed_stream(self) -> Conflict | None:
         """A conflict, unless there was a moment at which all streams had the versions that the function saw."""
