@@ -2,7 +2,7 @@
 
 So add the new name to the setting before you rename such a column. Do the same before you rename the table of a hidden
 column, or detach one of its partitions. The task also stops if a table is swapped for one that lacks a hidden column
-and has a new one.
+and has a new one, or if a hidden column becomes a part of the primary key.
 
 Exclude the temporary tables of tools such as gh-ost. Only `column.include.list` hides values that are copied to another
 column or table.
@@ -11,7 +11,7 @@ column or table.
 from __future__ import annotations
 
 import logging
-from collections.abc import Mapping, Sequence, Set
+from collections.abc import Iterable, Mapping, Sequence, Set
 from itertools import product
 
 from moldau.connect.cdc.connector import CaptureSource
@@ -64,6 +64,18 @@ def require_no_successor(connector: CaptureSource, table: TableId, before: Set[s
             raise ConfigError(
                 f"the column {table}.{old} of {setting} is gone, and the new column {new} may have its values. Add "
                 f"{table}.{new} to that setting. If it is another column, take it out once the connector has caught up"
+            )
+
+
+def require_no_hidden_key(connector: CaptureSource, table: TableId, added: Iterable[str]) -> None:
+    """Raise ConfigError if the columns that a key has gained include a hidden one, unless the user has chosen it."""
+    for column in added:
+        name = f"{table}.{column}"
+        is_masked = any(rule.hides and rule.columns.match(name) for rule in connector.masks)
+        if (is_masked or not connector.columns.match(name)) and not connector.message_key(table, [column], ()):
+            raise ConfigError(
+                f"the masked or excluded column {name} has become a part of the key, so its values would be published. "
+                "Name other unique columns in message.key.columns. To publish it in the keys, name the new key there"
             )
 
 

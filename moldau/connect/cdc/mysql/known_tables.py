@@ -24,6 +24,12 @@ class KnownTable(msgspec.Struct, frozen=True, omit_defaults=True):
     is_exact: bool = True  # False: `columns` are those of the earlier records, and the table may have others
     is_gone: bool = False
     dropped: tuple[str, ...] = ()  # columns, in lower case
+    former_key: tuple[str, ...] | None = None  # while `key` is None
+
+    @property
+    def last_key(self) -> tuple[str, ...] | None:
+        """The primary key that was last known under this table's name."""
+        return self.former_key if self.key is None else self.key
 
 
 class _State(msgspec.Struct, omit_defaults=True):
@@ -49,6 +55,8 @@ class KnownTables:
         return self._tables.get(table)
 
     def put(self, table: TableId, known: KnownTable) -> None:
+        if known.key is None and table in self._tables:
+            known = msgspec.structs.replace(known, former_key=self._tables[table].last_key)
         if self._tables.get(table) != known:
             self._tables[table], self._packed = known, None
 

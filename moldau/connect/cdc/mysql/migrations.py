@@ -39,7 +39,12 @@ from moldau.connect.cdc.mysql.settings import BinlogSettings
 from moldau.connect.cdc.mysql.sql import ddl
 from moldau.connect.cdc.mysql.sql.column_types import ColumnType, retyped, type_of
 from moldau.connect.cdc.mysql.tables import CapturedTable
-from moldau.connect.cdc.named_columns import require_current_names, require_hidden, require_no_successor
+from moldau.connect.cdc.named_columns import (
+    require_current_names,
+    require_hidden,
+    require_no_hidden_key,
+    require_no_successor,
+)
 from moldau.connect.cdc.names import TableId
 from moldau.connect.records import Position, SourceRecord
 
@@ -138,6 +143,9 @@ class Migrations:
         return any(self._is_captured(table.id, known, name) for name in names)
 
     def _adopt(self, table: Table, known: KnownTable) -> None:
+        if (old_key := known.last_key) is not None:
+            key = self._settings.message_key(table.id, list(_types(table)), table.key)
+            require_no_hidden_key(self._settings, table.id, [name for name in key if name not in old_key])
         self.known.put(table.id, KnownTable(_types(table), table.key, dropped=known.dropped))
 
     def _with_columns(self, table: TableId, known: KnownTable, columns: Mapping[str, ColumnType]) -> KnownTable:

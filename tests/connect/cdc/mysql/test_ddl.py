@@ -117,3 +117,8 @@ def test_a_full_offset_keeps_address_types_and_forgets_no_dropped_table() -> Non
     resumed = KnownTables(known.position, 200)
     assert resumed.get(ITEMS) == KnownTable({"u": ColumnType("uuid")}, is_exact=False)
     assert resumed.may_have_existed(TableId("shop", "t7"))
+
+
+def test_a_stored_former_key_is_read() -> None:
+    stored = '{"tables":[[["shop","t"],{"former_key":["id"]}]]}'
+    assert KnownTables({"moldau_definitions": stored}, 1000).get(TableId("shop", "t")).last_key == ("id",)

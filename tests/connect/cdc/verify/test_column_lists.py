@@ -201,3 +201,19 @@ def test_a_hidden_column_may_be_dropped_while_another_is_added(capture):
     sql("ALTER TABLE t DROP b, ADD c int", "UPDATE t SET c = 5")
     catch_up()
     assert connector.records[-1].value["after"] == {"id": 1, "a": 2, "c": 5}
+
+
+@pytest.mark.parametrize("change", ["SELECT 1", "INSERT INTO t VALUES (4, 5, 6)"])
+def test_a_hidden_column_that_becomes_the_key_stops_capture(capture, change):
+    connector, catch_up, sql = capture
+    sql(*TABLES)
+    connector.settings["column.exclude.list"] = ".*[.]t.b,.*[.]u.id"
+    catch_up()
+    old_key = "PRIMARY KEY" if isinstance(connector, Rig) else "CONSTRAINT t_pkey"
+    sql("ALTER TABLE u ADD c int DEFAULT 7", f"ALTER TABLE t DROP {old_key}, ADD PRIMARY KEY (b)", change)
+    for _ in range(2):
+        with pytest.raises(ConfigError, match=r"t\.b has become a part of the key"):
+            catch_up()
+    connector.settings["message.key.columns"] = ".*[.]t:id"
+    catch_up()
+    assert {name for record in connector.records for name in record.key or ()} == {"id"}

@@ -20,7 +20,12 @@ import msgspec
 import psycopg
 from msgspec import structs
 
-from moldau.connect.cdc.named_columns import require_current_names, require_hidden, require_no_successor
+from moldau.connect.cdc.named_columns import (
+    require_current_names,
+    require_hidden,
+    require_no_hidden_key,
+    require_no_successor,
+)
 from moldau.connect.cdc.names import TableId
 from moldau.connect.cdc.postgresql.catalog import (
     StoredTable,
@@ -506,6 +511,10 @@ class TableWatch:
             names = dict(layout.columns)
             moved = {old: names.get(n) for n, old in previous.columns if n != UNKNOWN and names.get(n) != old}
             require_current_names(settings, table, moved, [names[number] for number in layout.key])
+        same_numbers = layout if previous.oid == layout.oid else previous  # a key column may have been renamed
+        old_key = {name for number, name in same_numbers.columns if number in previous.key}
+        new_key = {name for number, name in layout.columns if number in layout.key}
+        require_no_hidden_key(settings, table, sorted(new_key - old_key))
         state = self._entries[table].state
         if state is not None and state.oid == layout.oid:  # a column may be renamed out of the lists, and back
             narrowed = with_exclusions(state, [number for number, name in layout.columns if not is_selected(name)])
