@@ -108,7 +108,7 @@ class PostgresSettings(CaptureSource):
         "moldau.replica.identity.full.enabled",
         bool,
         True,
-        doc="Whether a captured table that would reject writes gets REPLICA IDENTITY FULL, or leaves the publication.",
+        doc="Whether a published table that would reject writes gets REPLICA IDENTITY FULL, or leaves the publication.",
     )
     schema_include = Setting("schema.include.list", str, None, doc="Regular expressions of the schemas to capture.")
     schema_exclude = Setting("schema.exclude.list", str, None, doc="Regular expressions of the schemas to leave out.")

@@ -44,6 +44,12 @@ def source(server: PostgreSQL) -> Iterator[Database]:
     database.connection.close()
 
 
+@pytest.fixture
+def without_trigger(source: Database) -> None:
+    """Leave what an administrator leaves who drops the event trigger, so that the connector must repair tables."""
+    source.run("CREATE SCHEMA moldau_capture")
+
+
 on_18 = pytest.mark.parametrize("server", [18], indirect=True)
 also_on_18 = pytest.mark.parametrize("server", [18, None, *only_in_prove(14, 17)], indirect=True)
 
@@ -80,6 +86,7 @@ def test_a_later_table_gives_each_of_its_changes(source: Database) -> None:
 
 
 @pytest.mark.parametrize("columns", ["v int", "v int, twice int GENERATED ALWAYS AS (v * 2) STORED"])
+@pytest.mark.usefixtures("without_trigger")
 def test_a_later_table_without_a_key_is_captured_and_becomes_writable(source: Database, columns: str) -> None:
     source.run(TABLE)
     run = Run(source, {"snapshot.generated.columns": "false", "column.exclude.list": ".*twice"})
@@ -92,6 +99,7 @@ def test_a_later_table_without_a_key_is_captured_and_becomes_writable(source: Da
     assert has_all_tables(source)
 
 
+@pytest.mark.usefixtures("without_trigger")
 def test_a_captured_table_without_a_key_outlasts_its_lock_and_a_replacement(
     source: Database, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -147,6 +155,7 @@ def test_a_virtual_column_that_is_added_to_a_full_identity_stops_the_task(source
 
 
 @pytest.mark.parametrize("via_root", ["false", "true"])
+@pytest.mark.usefixtures("without_trigger")
 def test_a_lagging_stream_reads_across_the_replacement_of_its_publication(source: Database, via_root: str) -> None:
     source.run(TABLE, "CREATE TABLE unused (id int PRIMARY KEY)")
     source.run("CREATE TABLE p (id int PRIMARY KEY) PARTITION BY LIST (id); CREATE TABLE p1 PARTITION OF p DEFAULT")
@@ -161,6 +170,7 @@ def test_a_lagging_stream_reads_across_the_replacement_of_its_publication(source
     assert run.catch_up() == []
 
 
+@pytest.mark.usefixtures("without_trigger")
 def test_a_replacement_waits_for_a_writer_and_keeps_the_tables_of_other_slots(
     source: Database, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -397,9 +407,41 @@ def test_a_varying_bit_string_keeps_its_length(source: Database) -> None:
     assert (bytes(mask), mask.length) == (b"\x05", 5)
 
 
+@also_on_18
+@pytest.mark.parametrize("is_upgraded", [False, True])
+def test_a_migration_can_update_a_table_without_a_key_while_the_connector_is_stopped(source, is_upgraded):
+    source.run(TABLE, "GRANT CREATE ON SCHEMA public TO limited")
+    run = Run(source, {"table.include.list": "public.(t|log)"})
+    if is_upgraded:
+        run.catch_up(NEVER_FULL)
+    run.catch_up({"moldau.replica.identity.full.enabled": "true"})
+    source.run(
+        "SET ROLE limited",
+        'CREATE TABLE "Scratch" AS SELECT 1 AS v; UPDATE "Scratch" SET v = 2',
+        "SELECT 1 AS v INTO copied; DELETE FROM copied",
+        "CREATE TABLE p (v int PRIMARY KEY) PARTITION BY LIST (v); CREATE TABLE p1 PARTITION OF p DEFAULT",
+        "ALTER TABLE p DROP CONSTRAINT p_pkey; DELETE FROM p",
+        "CREATE TABLE log (v int); INSERT INTO log VALUES (1); UPDATE log SET v = 2",
+        "CREATE TABLE keyed (id int PRIMARY KEY)",
+        "RESET ROLE",
+    )
+    assert summary(run.catch_up())[:2] == [("c", 1), ("u", 2)]
+    source.run("DROP PUBLICATION dbz_publication", "CREATE TABLE unpublished (v int)")
+    full = source.run("SELECT relname FROM pg_class WHERE relreplident = 'f' ORDER BY 1")
+    assert full == [("Scratch",), ("copied",), ("log",), ("p1",)]
+
+
+def test_the_event_trigger_is_removed_when_it_is_turned_off(source):
+    run = Run(source)
+    run.catch_up()
+    assert source.run("SELECT evtname FROM pg_event_trigger") == [("moldau_replica_identity",)]
+    run.catch_up(NEVER_FULL)
+    assert source.run("SELECT evtname FROM pg_event_trigger") == []
+
+
 def test_the_warning_of_a_publication_of_all_tables_makes_scratch_tables_writable(source, caplog):
     source.run(TABLE)
-    run = Run(source, ONLY_T)
+    run = Run(source, ONLY_T | NEVER_FULL)
     run.catch_up()
     assert (
         "drop the publication, and set publication.autocreate.mode=filtered and snapshot.mode=when_needed"

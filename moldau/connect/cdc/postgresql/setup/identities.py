@@ -32,6 +32,7 @@ class Identities:
         """Apply `replica.identity.autoset.values`. Return the statements that are left to do. Raises ConfigError."""
         identity = f"USING INDEX {sql.Identifier(index).as_string(self._connection)}" if index else kind
         statement = f"ALTER TABLE {table.quoted} REPLICA IDENTITY {identity};"
+        self._connection.execute("SET moldau.is_connector = on")  # or the event trigger would replace DEFAULT by FULL
         try:
             steps = self._runner.run_exclusive(statement, trial=self._trial(table))
         except _REJECTED as error:

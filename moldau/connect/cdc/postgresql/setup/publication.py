@@ -33,6 +33,7 @@ from moldau.connect.cdc.postgresql.connections import Connection
 from moldau.connect.cdc.postgresql.settings import PostgresSettings
 from moldau.connect.cdc.postgresql.setup import repairs
 from moldau.connect.cdc.postgresql.setup.identities import Identities
+from moldau.connect.cdc.postgresql.setup.identity_trigger import keep_tables_writable
 from moldau.connect.cdc.postgresql.setup.key_checks import KeyChecks
 from moldau.connect.cdc.postgresql.setup.repairs import MANAGED, REPLACES_ALL
 from moldau.connect.cdc.postgresql.setup.setup_runner import IN_USE, SetupRunner
@@ -191,6 +192,8 @@ class Publication:
         settings.gauges["unpublished_tables"] = sum(table.id not in published for table in wanted)
         if existing is not None:
             self.has_all_tables = had_all_tables or existing.has_all_tables
+            if self._known is None and existing.has_all_tables and existing.is_created_by_connector:
+                keep_tables_writable(self._connection, settings)
             checks = KeyChecks(
                 self._connection,
                 settings,
@@ -362,12 +365,6 @@ class Publication:
         statement = f"CREATE PUBLICATION {self._name}"
         if mode == "all_tables" and self._is_superuser and are_all_writable:
             statement += " FOR ALL TABLES"
-            logger.warning(
-                "%s publishes all tables, so a new one without a key rejects UPDATE and DELETE until the connector has "
-                "seen it. If migrations use such tables, drop the publication, and set "
-                "publication.autocreate.mode=filtered and snapshot.mode=when_needed",
-                settings.name,
-            )
         elif members and mode != "no_tables":
             statement += f" FOR TABLE {listed(members)}"
         options = ["publish_via_partition_root = true"] * settings.via_root + [WITH_GENERATED] * has_generated

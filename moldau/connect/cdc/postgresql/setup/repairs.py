@@ -1,7 +1,16 @@
 """A published table rejects UPDATE and DELETE if it is created without a key, or loses its key.
 
-On PostgreSQL 18, so does a table with `REPLICA IDENTITY FULL` and a virtual generated column. A running connector that
-has created the publication repairs this within `table.poll.interval.ms`. Otherwise it logs the statements.
+On PostgreSQL 18, so does a table with `REPLICA IDENTITY FULL` and a virtual generated column.
+
+A connector that has created a publication `FOR ALL TABLES` prevents this with the event trigger
+`moldau_replica_identity`, whose function is in the schema `moldau_capture`. When a statement creates or alters a table
+and leaves it without a key, the trigger gives it `REPLICA IDENTITY FULL`, even if it is not captured. That identity
+stays when the table gets a key. The trigger skips tables that another publication lists, and on PostgreSQL 18 tables
+with generated columns. It does nothing once the publication is gone. `moldau.replica.identity.full.enabled=false`
+removes it.
+
+A running connector that has created the publication repairs the other cases within `table.poll.interval.ms`. Otherwise
+it logs the statements.
 
 - A captured table gets `REPLICA IDENTITY FULL`, which counts as `identity_repairs`. If that is impossible or turned
   off, the table leaves the publication, and the task stops with the statement to run.
@@ -10,9 +19,6 @@ has created the publication repairs this within `table.poll.interval.ms`. Otherw
 To take a table out, the connector replaces `FOR ALL TABLES` by a list, as `filtered` has; no change is lost. The list
 keeps the tables that are not captured if the database has other slots. PostgreSQL rejects `SET UNLOGGED`, and
 `SET EXPRESSION` of a virtual column, on a listed table.
-
-The connector cannot see a table that a migration creates and updates in one transaction. Use `filtered` or temporary
-tables for such migrations.
 
 Implementation:
 The statements that take tables out of a publication, once it makes them reject UPDATE and DELETE.

@@ -1,0 +1,68 @@
+"""The event trigger that keeps tables without a key writable under a publication FOR ALL TABLES.
+
+Polling cannot do that: a migration creates and updates a table in one transaction, or while the connector is stopped.
+A publication with a list would need no trigger, but it misses the first changes of each later table.
+"""
+
+from __future__ import annotations
+
+import logging
+from contextlib import suppress
+
+import psycopg
+
+from moldau.connect.cdc.postgresql.catalog import GENERATED_SINCE
+from moldau.connect.cdc.postgresql.connections import Connection
+from moldau.connect.cdc.postgresql.settings import PostgresSettings
+from moldau.connect.cdc.postgresql.setup.repairs import MANAGED
+from moldau.connect.cdc.postgresql.setup.setup_runner import SetupRunner
+
+logger = logging.getLogger("moldau.connect")
+
+_IS_ENABLED = "SELECT evtenabled <> 'D' FROM pg_event_trigger WHERE evtname = 'moldau_replica_identity'"
+_DROP = "DROP FUNCTION moldau_capture.set_identities() CASCADE; DROP SCHEMA moldau_capture;"
+# The function has only the rights of the statement's user. The schema must be new, so that nobody else owns it.
+# FULL could itself make a table reject writes if it has generated columns, or a column list in another publication.
+_CREATE = f"""CREATE SCHEMA moldau_capture;
+CREATE FUNCTION moldau_capture.set_identities() RETURNS event_trigger
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE keyless regclass;
+BEGIN
+    FOR keyless IN
+        SELECT DISTINCT c.oid FROM pg_event_trigger_ddl_commands() LEFT JOIN pg_partition_tree(objid) ON true
+        JOIN pg_class c ON c.oid = coalesce(relid::oid, objid) AND classid = 'pg_class'::regclass
+        WHERE relkind = 'r' AND relpersistence = 'p' AND relreplident = 'd'
+        AND current_setting('moldau.is_connector', true) IS DISTINCT FROM 'on'
+        AND EXISTS (SELECT FROM pg_publication p
+                    WHERE puballtables AND obj_description(p.oid, 'pg_publication') = '{MANAGED}')
+        AND NOT EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisprimary AND indimmediate)
+        AND NOT EXISTS (SELECT FROM pg_publication_rel WHERE prrelid IN (c.oid, pg_partition_root(c.oid)))
+        AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attgenerated <> ''
+                        AND current_setting('server_version_num')::int >= {GENERATED_SINCE})
+    LOOP
+        BEGIN
+            EXECUTE format('ALTER TABLE %s REPLICA IDENTITY FULL', keyless);
+            RAISE NOTICE 'Moldau has given % REPLICA IDENTITY FULL, because it is published without a key', keyless;
+        EXCEPTION WHEN OTHERS THEN
+            RAISE WARNING 'Moldau could not give % REPLICA IDENTITY FULL: %', keyless, SQLERRM;
+        END;
+    END LOOP;
+END $$;
+CREATE EVENT TRIGGER moldau_replica_identity ON ddl_command_end
+WHEN TAG IN ('CREATE TABLE', 'CREATE TABLE AS', 'SELECT INTO', 'CREATE SCHEMA', 'ALTER TABLE')
+EXECUTE FUNCTION moldau_capture.set_identities();"""
+
+
+def keep_tables_writable(connection: Connection, settings: PostgresSettings) -> None:
+    """Create or drop the trigger, as `moldau.replica.identity.full.enabled` says. Warn if there is none then."""
+    if bool(connection.execute(_IS_ENABLED).rowcount) != settings.sets_full_identity:
+        # Another connector may be doing the same, or an administrator has dropped only the trigger.
+        with suppress(psycopg.ProgrammingError, psycopg.IntegrityError, psycopg.InternalError):
+            SetupRunner(connection, settings).run(_CREATE if settings.sets_full_identity else _DROP)
+    if connection.execute(_IS_ENABLED).fetchall() != [(True,)]:
+        logger.warning(
+            "%s publishes all tables without the event trigger moldau_replica_identity, so a new table without a key "
+            "rejects UPDATE and DELETE until the connector has seen it. If migrations use such tables, drop the "
+            "publication, and set publication.autocreate.mode=filtered and snapshot.mode=when_needed",
+            settings.name,
+        )
