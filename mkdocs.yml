@@ -53,6 +53,7 @@ nav:
           - tutorials/sql.md
       - About:
           - comparison.md
+          - known-limits.md
           - migration.md
           - versions.md
           - changelog.md
