@@ -9,7 +9,7 @@ rebuild may write them all again.
 
 With `grace`, the state is bounded, and a result has the timestamp of its left record:
 
-- A record fails if its computed `by` or `right_by` is not its timestamp. Both sides must use the same unit.
+- A record fails if its computed `by` or `right_by` is not its timestamp, or has another unit than the other side.
 - A left record waits until both sides have passed its time plus `grace`, or are idle. If `grace` is zero, the end of
   the input with `--once` releases it too. After idleness or that end, its result can be corrected for 24 hours, for up
   to `revise_bytes` in each partition.
@@ -161,10 +161,15 @@ def _is_event_time(field: str, step: Step) -> bool:
     return False
 
 
+def time_units(compared: float, time_ms: int) -> set[float]:
+    """Return the units, in milliseconds, in which a number equals a timestamp."""
+    return {unit_ms for unit_ms in _UNITS_MS if abs(compared * unit_ms - time_ms) < _ROUNDING_MS}
+
+
 def check_event_time(compared: object, time_ms: int) -> None:
     """Raise ValueError unless a value is its record's timestamp. A number may be in seconds, or down to nanoseconds."""
     if isinstance(compared, int | float | Decimal):
-        is_same = any(abs(float(compared) * unit_ms - time_ms) < _ROUNDING_MS for unit_ms in _UNITS_MS)
+        is_same = bool(time_units(float(compared), time_ms))
     else:
         is_day = type(compared) is date
         is_same = to_milliseconds(f"{compared}T00:00Z" if is_day else compared) == time_ms

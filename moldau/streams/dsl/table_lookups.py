@@ -21,12 +21,14 @@ Joins of a stream with a table's row as of each record's time, in the topology. 
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any
 
 from moldau.streams.dsl.key_types import check_key_types, key_types
+from moldau.streams.dsl.keyed_rows import KeyedRowsNode
 from moldau.streams.dsl.merging import registered_name
 from moldau.streams.dsl.row_versions import exact_versions, row_versions, source_tables
 from moldau.streams.dsl.stream_joins import JoinKey, join_key
@@ -35,10 +37,13 @@ from moldau.streams.dsl.topology import (
     HISTORY_ROWS,
     REGISTRY_FORMATS,
     TIMELESS,
+    FilterNode,
     InputNode,
     JoinNode,
+    MapNode,
     OperatorInput,
     OperatorNode,
+    StatelessNode,
     Step,
     TableSource,
     add_operator,
@@ -51,6 +56,8 @@ from moldau.streams.dsl.values.expressions import Expr, as_expr
 from moldau.streams.dsl.values.schema import CombinedType, FieldType, ValueType, combined_type, type_of
 from moldau.streams.dsl.values.timestamps import TimestampSource, check_timestamp
 from moldau.streams.dsl.windows import milliseconds
+
+logger = logging.getLogger("moldau.streams")
 
 HistoryLimits = tuple[timedelta | None, int | None]
 
@@ -188,6 +195,12 @@ def join_computed_table(
     versions = (row_versions if as_of is None else exact_versions)(table, f"{name}-versions", register, limits)
     has_spans = versions is not None and versions.has_spans
     has_event_time = table.has_event_time and not table.is_table
+    if has_event_time and _is_filtered(table):
+        logger.warning(
+            "join %s finds the last window that passed the filter, however old it is. To use the latest window, filter "
+            "after the join",
+            name,
+        )
     node = TableLookupNode(name, by, how == "left", has_event_time, versions is not None, *limits, combine, has_spans)
     if as_of is not None:
         grace_ms = 0 if grace is None else milliseconds(grace, "grace")
@@ -199,6 +212,15 @@ def join_computed_table(
     step = add_operator(node, value, inputs, is_updating=stream.is_updating)
     step.has_event_time, step.becomes_final = stream.has_event_time, stream.becomes_final
     return _with_memory(step, stream, node.history_ms, register)
+
+
+def _is_filtered(step: Step) -> bool:
+    """Return whether a filter lies between a step and the aggregation whose results it has."""
+    if isinstance(step.what, KeyedRowsNode):
+        step = step.inputs[0].step
+    while step.previous is not None and isinstance(step.what, MapNode | StatelessNode):
+        step = step.previous
+    return isinstance(step.what, FilterNode)
 
 
 def _lookup_time(as_of: str | Expr, value: ValueType) -> Expr:

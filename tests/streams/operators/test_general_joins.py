@@ -221,6 +221,14 @@ def test_an_asof_join_with_grace_rejects_a_computed_time_that_is_not_the_event_t
         driver.send(topic, Row(1, 2, START + 123))
 
 
+def test_an_asof_join_with_grace_rejects_times_in_different_units() -> None:
+    options = {"by": "at", "right_by": col("at") * 1000, "prefix": "r_", "grace": SECOND}
+    driver = TestDriver(program(lambda left, right: left.join_asof(right, "k", **options)))
+    driver.send("l", Row(1, 2, START))
+    with pytest.raises(TaskFailed, match="different units"):
+        driver.send("r", Row(1, 2, START))
+
+
 def stored(driver: TestDriver) -> dict[bytes, bytes]:
     records = {record.key or b"": record.value for record in driver.read("joins-l-r-join-changelog")}
     return {key[1:]: value for key, value in records.items() if value is not None and key != b"checkpoint"}

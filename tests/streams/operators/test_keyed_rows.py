@@ -140,12 +140,13 @@ def test_a_stream_looks_up_the_new_key():
 
 
 @pytest.mark.parametrize("key", ["ann", "user-ann"])
-def test_window_results_are_looked_up_after_stateless_steps(key):
+def test_window_results_are_looked_up_after_stateless_steps(key, caplog):
     app = App("test")
     windows = app.stream("users", value=User).group_by("name").window(tumbling(timedelta(seconds=1)))
     results = windows.aggregate("logins", n=count()).filter(col("n") > 0)
     results = results if key == "ann" else results.with_key("user-" + col("name"))
     app.stream("visits", value=Desk).join(results.select("n")).to("out")
+    assert "filter after the join" in caplog.text
     driver = TestDriver(app)
     for time in 100, 1100, 1200:
         driver.put("users", User("ann", 1), at=time)

@@ -31,7 +31,7 @@ from moldau.core.base.decoding import prepared
 from moldau.streams.aggregation.elements import sort_keys
 from moldau.streams.columnar.batch import HEADERS, ROW, STREAM_TIME, TIME, ColumnBatch, evaluated, row_numbers
 from moldau.streams.columnar.polars_expressions import to_polars
-from moldau.streams.dsl.asof_joins import AsofJoinNode, check_event_time
+from moldau.streams.dsl.asof_joins import AsofJoinNode, check_event_time, time_units
 from moldau.streams.dsl.join_results import LEFT, RIGHT
 from moldau.streams.dsl.topology import REVISE_FOR
 from moldau.streams.dsl.values.expressions import fields_of
@@ -82,6 +82,7 @@ class AsofJoin:
         self._values = StoredValues(context)
         self._results = Results(context, self._values, node.combine)
         self._now_ms = 0
+        self._units: list[set[float]] = [set(), set()]  # of each side's latest time
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
         self._queues[sender.input].append(frame)
@@ -154,6 +155,11 @@ class AsofJoin:
             for compared, time in zip(order.to_list(), frame[TIME].to_list(), strict=True):
                 if compared is not None:
                     check_event_time(compared, time)
+        if any(self._node.checks_times) and order.dtype.is_numeric() and len(order) and order[0] is not None:
+            units = time_units(float(order[0]), frame[TIME][0])
+            if units and self._units[1 - side] and units.isdisjoint(self._units[1 - side]):
+                raise ValueError("by and right_by of an as-of join are times in different units: convert one of them")
+            self._units[side] = units
         keys = iter(sort_keys(order.drop_nulls(), descending=self._node.comparison.startswith("<")))
         return [None if is_null else next(keys) for is_null in order.is_null().to_list()]
 
