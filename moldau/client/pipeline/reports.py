@@ -86,7 +86,7 @@ class TableReport(msgspec.Struct, frozen=True):
 
     With sessions and sliding windows, `times` has the window's start and end, and `window_ms` is None.
     `fields`: the input fields that each column is computed from. A count has none.
-    `origins`: for the tables of SQL queries and stored results, the same through all earlier steps.
+    `origins`: the same through all earlier steps. The origin of "*" applies to the columns without their own.
     """
 
     name: str = ""

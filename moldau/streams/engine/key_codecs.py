@@ -78,7 +78,7 @@ def typed_key(key: bytes | None, kinds: Sequence[type]) -> bytes | None:
         raise ValueError(f"the key {key[:60]!r} does not fit key_type: {reason}") from None
 
 
-def _typed_part(part: Any, kind: type) -> Any:
+def _typed_part(part: Any, kind: Any) -> Any:
     if part is None:
         return None
     text = str(part).rstrip(" ")

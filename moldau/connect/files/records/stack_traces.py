@@ -48,7 +48,7 @@ _HAS_TIME = re.compile(r".{0,80}?\d:\d\d:\d\d")
 _STRUCTURED = re.compile(r'\{"|[\w.@-]++=')
 
 # By language: (the states in which it applies, a line's beginning, the next state). The first that fits counts.
-_CONTINUATIONS = {
+_CONTINUATIONS: dict[str, Sequence[tuple[Sequence[str], str, str]]] = {
     "java": [
         ((TEXT, "message", "frames"), _JAVA_FRAME, "frames"),
         ((TEXT, "message", "frames"), r"\s*(?:Caused by|Suppressed|Wrapped by): ", "message"),
