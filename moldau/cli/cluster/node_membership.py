@@ -264,7 +264,7 @@ def leave(connection: Connection, node: int, rate: int | None, yes: bool) -> Non
     stays_voter = not ends_itself and settings.get(AUTO_JOIN) == "true"
     if node in voters:
         if problem := static_quorum_problem(found.levels):
-            raise CliError(problem, hint="replace a lost controller with a node that has its id and address")
+            raise CliError(problem, hint=f"upgrade, and {AGAIN}; with Moldau's controllers, a majority is enough")
         _check_voter_removal(state, node, stays_voter=stays_voter)
     if node in running and (ends_itself or node in voters) and sys.stdin.isatty():
         # Scripts for earlier releases omit --yes for a node without partitions.

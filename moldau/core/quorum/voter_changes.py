@@ -110,7 +110,7 @@ class VoterChangeHandler:
         voters = self._quorum.voters
         key = ReplicaKey(request.voter_id, request.voter_directory_id)
         refusal = self._refusal(request.cluster_id)
-        if refusal is None and (key.id < 0 or key.directory_id == NO_DIRECTORY_ID):
+        if refusal is None and (key.id < 0 or (key.directory_id == NO_DIRECTORY_ID and not voters.includes(key))):
             refusal = Refusal(ErrorCode.INVALID_REQUEST, "Remove voter request didn't include a valid voter")
         left = voters.without(key)
         if refusal is None and (left == voters or not left.voters):
@@ -164,8 +164,17 @@ class VoterChangeHandler:
         quorum = self._quorum
         return self._updates or quorum.voters.with_voter(Voter(quorum.me, quorum.nodes.endpoints))
 
+    def _is_fetching(self, key: ReplicaKey) -> bool:
+        quorum = self._quorum
+        fetched_ms = -1 if quorum.raft.progress is None else quorum.raft.progress.voter(key).fetched_ms
+        return fetched_ms >= 0 and quorum.host.clock.monotonic_ms() - fetched_ms < quorum.config.fetch_timeout_ms
+
     def upgrade(self, level: int, *, validate_only: bool = False) -> Refusal | None:
-        """Raise kraft.version. From level 1 on, the log records the voters with their directory ids."""
+        """Raise kraft.version. From level 1 on, the log records the voters with their directory ids.
+
+        A voter that is down is recorded without one, so that it can be removed if it is lost. Like a static voter, it
+        matches any directory, so no majority changes. If it returns, its UpdateRaftVoter request completes the record.
+        """
         quorum = self._quorum
         current = quorum.voters.kraft_version
         if level == current:
@@ -181,11 +190,11 @@ class VoterChangeHandler:
         unheard = [
             str(key.id)
             for key, _, versions in known.voters
-            if key.directory_id == NO_DIRECTORY_ID or versions[1] < level
+            if (key.directory_id == NO_DIRECTORY_ID and self._is_fetching(key)) or versions[1] < level
         ]
         if unheard:
             text = f"Invalid upgrade of {FEATURE} to {level} because not all of the voters support it: "
-            text += ", ".join(unheard)
+            text += f"{', '.join(unheard)}. After a start or an election, try again in a few seconds"
             return Refusal(ErrorCode.INVALID_UPDATE_VERSION, text)
         if self._is_busy():
             return Refusal(ErrorCode.REQUEST_TIMED_OUT, "another change of the voters is in progress")

@@ -10,7 +10,7 @@ from moldau.core.protocol.messages.remove_raft_voter import RemoveRaftVoterReque
 from moldau.core.quorum import fetcher
 from moldau.core.quorum.voters import ReplicaKey, VoterEndpoint
 from tests.core.quorum.test_fetcher import cluster, leader_of
-from tests.support.simulation.quorum_simulation import CLUSTER, World
+from tests.support.simulation.quorum_simulation import CLUSTER, Node, World
 
 
 def changed(world: World, id: int) -> tuple[int, str | None]:
@@ -174,14 +174,41 @@ def changed_level(world: World) -> Any:
     return leader_of(world).quorum.membership.upgrade(1)
 
 
-def test_static_voters_that_were_not_heard_keep_the_level() -> None:
-    world = World(1, 3, logged=0, calm=True)
-    for id in (1, 2):
-        world.nodes[id].start()
-    world.run(4000)
-    refusal = changed_level(world)
-    assert refusal.code == ErrorCode.INVALID_UPDATE_VERSION
-    assert refusal.message.endswith("support it: 3")
+def upgraded_without_its_first_leader() -> tuple[World, Node]:
+    world = cluster(3)
+    lost = leader_of(world)
+    lost.stop(power=True)
+    world.run(8000)
+    assert changed_level(world) is None
+    world.run(200)
+    return world, lost
+
+
+def test_a_lost_static_voter_is_removed_after_the_upgrade() -> None:
+    world, lost = upgraded_without_its_first_leader()
+    leader = leader_of(world)
+    assert (
+        leader.quorum.handle(RemoveRaftVoterRequest(CLUSTER, leader.id, bytes(16)), 0).error_code
+        == ErrorCode.INVALID_REQUEST
+    )
+    response = leader.quorum.handle(RemoveRaftVoterRequest(CLUSTER, lost.id, bytes(16)), 0)
+    world.run(200)
+    assert response.value.error_code == ErrorCode.NONE
+    lost.start()
+    world.run(8000)
+    assert [set(node.quorum.voters.ids) for node in world.nodes.values()] == [{1, 2, 3} - {lost.id}] * 3
+
+
+def test_a_voter_that_has_missed_the_upgrade_gets_its_directory_recorded() -> None:
+    world, late = upgraded_without_its_first_leader()
+    late.start()
+    world.run(8000)
+    assert [voter.key for voter in late.quorum.voters.voters] == [node.key for node in world.nodes.values()]
+
+
+def test_the_upgrade_waits_for_the_directories_of_running_voters(monkeypatch) -> None:
+    monkeypatch.setattr(fetcher.raft_messages, "update_voter_request", lambda *_: None)
+    assert changed_level(cluster(3)).code == ErrorCode.INVALID_UPDATE_VERSION
 
 
 def test_a_moved_voter_updates_its_endpoints() -> None:

@@ -510,6 +510,8 @@ class World:
         quorum = leader.quorum
         if quorum.voters.kraft_version == 0:
             return quorum.membership.upgrade(1)
+        if quorum.voters.includes(unnamed := ReplicaKey(node.id, bytes(16))):  # it was down at the upgrade
+            return quorum.handle(RemoveRaftVoterRequest(CLUSTER, *unnamed), 0)
         if node.id in quorum.voters.ids:
             return quorum.handle(RemoveRaftVoterRequest(CLUSTER, *node.key), 0)
         listeners = [Listener(*endpoint) for endpoint in node.endpoints]

@@ -64,7 +64,8 @@ def _partition(quorum: QuorumDriver, clock: Clock, version: int) -> PartitionDat
         return ReplicaState(replica.key.id, directory, replica.end_offset, *seen)
 
     logged = quorum.voters.kraft_version > STATIC_VOTERS  # static voters have no directory
-    voters = [state(progress.voter(voter.key), named=logged) for voter in quorum.voters.voters]
+    # RemoveRaftVoter needs the directory in the log, which is zero for a voter that was down at the upgrade.
+    voters = [state(progress.voter(key), named=logged and any(key.directory_id)) for key, _, _ in quorum.voters.voters]
     observers = [state(replica, named=True) for replica in progress.observers(quorum.voters, now_ms)]
     watermark = -1 if progress.high_watermark is None else progress.high_watermark
     return PartitionData(0, ErrorCode.NONE, "", quorum.leader_id, quorum.epoch, watermark, voters, observers)
