@@ -272,6 +272,8 @@ class JoiningNode:
         for name in differences(compare({0: of_cluster, 1: {**used, **self._own}})):
             if name in of_cluster:
                 self._warn(f"this node's own settings override the cluster's {name}={of_cluster[name]}")
+            elif join_security.is_security_setting(name):
+                self._warn(f"this node sets {name}, which the cluster did not set when the node joined")
 
     def _is_own_registration(self, found: ClusterNodes, node_id: int) -> bool:
         """Whether an interrupted first start of this node has registered the id."""

@@ -25,6 +25,7 @@ from moldau.client.admin.quorum import quorum as describe_quorum
 from moldau.client.config import Connection
 from moldau.client.diagnostics import remote_health, replica_health
 from moldau.client.diagnostics.balancer_copies import lagging_replicas, read_copies
+from moldau.client.diagnostics.connectivity import REJECTED_LOGIN_HINT, rejected_logins
 from moldau.client.errors import NoQuorum, UnsupportedApi
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 
@@ -75,9 +76,9 @@ def brokers(connection: Connection, output: str) -> None:
 def health(connection: Connection, output: str, watch: bool, exit_when_healthy: bool) -> int:
     """Check the health of partitions and controllers.
 
-    Exits with 6 if a partition is leaderless or under-replicated, a replica is damaged, a controller is unreachable, or
-    tiered storage cannot upload, read or delete. A replica that the balancer is adding does not count as
-    under-replicated.
+    Exits with 6 if a partition is leaderless or under-replicated, a replica is damaged, a controller is unreachable, a
+    broker rejects your login, or tiered storage cannot upload, read or delete. A replica that the balancer is adding
+    does not count as under-replicated.
 
     \b
     Example:
@@ -234,6 +235,7 @@ def _health(connection: Connection) -> dict[str, Any]:
     not_eligible: list[dict[str, Any]] = []  # leaderless although a replica is running
     damaged = replica_health.damaged_replicas(connection)
     remote = remote_health.remote_problems(connection)
+    rejected = rejected_logins(connection)
     for topic in admin.topics():
         for part in topic.partitions:
             partitions += 1
@@ -247,7 +249,7 @@ def _health(connection: Connection) -> dict[str, Any]:
     if under_replicated and controller >= 0:
         under_replicated = _without_balancer_copies(connection, admin, under_replicated)
     return {
-        "healthy": not (leaderless or under_replicated or damaged or silent or remote) and controller >= 0,
+        "healthy": not (leaderless or under_replicated or damaged or silent or remote or rejected) and controller >= 0,
         "brokers": len(alive),
         "controller": controller,
         "partitions": partitions,
@@ -257,6 +259,7 @@ def _health(connection: Connection) -> dict[str, Any]:
         "damaged": [asdict(each) for each in damaged],
         "no_eligible_leader": not_eligible,
         "remote_storage": [asdict(problem) for problem in remote],
+        "rejected_logins": [{"broker": broker, "reason": reason} for broker, reason in rejected.items()],
     }
 
 
@@ -293,6 +296,9 @@ def _health_lines(item: dict[str, Any]) -> Iterator[str]:
     for problem in item["remote_storage"]:
         yield f"  {remote_health.RemoteProblem(**problem).summary}"
         yield f"    -> {problem['reason']}"
+    for rejection in item["rejected_logins"]:
+        yield f"  your login fails on broker {rejection['broker']}: {rejection['reason']}"
+        yield f"    -> {REJECTED_LOGIN_HINT}"
     for name in item["under_replicated"]:
         yield f"  under-replicated: {name}"
     for id in item["silent_controllers"]:

@@ -11,6 +11,7 @@ The most common problem is an advertised address that clients cannot reach, so e
 | Log directories | A disk is full or has failed | A broker is fenced |
 | Tiered storage | Nothing is uploaded; remote records cannot be read | A deleted topic's objects cannot be deleted |
 | Quorum | | Two voters; a voter does not fetch; a controller does not vote |
+| Login | One of the brokers rejects it | |
 | Settings | | The brokers' files differ in a setting that is not about one machine; a broker lacks a listener |
 | Balancer | | It has a problem or is paused; a node is in maintenance |
 | Dead letters | A share group cannot write them | |
@@ -37,7 +38,14 @@ from moldau.client.admin.quorum import QuorumNodeInfo, quorum
 from moldau.client.admin.transactions import HANGING_MS, find_hanging
 from moldau.client.config import Connection, split_address
 from moldau.client.diagnostics.balancer_copies import NO_COPIES, Copies, lagging_replicas, read_copies
-from moldau.client.diagnostics.connectivity import PROBE_TIMEOUT_S, check_log_dirs, connect, tls_problem
+from moldau.client.diagnostics.connectivity import (
+    PROBE_TIMEOUT_S,
+    REJECTED_LOGIN_HINT,
+    check_log_dirs,
+    connect,
+    rejected_logins,
+    tls_problem,
+)
 from moldau.client.diagnostics.remote_health import RemoteProblem, remote_problems
 from moldau.client.diagnostics.replica_health import (
     DamagedReplica,
@@ -109,6 +117,8 @@ def cluster(connection: Connection, *, write: bool) -> Iterator[CheckResult]:
     )
     yield protocol(connection)
     yield from addresses(brokers, connection.bootstrap, connection.timeout_s, settings=connection.settings)
+    for node_id, reason in rejected_logins(connection).items():
+        yield CheckResult("login", CheckStatus.FAIL, f"broker {node_id}: {reason}", REJECTED_LOGIN_HINT)
     copies = read_copies(connection) if out_of_sync(metadata.topics) else NO_COPIES
     yield from partitions(metadata.topics, len(brokers), {broker.id for broker in brokers}, copies)
     yield from single_replicas(metadata.topics, len(brokers))

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 
 from moldau.client.admin.log_dirs import LogDirDescription, log_directories
 from moldau.client.admin.quorum import NO_CONTROLLER, quorum
@@ -17,10 +18,12 @@ from moldau.client.errors import (
     AdvertisedUnreachable,
     AdvertisedUntrusted,
     LogDirUnwritable,
+    LoginFailed,
     NoQuorum,
     ResponseTimeout,
     ServerUnresponsive,
     TlsFailed,
+    error_text,
 )
 from moldau.client.model import Address
 from moldau.client.net.broker_connection import try_login
@@ -36,6 +39,10 @@ FULL_BYTES = 1 << 20
 # No request to a healthy cluster takes longer.
 USUAL_WAIT_S = 2.0
 _WILDCARDS = frozenset({"", "0.0.0.0", "::"})
+REJECTED_LOGIN_HINT = (
+    "clients with this login cannot use the partitions that it leads: give it the TLS, SASL and JAAS settings of the "
+    "other brokers, and restart it"
+)
 
 Dial = Callable[[str, int, float], str]
 
@@ -135,6 +142,23 @@ def tls_problem(settings: Mapping[str, str], address: Address, timeout_s: float)
     except MoldauError:
         pass  # the connection broke: that is not a problem of the address
     return ""
+
+
+def rejected_logins(connection: Connection) -> dict[int, str]:
+    """Try a login that the bootstrap broker accepts on every broker. Return the reason of each one that rejects it.
+
+    Brokers do not reveal their JAAS settings, so comparing their configs would not show this.
+    """
+    reasons = {}
+    with suppress(MoldauError, OSError), BrokerPool(connection.with_timeout_at_most(PROBE_TIMEOUT_S)) as brokers:
+        for node_id in sorted(brokers.nodes()):
+            try:
+                brokers.node(node_id)
+            except (LoginFailed, KafkaError) as error:
+                reasons[node_id] = error_text(error)
+            except (MoldauError, OSError):
+                pass  # it may be restarting
+    return reasons
 
 
 def _check_disks(connection: Connection) -> LogDirUnwritable | None:

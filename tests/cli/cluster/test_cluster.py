@@ -32,6 +32,7 @@ def cluster(monkeypatch: pytest.MonkeyPatch) -> FakeCluster:
     monkeypatch.setattr(replica_health, "damaged_replicas", lambda _: [])
     monkeypatch.setattr(remote_health, "remote_problems", lambda _: [])
     monkeypatch.setattr(commands, "read_copies", lambda _: {})
+    monkeypatch.setattr(commands, "rejected_logins", lambda _: {})
     return made
 
 
@@ -91,6 +92,12 @@ def test_a_damaged_replica_is_not_healthy(
     monkeypatch.setattr(replica_health, "damaged_replicas", lambda _: damaged)
     assert run(["cluster", "health"]) == Exit.CHECK_FAILED
     assert capsys.readouterr().out.splitlines()[1:] == ["  damaged: t-0 on broker 2: offsets 5 to 9 are missing"]
+
+
+def test_a_broker_that_rejects_the_login_is_not_healthy(cluster: FakeCluster, capsys, monkeypatch) -> None:
+    monkeypatch.setattr(commands, "rejected_logins", lambda _: {2: "unknown user"})
+    assert run(["cluster", "health"]) == Exit.CHECK_FAILED
+    assert capsys.readouterr().out.splitlines()[1] == "  your login fails on broker 2: unknown user"
 
 
 def test_a_controller_that_is_gone_is_not_healthy(

@@ -43,6 +43,10 @@ class JoinSecurity(NamedTuple):
     unreadable: tuple[str, ...] = ()  # the TLS and SASL listeners whose own settings the broker does not reveal
 
 
+def is_security_setting(name: str) -> bool:
+    return name in _NAMES or name.startswith(_PREFIXES)
+
+
 def security_to_join(
     configured: Mapping[str, str | None], controller_listener: str, *, is_complete: bool = True
 ) -> JoinSecurity:
@@ -50,7 +54,7 @@ def security_to_join(
 
     `is_complete`: they include the per-listener settings.
     """
-    security = {name: value for name, value in configured.items() if name in _NAMES or name.startswith(_PREFIXES)}
+    security = {name: value for name, value in configured.items() if is_security_setting(name)}
     settings = {name: value for name, value in sorted(security.items()) if value is not None}
     of_controller = {
         name.upper() for name in (controller_listener, *_items(configured.get("controller.listener.names")))
