@@ -13,9 +13,14 @@ _INPUT = re.compile(r"(?i)\b(?:read_\w+\s*\(\s*\[?|FROM|JOIN)\s*'([^']*)'")
 _SEQUENCE = re.compile(r"(?i)\bnextval\s*\(")
 
 
+def copy_targets(text: str) -> list[str]:
+    """Return the paths after TO in a statement. One that is not a literal is empty."""
+    return _COPY_TARGET.findall(text)
+
+
 def has_lasting_effects(text: str, kind: str) -> bool:
     """Unlike a file or a table, a pipe or a sequence keeps what a failed attempt has done."""
-    targets = _COPY_TARGET.findall(text) if kind in ("COPY", "MULTI") else []
+    targets = copy_targets(text) if kind in ("COPY", "MULTI") else []
     writes_to_pipe = any(not path or path.startswith(("/dev/", "/proc/")) or _is_pipe(path) for path in targets)
     return writes_to_pipe or bool(_SEQUENCE.search(text))
 

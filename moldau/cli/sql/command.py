@@ -62,6 +62,11 @@ class _SqlCommand(click.Command):
 @click.option(
     "--strict", is_flag=True, help="Fail with exit code 6 if a record is unreadable, or deleted during the scan."
 )
+@click.option(
+    "--escape-formulas",
+    is_flag=True,
+    help="In CSV output, put ' before text that a spreadsheet would run as a formula.",
+)
 @registry_option
 @click.option(
     "--program",
@@ -77,6 +82,7 @@ def sql(
     output: str,
     to: str | None,
     strict: bool,
+    escape_formulas: bool,
     url: str | None,
     programs: Sequence[str],
     connection: Connection,
@@ -119,7 +125,7 @@ def sql(
     search_modules_in(os.curdir)
     scripts = [] if is_shell else [_script(file) for file in files or ([] if query else ["-"])]
     with _database(connection, url, programs) as database:
-        runner = ScriptRunner(database, output, strict=strict)
+        runner = ScriptRunner(database, output, strict=strict, escape_formulas=escape_formulas)
         if is_shell:
             Shell(runner).run()
         else:

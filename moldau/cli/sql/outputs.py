@@ -16,6 +16,7 @@ from rich.cells import cell_len
 
 from moldau.cli.common.errors import CliError
 from moldau.cli.common.output import ROWS_PER_PAGE, WIDEST_CELL, printable
+from moldau.cli.sql.formulas import copy_escaped, warn_of_formulas
 from moldau.cli.sql.json_text import json_object
 from moldau.sql import Result
 from moldau.sql.declarations.tokens import literal
@@ -27,7 +28,15 @@ _PARQUET_TYPES = {"HUGEINT": "DECIMAL(38, 0)", "UHUGEINT": "DECIMAL(38, 0)", "IN
 _TYPE_WORD = re.compile(r""""[^"]*"|'[^']*'|\w+""")
 
 
-def write_result(result: Result, output: str, file: BinaryIO, zone: str, rows_max: int | None = None) -> None:
+def write_result(
+    result: Result,
+    output: str,
+    file: BinaryIO,
+    zone: str,
+    rows_max: int | None = None,
+    *,
+    escape_formulas: bool = False,
+) -> None:
     """Raises CliError if the format cannot hold a value."""
     with duckdb.connect(config={"threads": 1}) as connection:
         connection.execute(f"SET TimeZone = {literal(zone)}; SET enable_progress_bar = false")
@@ -35,7 +44,7 @@ def write_result(result: Result, output: str, file: BinaryIO, zone: str, rows_ma
             rows = _relation(connection, result, is_parquet=output == "parquet")
             rows = rows if rows_max is None else rows.limit(rows_max)
             if output in ("csv", "parquet"):
-                _copy(rows, output, file)
+                _copy(rows, output, file, escape_formulas=escape_formulas)
             elif output in ("json", "ndjson"):
                 file.writelines(map(str.encode, _json(rows, is_array=output == "json")))
             elif output == "name":
@@ -71,11 +80,15 @@ def _unique(names: Sequence[str]) -> list[str]:
     return list(unique.values())
 
 
-def _copy(rows: duckdb.DuckDBPyRelation, output: str, file: BinaryIO) -> None:
+def _copy(rows: duckdb.DuckDBPyRelation, output: str, file: BinaryIO, *, escape_formulas: bool) -> None:
     with tempfile.TemporaryDirectory(prefix="moldau-sql-") as folder:
-        path = os.path.join(folder, "result")
+        path = os.path.join(folder, f"result.{output}")
         if output == "csv":
             rows.write_csv(path, header=True)
+            if escape_formulas:
+                copy_escaped(path, file)
+                return
+            warn_of_formulas(path, "--escape-formulas prevents that")
         else:
             rows.write_parquet(path)
         with open(path, "rb") as written:

@@ -12,10 +12,12 @@ from typing import BinaryIO
 
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.output import message, printable
+from moldau.cli.sql.formulas import warn_of_formulas
 from moldau.cli.sql.outputs import write_result
 from moldau.cli.sql.progress import query_with_progress
 from moldau.sql import ClusterError, Database, QueryError, Result
 from moldau.sql.declarations.tokens import split_statements
+from moldau.sql.side_effects import copy_targets
 from moldau.sql.tables import quoted
 
 _WITH_ONE_RESULT = ("json", "csv", "parquet")
@@ -24,10 +26,11 @@ _WITH_ONE_RESULT = ("json", "csv", "parquet")
 class ScriptRunner:
     """With `strict`, a result that lacks unreadable or deleted records is an error."""
 
-    def __init__(self, database: Database, output: str, *, strict: bool = False) -> None:
+    def __init__(self, database: Database, output: str, *, strict: bool = False, escape_formulas: bool = False) -> None:
         self.database = database
         self.output = output
         self._strict = strict
+        self._escape_formulas = escape_formulas
 
     def results(self, text: str, file: str = "") -> Iterator[Result]:
         """Yield the result of each query, after printing its warnings. The caller closes it."""
@@ -40,6 +43,8 @@ class ScriptRunner:
                 raise CliError(_with_place(str(error), statement, file)) from error
             for warning in result.warnings:
                 message(f"warning: {printable(warning)}")
+            for target in [] if result.is_query else copy_targets(statement):
+                warn_of_formulas(os.path.expanduser(target), "use --to FILE --escape-formulas instead of COPY")
             if self._strict and (result.is_incomplete or any(result.unreadable.values())):
                 result.close()
                 raise CliError("some records were not read; without --strict they are skipped", code=Exit.CHECK_FAILED)
@@ -50,7 +55,7 @@ class ScriptRunner:
 
     def write(self, result: Result, file: BinaryIO, rows_max: int | None = None) -> None:
         [(zone,)] = self.database.duckdb.execute("SELECT current_setting('TimeZone')").fetchall()
-        write_result(result, self.output, file, zone, rows_max)
+        write_result(result, self.output, file, zone, rows_max, escape_formulas=self._escape_formulas)
         file.flush()
 
     def run_all(self, scripts: Sequence[tuple[str, str]], path: str | None) -> None:

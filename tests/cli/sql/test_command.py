@@ -1,5 +1,6 @@
 """`moldau sql`: its outputs, its scripts and its shell."""
 
+import csv
 import io
 import json
 from decimal import Decimal
@@ -140,3 +141,19 @@ def test_the_shell_survives_the_module_of_a_script(sql, monkeypatch, code):
 def test_a_comment_is_no_option_and_an_unknown_extension_is_rejected(sql):
     assert sql("-- one\nSELECT 1 a").out == "a\n1\n"
     assert "no format for .gz" in sql("SELECT 1", "--to", "r.csv.gz", code=Exit.USAGE).err
+
+
+def test_formulas_in_csv_are_reported_or_escaped(sql):
+    formulas = ["=1+1", "+49", "-1+1", "@a", "\t=1", "\r=1", '=f("a",\n=2)']
+    harmless = ["a,=1", 'a",\n=1', "a=1", "-5", "-1.5e-07", ""]
+    values = ", ".join(f"('{text}')" for text in formulas + harmless)
+    query = f'SELECT text AS "=a", -2.5 AS b, text FROM (VALUES {values}) t(text)'
+    for flags, mark in (([], ""), (["--escape-formulas"], "'")):
+        printed = sql(query, "--output", "csv", *flags)
+        rows = [[text, "-2.5", text] for text in [mark + formula for formula in formulas] + harmless]
+        assert list(csv.reader(io.StringIO(printed.out, newline=""))) == [[f"{mark}=a", "b", "text"], *rows]
+        assert ("15 cells as formulas" in printed.err) == (not flags)
+    assert (
+        sql(f"COPY ({query}) TO 'a.csv'; COPY ({query}) TO 'a.tsv' (SEP '\t')").err.count("15 cells as formulas") == 2
+    )
+    assert not sql("COPY (SELECT NULL AS a, -1 AS b) TO 'a.tsv' (SEP '\t'); SELECT -1 AS a", "--output", "csv").err
