@@ -28,7 +28,7 @@ class SyncMethod(NamedTuple):
             return f"fdatasync of each file, because {self.reason}"
         if self.files_max == 0:
             return f"syncfs, because {self.reason}"
-        files = "one dirty file" if self.files_max == 1 else f"{self.files_max} dirty files"
+        files = "one changed file" if self.files_max == 1 else f"{self.files_max} changed files"
         return f"syncfs for more than {files}, because {self.reason}"
 
 
@@ -40,12 +40,10 @@ def choose_sync_method(
         return SyncMethod(NEVER, f"{SETTING} says so")
     overruled = asked == "syncfs"
     if not kernel_reports:
-        return SyncMethod(NEVER, "this kernel's syncfs does not report lost pages (Linux 5.8 or newer does)", overruled)
+        return SyncMethod(NEVER, "the faster syncfs needs Linux 5.8 or newer", overruled)
     if file_system not in SYNCFS_FILE_SYSTEMS:
-        found = f"on {file_system}" if file_system else "on a file system of unknown type"
-        return SyncMethod(
-            NEVER, f"syncfs may not report lost pages {found} ({', '.join(SYNCFS_FILE_SYSTEMS)} do)", overruled
-        )
+        reason = f"the faster syncfs needs one of {', '.join(SYNCFS_FILE_SYSTEMS)}"
+        return SyncMethod(NEVER, f"{reason}, not {file_system}" if file_system else reason, overruled)
     if asked == "syncfs":
         return SyncMethod(0, f"{SETTING} says so")
-    return SyncMethod(files_max, f"{file_system} reports lost pages")
+    return SyncMethod(files_max, f"{file_system} supports it")

@@ -137,7 +137,7 @@ def test_tmpfs_and_nfs_are_warnings(kind: str, status: CheckStatus) -> None:
 
 
 def test_the_sync_method_is_reported_with_its_reason() -> None:
-    assert machine.sync_method("xfs", kernel_reports=True).found.startswith("syncfs for more than one dirty file")
+    assert machine.sync_method("xfs", kernel_reports=True).found.startswith("syncfs for more than one changed file")
     found = machine.sync_method("overlay", kernel_reports=True).found
     assert found.startswith("fdatasync of each file")
     assert "overlay" in found

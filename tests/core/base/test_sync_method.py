@@ -33,14 +33,14 @@ def test_the_sync_method_depends_on_the_file_system_and_the_kernel(
 @pytest.mark.parametrize(
     ("file_system", "asked", "files_max", "text"),
     [
-        ("ext4", "auto", 1, "syncfs for more than one dirty file, because ext4 reports lost pages"),
-        ("xfs", "auto", 20, "syncfs for more than 20 dirty files, because xfs reports lost pages"),
+        ("ext4", "auto", 1, "syncfs for more than one changed file, because ext4 supports it"),
+        ("xfs", "auto", 20, "syncfs for more than 20 changed files, because xfs supports it"),
         ("ext4", "syncfs", 1, "syncfs, because moldau.log.sync.method says so"),
         (
             "overlay",
             "auto",
             1,
-            "fdatasync of each file, because syncfs may not report lost pages on overlay (ext4, xfs, btrfs do)",
+            "fdatasync of each file, because the faster syncfs needs one of ext4, xfs, btrfs, not overlay",
         ),
     ],
 )

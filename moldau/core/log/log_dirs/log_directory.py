@@ -238,7 +238,7 @@ class LogDirectory:
             self._workers.files.submit(partial(remove_all, stale), _removed)
         self.reserve.opened()
         self.writer.update_disk_full()
-        if not self.clean and self.logs:
+        if not self.clean and (self._crashed or self.recovered.truncated):  # a new directory is not marked as clean
             logger.info(
                 "%s: %d logs recovered, %d bytes scanned, %d bytes truncated in %d ms",
                 self.path,
@@ -273,7 +273,7 @@ class LogDirectory:
         if method.overruled:
             logger.warning("%s: moldau.log.sync.method=syncfs is ignored; synced by %s", self.path, method)
         else:
-            logger.info("%s: synced by %s", self.path, method)
+            logger.info("%s: writes are synced by %s", self.path, method)
 
     def _sync_handle(self) -> int:
         """Open a handle for syncfs. Each user needs its own: the kernel reports a lost page once per open file."""

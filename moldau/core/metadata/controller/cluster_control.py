@@ -143,7 +143,7 @@ class ClusterControlManager:
                 if inherited is None or inherited.epoch != known.epoch:
                     self._heard.discard(before)
                 self._replaced.append(known.incarnation_id)
-            if refused is not None:
+            if refused is not None and refused != NOT_ACTIVE:  # normal during an election
                 self._log_rejection(request, refused)
             self._respond(refused, BrokerRegistrationResponse(broker_epoch=epoch)).then(answer.complete)
 

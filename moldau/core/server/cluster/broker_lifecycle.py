@@ -287,7 +287,10 @@ class BrokerLifecycleManager:
         else:
             problem = ""
         if problem and problem != self._problem:
-            log.warning("%s; trying again", problem)
+            if self.epoch < 0 and outcome is RequestFailure.TIMED_OUT:  # the nodes of a new cluster start one by one
+                log.info("waiting for an active controller")
+            else:
+                log.warning("%s; trying again", problem)
         self._problem = problem
         return bool(problem)
 

@@ -323,6 +323,15 @@ def test_checkpoints_are_written_now_and_then_however_little_there_is() -> None:
     assert decode_offsets(rig.disk.read_file(f"{ROOT}/{file_names.RECOVERY_POINTS_FILE}")) == {("orders", 0): 1}
 
 
+def test_no_recovery_is_logged_for_the_empty_logs_of_a_first_start(caplog: pytest.LogCaptureFixture) -> None:
+    rig = LogRig()
+    rig.log()
+    rig.settle()
+    with caplog.at_level(logging.INFO):
+        rig.kill()
+    assert "recovered" not in caplog.text
+
+
 def test_the_result_of_recovery_is_logged(caplog: pytest.LogCaptureFixture) -> None:
     rig = LogRig()
     append(rig.log(), [b"v"])

@@ -83,6 +83,15 @@ def test_a_registration_that_is_refused_is_tried_again() -> None:
     assert rig.lifecycle.epoch == 1
 
 
+def test_waiting_for_the_first_controller_is_no_warning_but_a_failed_login_is(caplog) -> None:
+    caplog.set_level("INFO")
+    rig = Rig()
+    rig.lifecycle.register(REGISTRATION)
+    rig.answer(RequestFailure.TIMED_OUT, 250)
+    rig.answer(RequestFailure.LOGIN, 250)
+    assert [record.levelname for record in caplog.records] == ["INFO", "WARNING"]
+
+
 def test_a_duplicate_registration_asks_once_to_fence_the_ended_process() -> None:
     """As Apache Kafka's does, until the session is over: others are to lead its partitions meanwhile."""
     rig = Rig()

@@ -132,7 +132,8 @@ def _warn_of_growth(node: Aggregation, source: Relation, columns: AggregateColum
     if source.grows and (has_many_groups or stores_values):
         stored = "an aggregate keeps all its values" if stores_values else "it keeps a row for each group"
         advice = (
-            "to limit that, group by the window_start of tumble or hop over the table's timestamp column. An "
-            "expression of it is not enough, and after a join only one side's time counts, usually the left"
+            "to limit that, read FROM tumble(...) or hop(...) over the table's timestamp column, and add window_start "
+            "to GROUP BY. Name the column itself there, without a cast or a function around it. After a join, the "
+            "window usually needs the timestamp column of the left table"
         )
         translation.warn_of_growth(f"{stored}; {advice}", node.at)
