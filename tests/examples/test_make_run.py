@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 import sqlite3
 import subprocess
 import sys
@@ -47,11 +48,27 @@ def test_lines_move_on_a_quiet_machine_and_all_are_counted(tmp_path: Path) -> No
     assert counted == sum(by_file.values())
 
 
+@pytest.mark.timeout(300)
 def test_the_run_ends_by_itself_without_a_feedback_loop(tmp_path: Path) -> None:
     environment = {**clean_environment(), "PLATFORM_DATA": str(tmp_path)}
     command = [*COMMAND, "", *PORTS, f"--set=connectors.log-files.file={tmp_path}/logs"]
-    done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=110)
+    done = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=280)
     assert done.returncode == 0, done.stdout + done.stderr
     assert "\nready" in done.stdout
     # The broker writes a line a second. A feedback loop would write many more.
     assert sum(len(path.read_bytes().splitlines()) for path in (tmp_path / "logs").iterdir()) < 200
+
+
+def test_the_time_of_a_slow_start_does_not_count() -> None:
+    program = """if True:
+        import signal, time
+        from moldau.cli.common.readiness import notify_ready
+        from tools.run import stop_after
+        stop_after(0)
+        time.sleep(0.5)  # the slow start
+        print("started", flush=True)
+        notify_ready()
+        signal.pause()
+    """
+    done = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True, timeout=100)
+    assert (done.stdout, done.returncode) == ("started\n", -signal.SIGTERM), done.stderr
