@@ -10,12 +10,12 @@ librdkafka's names) and `registry` (the URL of a schema registry). Options and e
 from __future__ import annotations
 
 import os
-import tomllib
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from moldau.core.base.documents import load_toml
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.text import decode_text
 
@@ -74,8 +74,8 @@ def read(path: Path | None) -> Profiles:
     if path is None or not path.is_file():
         return Profiles()
     try:
-        content = tomllib.loads(decode_text(path.read_bytes(), str(path)))
-    except tomllib.TOMLDecodeError as error:
+        content = load_toml(decode_text(path.read_bytes(), str(path)))
+    except ValueError as error:
         raise ConfigError(f"{path}: {error}") from None
     tables = content.pop("profile", {})
     current = content.pop("current", "")

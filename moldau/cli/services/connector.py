@@ -22,6 +22,7 @@ from moldau.cli.common.rest_options import (
     rest_target,
 )
 from moldau.client.connect_rest import ConnectClient, ConnectorStatus, ConnectRejected, ConnectUnreachable
+from moldau.core.base.documents import load_document
 from moldau.core.base.text import decode_text
 
 DEFAULT_URL = "http://localhost:8083"
@@ -250,8 +251,8 @@ def offsets(client: ConnectClient, name: str, file: str | None, reset: bool, yes
 
 def _offsets_in(file: str) -> list[dict[str, Any]]:
     """A list of offsets, or the REST API's response with one. Raises CliError."""
-    with usage_errors(f"{file} is not valid JSON", caught=msgspec.DecodeError):
-        found = msgspec.json.decode(decode_text(_content(file), file))
+    with usage_errors(f"{file} is not valid JSON"):
+        found = load_document(msgspec.json.decode, decode_text(_content(file), file))
     found = found.get("offsets") if isinstance(found, dict) else found
     fields = {"partition", "offset"}
     if not (

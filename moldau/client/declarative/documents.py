@@ -7,18 +7,19 @@ from __future__ import annotations
 
 import json
 import tomllib
-from collections.abc import Iterator, Mapping
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
+from functools import partial
 from typing import Any
 
 from moldau.client.declarative.items import InvalidDeclaration
+from moldau.core.base.documents import VALUES_MAX, load_document, load_toml
 from moldau.core.base.extras import install_command
 from moldau.core.base.text import decode_text
 
 STDIN = "-"  # the name of standard input, which has no file extension
 EXTENSIONS = ("yaml", "yml", "json", "toml")
 SIZE_MAX = 16 << 20
-VALUES_MAX = 1_000_000  # YAML aliases can multiply the values
-DEPTH_MAX = 50
 
 
 def documents(name: str, content: bytes) -> Iterator[dict[str, Any]]:
@@ -33,43 +34,49 @@ def documents(name: str, content: bytes) -> Iterator[dict[str, Any]]:
             continue
         if not isinstance(document, dict):
             raise InvalidDeclaration(f"{name}: a document must be a mapping, not {type(document).__name__}")
-        _check_size(name, document)
         yield document
 
 
 def _detect_format(text: str) -> str:
-    for ending, loads in (("json", json.loads), ("toml", tomllib.loads)):
+    for ending, loads in (("json", partial(load_document, json.loads)), ("toml", load_toml)):
         try:
             loads(text)
-        except (ValueError, RecursionError):
+        except (json.JSONDecodeError, tomllib.TOMLDecodeError):
             continue
+        except ValueError:
+            pass  # it exceeds a limit, which the reader of this format reports
         return ending
     return "yaml"
 
 
 def _toml(name: str, text: str) -> list[Any]:
     try:
-        return [tomllib.loads(text)]
+        return [load_toml(text)]
     except tomllib.TOMLDecodeError as error:
         raise InvalidDeclaration(
             f'{name}: {error} (a name with dots, spaces or accents needs quotes: "retention.ms" = 1)'
         ) from None
+    except ValueError as error:
+        raise InvalidDeclaration(f"{name}: {error}") from None
 
 
 def _json(name: str, text: str) -> list[Any]:
     try:
-        found = json.loads(text, object_pairs_hook=_without_duplicates)
-    except (ValueError, RecursionError) as error:
+        content = load_document(partial(json.loads, object_pairs_hook=_without_duplicates), text)
+    except ValueError as error:
         raise InvalidDeclaration(f"{name} is not valid JSON: {error}") from None
-    return found if isinstance(found, list) else [found]
+    return content if isinstance(content, list) else [content]
 
 
 def _without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    found = dict(pairs)
-    if len(found) < len(pairs):
-        names = [name for name, _ in pairs]
-        raise ValueError(f"{next(name for name in names if names.count(name) > 1)} is defined twice")
-    return found
+    members = dict(pairs)
+    if len(members) < len(pairs):
+        raise ValueError(f"{_repeated(name for name, _ in pairs)[0]} is defined twice")
+    return members
+
+
+def _repeated(names: Iterable[str]) -> list[str]:
+    return [name for name, count in Counter(names).items() if count > 1]
 
 
 def _yaml(name: str, text: str) -> list[Any]:
@@ -87,40 +94,30 @@ def _yaml(name: str, text: str) -> list[Any]:
             first: [(tag, pattern) for tag, pattern in resolvers if tag.endswith((":null", ":merge"))]
             for first, resolvers in yaml.SafeLoader.yaml_implicit_resolvers.items()
         }
+        merged_values = 0
+
+        def flatten_mapping(self, node: Any) -> None:
+            """Count what `<<` copies, because that happens before there is a document to check."""
+            super().flatten_mapping(node)
+            self.merged_values += len(node.value)
+            if self.merged_values > max(VALUES_MAX, len(text)):
+                raise ValueError(f"its aliases expand to more than {VALUES_MAX} values")
 
         def construct_mapping(self, node: Any, deep: bool = False) -> Any:
             names = [key.value for key, _ in node.value if isinstance(key, yaml.ScalarNode) and key.value != "<<"]
-            for number, each in enumerate(names):
-                if each in names[:number]:
-                    raise yaml.constructor.ConstructorError(None, None, f"{each} is defined twice", node.start_mark)
+            if twice := _repeated(names):
+                raise yaml.constructor.ConstructorError(None, None, f"{twice[0]} is defined twice", node.start_mark)
             return super().construct_mapping(node, deep)
 
     try:
-        return list(yaml.load_all(text, Loader))
+        return load_document(lambda source: list(yaml.load_all(source, Loader)), text)
     except yaml.MarkedYAMLError as error:
         mark = error.problem_mark
         place = f"{name}, line {mark.line + 1}, column {mark.column + 1}" if mark else name
         hint = " ({{ ... }} is template syntax: render the file first with `helm template`)" if "{{" in text else ""
         raise InvalidDeclaration(f"{place}: {error.problem}{hint}") from None
-    except (yaml.YAMLError, ValueError, RecursionError, TypeError) as error:
+    except (yaml.YAMLError, ValueError, TypeError) as error:
         raise InvalidDeclaration(f"{name} is not valid YAML: {error}") from None
-
-
-def _check_size(name: str, document: Any) -> None:
-    """Raises InvalidDeclaration if a document is nested too deeply or expands too far through aliases."""
-    left, level = VALUES_MAX, [document]
-    for _ in range(DEPTH_MAX):
-        following: list[Any] = []
-        for value in level:
-            inner = list(value.values()) if isinstance(value, dict) else value if isinstance(value, list) else ()
-            left -= len(inner)
-            if left < 0:
-                raise InvalidDeclaration(f"{name} has more than {VALUES_MAX} values")
-            following += [each for each in inner if isinstance(each, dict | list)]
-        if not following:
-            return
-        level = following
-    raise InvalidDeclaration(f"{name} is nested deeper than {DEPTH_MAX}")
 
 
 # -- taking values out of documents
@@ -167,7 +164,7 @@ class DocumentTable:
         text = self.text(name)
         if not text:
             return None
-        if not text.isascii() or not text.isdecimal() or not 0 < int(text) < 1 << 31:
+        if not text.isascii() or not text.isdecimal() or not 0 < float(text) < 1 << 31:
             raise InvalidDeclaration(f"{self.where}: {name}: {text} is not a positive integer")
         return int(text)
 

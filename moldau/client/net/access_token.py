@@ -20,6 +20,7 @@ from urllib.parse import unquote, urlencode, urlsplit
 
 from moldau.client.errors import LoginFailed
 from moldau.client.net.http_client import HttpClient, HttpFailure, basic_authorization
+from moldau.core.base.documents import load_document
 from moldau.security.tls.trust import client_context
 
 ENDPOINT = "sasl.oauthbearer.token.endpoint.url"
@@ -96,7 +97,7 @@ def _request_token(settings: Mapping[str, str]) -> AccessToken:
     url = settings[ENDPOINT]
     status, body = _post(url, settings)
     try:
-        answer = json.loads(body)
+        answer = load_document(json.loads, body)
         if not isinstance(answer, dict):
             raise ValueError
     except ValueError:

@@ -16,6 +16,7 @@ from moldau.client.errors import raise_for_error
 from moldau.client.model import PartitionKey
 from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.broker_pool import BrokerPool
+from moldau.core.base.documents import load_document
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.options import INT_MAX
 from moldau.core.protocol.messages.alter_partition_reassignments import (
@@ -67,8 +68,8 @@ def encode_plan(targets: Targets) -> str:
 def decode_plan(text: str) -> dict[PartitionKey, list[int]]:
     """Parse a plan, which may be empty. Raises ValueError."""
     try:
-        found: Any = json.loads(text)
-    except json.JSONDecodeError as error:
+        found: Any = load_document(json.loads, text)
+    except ValueError as error:
         raise ValueError(f"it is not valid JSON: {error}") from None
     parts = found.get("partitions") if isinstance(found, dict) else None
     if not isinstance(parts, list):

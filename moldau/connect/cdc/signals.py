@@ -22,7 +22,7 @@ from moldau.client.config import from_java
 from moldau.connect.cdc.connector import CaptureSource
 from moldau.connect.cdc.names import Patterns, TableId
 from moldau.connect.records import Position
-from moldau.core.base.decoding import prepared
+from moldau.core.base.documents import load_struct
 
 logger = logging.getLogger("moldau.connect")
 
@@ -75,7 +75,7 @@ def parse_signal(connector: CaptureSource, kind: str, data: str | bytes | None) 
     try:
         if kind not in _TYPES:
             raise ValueError(f"the types are {', '.join(_TYPES)}")
-        given = msgspec.json.decode(data or "{}", type=prepared(_Data))
+        given = load_struct(data or "{}", _Data)
         if given.type.lower() not in ("incremental", "blocking"):
             raise ValueError("the type of a snapshot is incremental or blocking")
         if kind == "execute-snapshot" and not given.data_collections:
@@ -139,7 +139,7 @@ class SignalTopic:
             self._offset = (message.offset() or 0) + 1
             if message.key() == self._connector.prefix.encode():
                 try:
-                    given = msgspec.json.decode(message.value() or b"", type=prepared(_Message))
+                    given = load_struct(message.value() or b"", _Message)
                 except ValueError as invalid:
                     _skip(self._connector, "kafka", invalid)
                 else:

@@ -16,7 +16,7 @@ from typing import Literal
 
 import msgspec
 
-from moldau.core.base.decoding import prepared
+from moldau.core.base.documents import load_struct
 
 logger = logging.getLogger("moldau.connect")
 
@@ -33,8 +33,8 @@ class ActiveTopicsFile:
         self._path = Path(f"{connector_file}.topics")
         self._has_warned = False
         try:
-            self._stored = msgspec.json.decode(self._path.read_bytes(), type=prepared(_Content)).topics
-        except (OSError, msgspec.DecodeError, UnicodeDecodeError):
+            self._stored = load_struct(self._path.read_bytes(), _Content).topics
+        except (OSError, ValueError):
             self._stored = {}
 
     def of(self, connector: str) -> set[str]:

@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from moldau.core.base.documents import load_document, load_toml
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.properties import decode_properties, parse_properties
 from moldau.core.base.text import decode_text
@@ -63,8 +64,8 @@ def _parse(name: str, content: bytes) -> Iterator[dict[str, str]]:
             raise ConfigError(f"{name}: {error}") from None
         return
     try:
-        found = msgspec.json.decode(decode_text(content, name))
-    except msgspec.DecodeError as error:
+        found = load_document(msgspec.json.decode, decode_text(content, name))
+    except ValueError as error:
         raise ConfigError(f"{name} is not valid JSON: {error}") from None
     for each in found if isinstance(found, list) else [found]:
         yield from_json(each, name)
@@ -106,9 +107,11 @@ def _text(name: str, value: Any, where: str) -> str:
 
 def _toml(name: str, content: bytes) -> Iterator[dict[str, str]]:
     try:
-        found = tomllib.loads(decode_text(content, name))
+        found = load_toml(decode_text(content, name))
     except tomllib.TOMLDecodeError as error:
         raise ConfigError(f'{name}: {error} (a name that begins with another one needs quotes: "a.b" = 1)') from None
+    except ValueError as error:
+        raise ConfigError(f"{name}: {error}") from None
     connectors = found.pop("connectors", {})
     if not isinstance(connectors, dict) or not all(isinstance(each, dict) for each in connectors.values()):
         raise ConfigError(f"{name}: connectors: each one is a table, such as [connectors.logs]")

@@ -37,7 +37,7 @@ from typing import Annotated, Literal
 import msgspec
 
 from moldau.connect.runtime.views import StorageUnavailable
-from moldau.core.base.decoding import prepared
+from moldau.core.base.documents import load_struct
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.syncs import sync_file
 
@@ -173,8 +173,8 @@ class ConnectorFile:
     @staticmethod
     def _read(path: Path) -> _Content:
         try:
-            return msgspec.json.decode(path.read_bytes(), type=prepared(_Content))
+            return load_struct(path.read_bytes(), _Content)
         except OSError as error:
             raise ConfigError(f"cannot read the worker's connectors in {path}: {error.strerror}") from None
-        except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        except ValueError as error:
             raise ConfigError(f"{path} is not a file of connectors: {error}; fix it, or move it away") from None

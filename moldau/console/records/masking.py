@@ -31,7 +31,6 @@ hides the whole key or value. Masking is not access control: any other client wi
 
 from __future__ import annotations
 
-import tomllib
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
@@ -39,6 +38,7 @@ from itertools import product
 from pathlib import Path
 from typing import Any
 
+from moldau.core.base.documents import load_toml
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.text import decode_text
 from moldau.serialization.changes.headers import TEXTS_HEADER, VALUES_HEADER
@@ -124,10 +124,10 @@ class MaskingRules:
 def read(path: str) -> MaskingRules:
     """Load a rules file. Raises ConfigError: ignoring an invalid rule would expose data."""
     try:
-        content = tomllib.loads(decode_text(Path(path).read_bytes(), path))
+        content = load_toml(decode_text(Path(path).read_bytes(), path))
     except OSError as error:
         raise ConfigError(f"{path}: {error.strerror or error}") from None
-    except tomllib.TOMLDecodeError as error:
+    except ValueError as error:
         raise ConfigError(f"{path}: {error}") from None
     rules = content.pop("mask", None)
     if content or not isinstance(rules, list) or not rules:

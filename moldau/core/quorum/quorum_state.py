@@ -11,6 +11,7 @@ from __future__ import annotations
 import json
 from typing import Any, NamedTuple
 
+from moldau.core.base.documents import load_document
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.ids import ZERO_UUID, uuid_from_text, uuid_text
 
@@ -45,7 +46,7 @@ def encode(state: ElectionState) -> bytes:
 def decode(content: bytes) -> ElectionState:
     """Raises CorruptData for invalid content or a newer version."""
     try:
-        values: Any = json.loads(content)
+        values: Any = load_document(json.loads, content)
         if values["data_version"] not in _VERSIONS:
             raise CorruptData(f"{FILE} has version {values['data_version']}, which this release does not know")
         return ElectionState(

@@ -32,7 +32,7 @@ from typing import Any
 import msgspec
 
 from moldau.connect.parsing.json_repair import repaired
-from moldau.core.base.decoding import prepared
+from moldau.core.base.documents import load_struct
 
 # The text, whether it continues, the stream, the time in ms, and Docker's attributes.
 Fragment = tuple[bytes, bool, str | None, int | None, Mapping[str, str] | None]
@@ -121,8 +121,8 @@ def _docker_names(folder: str) -> dict[str, Any]:
     """Docker's paths have only the id. The name is in a file beside the log."""
     try:
         with open(os.path.join(folder, "config.v2.json"), "rb") as file:
-            found = msgspec.json.decode(file.read(_DOCKER_CONFIG_BYTES), type=prepared(_DockerContainer))
-    except (OSError, ValueError, msgspec.DecodeError):
+            found = load_struct(file.read(_DOCKER_CONFIG_BYTES), _DockerContainer)
+    except (OSError, ValueError):
         return {}
     labels = (found.config and found.config.labels) or {}
     names = {field: labels.get(f"io.kubernetes.{label}") for field, label in _LABELS.items()}

@@ -14,6 +14,7 @@ import json
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
+from moldau.core.base.documents import load_document
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.files import Files, write_all, writing
 from moldau.core.base.ids import ZERO_UUID, uuid_from_text, uuid_text
@@ -133,7 +134,7 @@ def marks_unconfirmed(content: bytes) -> bool:
 def decode_clean_shutdown(content: bytes) -> int:
     """The broker epoch at the clean shutdown, or -1 if it is not recorded."""
     try:
-        epoch = json.loads(content)["brokerEpoch"]
+        epoch = load_document(json.loads, content)["brokerEpoch"]
     except (ValueError, KeyError, TypeError):
         return -1
     return epoch if isinstance(epoch, int) else -1

@@ -23,7 +23,7 @@ from typing import TypeVar
 import msgspec
 from google_crc32c import value as crc32c
 
-from moldau.core.base.decoding import prepared
+from moldau.core.base.documents import load_struct
 from moldau.core.log.file_names import LOG_SUFFIX, segment_file
 from moldau.core.log.producer_state.transaction_index import AbortedTransaction
 from moldau.core.log.remote.object_store import DamagedObject
@@ -212,11 +212,19 @@ def encode(content: Claim | Manifest) -> bytes:
 def decode(data: bytes, kind: type[T], key: str) -> T:
     """The reverse of `encode`. Raises DamagedObject."""
     try:
-        envelope = msgspec.json.decode(data, type=prepared(_Envelope))
+        envelope = load_struct(data, _Envelope)
         if envelope.format != FORMAT:
             raise DamagedObject(f"{key} has format {envelope.format}, but this release reads {FORMAT}: upgrade it")
         if crc32c(bytes(envelope.content)) != envelope.crc32c:
             raise DamagedObject(f"{key} does not match its checksum: restore an earlier version of it")
-        return msgspec.json.decode(envelope.content, type=prepared(kind))
-    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        return load_struct(bytes(envelope.content), kind)
+    except ValueError as error:
         raise DamagedObject(f"{key} cannot be read ({error}): restore an earlier version of it") from None
+
+
+def decode_index(data: bytes, folder: str) -> SegmentIndex:
+    """Decode the index of the segment in `folder`. Raises DamagedObject."""
+    try:
+        return load_struct(data, SegmentIndex)
+    except ValueError as error:
+        raise DamagedObject(f"{folder}/{INDEX} cannot be read ({error}): restore an earlier version of it") from None

@@ -15,8 +15,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import IO
 
-import msgspec
-
+from moldau.core.base.documents import load_struct
 from moldau.core.base.errors import StorageError
 from moldau.core.base.files import OsFiles
 from moldau.core.log.file_names import CLEAN_SHUTDOWN_FILE, LOCK_FILE, META_FILE, RESTORED_FILE
@@ -127,10 +126,10 @@ def _give_to_owner(path: str) -> None:
 def _read(path: str, source: str) -> BackupManifest:
     try:
         with open(path, "rb") as file:
-            manifest = msgspec.json.decode(file.read(), type=BackupManifest)
+            manifest = load_struct(file.read(), BackupManifest)
     except FileNotFoundError:
         raise StorageError(f"{source} has no {MANIFEST}: it is not a backup, or the backup is incomplete") from None
-    except msgspec.MsgspecError as error:
+    except ValueError as error:
         raise StorageError(f"{MANIFEST} of {source} is not usable: {error}") from error
     if manifest.format != 1:
         raise StorageError(f"{source} has format {manifest.format}, this version reads only 1: use a newer version")

@@ -17,6 +17,8 @@ from moldau.core.server.cluster.join_state import read_joined
 from moldau.core.server.config.node_config import parse_node_config
 from moldau.core.server.remote.open_bucket import open_bucket
 
+MISSING_PARTITIONS_MAX = 10_000  # each is reported; a number that implies more is taken to be wrong
+
 
 @dataclass(frozen=True, slots=True)
 class StoredTopic:
@@ -68,9 +70,11 @@ class Catalog:
     def _topic(self, name: str, topic_id: str) -> StoredTopic:
         topic = StoredTopic(name, topic_id, {}, {})
         folders = self.bucket.store.folders(f"{TOPICS}/{name}/{topic_id}")
-        present = sorted(int(folder) for folder in folders if folder.isdecimal() and len(folder) < 7)
+        partitions_max = len(folders) + MISSING_PARTITIONS_MAX
+        present = sorted(int(folder) for folder in folders if folder.isdecimal() and int(folder) < partitions_max)
+        load = partial(_load, self.bucket, partitions_max)
         with ThreadPoolExecutor(self.config.reader_threads) as pool:
-            loaded = dict(zip(present, pool.map(partial(_load, self.bucket), map(topic.path, present)), strict=True))
+            loaded = dict(zip(present, pool.map(load, map(topic.path, present)), strict=True))
         counts = (manifest.partitions for manifest in loaded.values() if isinstance(manifest, Manifest))
         for partition in range(max([max(present, default=0) + 1, *counts])):
             manifest = loaded.get(partition) or f"{topic.path(partition)}/{MANIFEST} is missing"
@@ -88,12 +92,14 @@ def key_names(manifest: Manifest, abandoned: Iterable[Manifest] = ()) -> list[st
     return sorted({key.partition(":")[0] for key in keys if key})
 
 
-def _load(bucket: Bucket, path: str) -> Manifest | str | None:
+def _load(bucket: Bucket, partitions_max: int, path: str) -> Manifest | str | None:
     """The manifest, why it is unusable, or None if there is none."""
     try:
         stored = bucket.manifest(path)
     except DamagedObject as error:
         return str(error)
+    if stored is not None and (count := stored.manifest.partitions) > partitions_max:
+        return f"{path}/{MANIFEST} names {count} partitions, far more than the store has: restore an earlier version"
     return None if stored is None else stored.manifest
 
 

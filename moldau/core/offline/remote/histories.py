@@ -12,13 +12,12 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from operator import attrgetter
 
-import msgspec
 from google_crc32c import value as crc32c
 from msgspec.structs import replace
 
-from moldau.core.base.decoding import prepared
 from moldau.core.log.remote.bucket import Bucket
-from moldau.core.log.remote.manifest import INDEX, Manifest, RemoteSegment, SegmentIndex, writer_of
+from moldau.core.log.remote.manifest import INDEX, Manifest, RemoteSegment, decode_index, writer_of
+from moldau.core.log.remote.object_store import DamagedObject
 from moldau.core.offline.remote.catalog import StoredTopic
 from moldau.core.protocol.batch import NO_TIMESTAMP
 
@@ -55,7 +54,7 @@ def kept_histories(bucket: Bucket, topic: StoredTopic) -> list[History]:
                 continue
             try:
                 segment = _lost_segment(bucket, path, name)
-            except (msgspec.DecodeError, UnicodeDecodeError):
+            except DamagedObject:
                 problem = f"{path}/{name} is damaged, or its key was in a manifest that is lost"
                 history(writer[0], 1).problems.setdefault(partition, []).append(problem)
                 continue
@@ -86,9 +85,9 @@ def _abandoned_segments(manifest: Manifest, abandoned: list[Manifest]) -> dict[i
 
 
 def _lost_segment(bucket: Bucket, path: str, name: str) -> RemoteSegment | None:
-    """None for a stream index, or an upload that did not finish. Raises msgspec.DecodeError, UnicodeDecodeError."""
+    """None for a stream index, or an upload that did not finish. Raises DamagedObject."""
     stored = bucket.store.get(f"{path}/{name}/{INDEX}")
-    if stored is None or not (chunks := msgspec.json.decode(stored.content, type=prepared(SegmentIndex)).chunks):
+    if stored is None or not (chunks := decode_index(stored.content, f"{path}/{name}").chunks):
         return None
     return RemoteSegment(
         name,

@@ -13,6 +13,7 @@ import json
 from dataclasses import replace
 from typing import NamedTuple
 
+from moldau.core.base.documents import load_document
 from moldau.core.base.errors import ConfigError, CorruptData, StorageError
 from moldau.core.base.files import Files
 from moldau.core.log.file_names import LOCK_FILE, META_FILE, parse_partition_directory
@@ -58,7 +59,7 @@ def _read(files: Files, path: str) -> JoinState | None:
     if not files.exists(path):
         return None
     try:
-        stored = json.loads(files.read_file(path))
+        stored = load_document(json.loads, files.read_file(path))
         return JoinState(dict(stored["settings"]), list(stored["secrets"]), tuple(stored.get("repeated", ())))
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise StorageError(f"{path} cannot be read: {error}") from error

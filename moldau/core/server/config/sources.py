@@ -11,13 +11,13 @@ So is a key in a properties file that resembles no setting, because Kafka plugin
 
 from __future__ import annotations
 
-import tomllib
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from moldau.core.base.config_providers import ConfigProviders, CredentialsUnavailable
+from moldau.core.base.documents import load_toml
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.options import Option
 from moldau.core.base.properties import decode_properties, parse_properties
@@ -110,7 +110,7 @@ def read_file(path: str) -> dict[str, str]:
         raise ConfigError(f"{path}: {error.strerror}") from None
     try:
         if _is_toml(path):
-            return dict(_flatten(tomllib.loads(decode_text(raw, path))))
+            return dict(_flatten(load_toml(decode_text(raw, path))))
         return parse_properties(decode_properties(raw, path))
     except ValueError as error:
         raise ConfigError(f"{path}: {error}") from None

@@ -61,7 +61,7 @@ def _renames(text: str) -> tuple[DeclaredRename, ...]:
     try:
         given = literal_eval(text) if text.startswith("[(") else msgspec.json.decode(text)  # errors suggest the first
         return checked_renames(msgspec.convert(given, list[DeclaredRename]))
-    except (msgspec.DecodeError, SyntaxError):
+    except (msgspec.DecodeError, SyntaxError, RecursionError):
         raise ValueError('use a JSON array such as [["old", "new", 1700000000000]]') from None
 
 

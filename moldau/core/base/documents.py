@@ -1,0 +1,67 @@
+"""The limits for every TOML, JSON or YAML document that configures or describes something. Records have their own.
+
+Code that gets a value from here may walk it recursively, and print any part of it.
+"""
+
+from __future__ import annotations
+
+import re
+import tomllib
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+import msgspec
+
+from moldau.core.base.decoding import prepared
+
+T = TypeVar("T")
+
+DEPTH_MAX = 50
+VALUES_MAX = 1_000_000  # or one for each character, so that only YAML's aliases can exceed it
+DIGITS_MAX = 1000
+
+_INTEGER_END = 10**DIGITS_MAX
+_TOO_DEEP = f"it is nested deeper than {DEPTH_MAX} levels"
+_KEY_PART = r"""[ \t]*(?:[\w-]+|"(?:[^"\\\n]|\\.)*"|'[^'\n]*')[ \t]*"""
+_DEEP_TOML_KEY = re.compile(rf"(?:^|[\[{{,])(?:{_KEY_PART}\.){{{DEPTH_MAX}}}", re.MULTILINE)
+
+
+def load_document(parse: Callable[[Any], T], text: bytes | str) -> T:
+    """Return `parse(text)`. Raise ValueError if the document is invalid, or exceeds a limit."""
+    try:
+        document = parse(text)
+    except RecursionError:
+        raise ValueError(_TOO_DEEP) from None
+    except msgspec.DecodeError as error:  # not a ValueError in every release of msgspec
+        raise ValueError(str(error)) from None
+    _check_limits(document, max(VALUES_MAX, len(text)))
+    return document
+
+
+def load_struct(content: bytes | str, kind: type[T]) -> T:
+    """Decode a JSON document as `kind`. Raise ValueError like `load_document`."""
+    return load_document(msgspec.json.Decoder(prepared(kind)).decode, content)
+
+
+def load_toml(text: str) -> dict[str, Any]:
+    """Parse a TOML document. Raise ValueError like `load_document`."""
+    if _DEEP_TOML_KEY.search(text):  # tomllib's time and memory are quadratic in the parts of a dotted key
+        raise ValueError(_TOO_DEEP)
+    return load_document(tomllib.loads, text)
+
+
+def _check_limits(document: object, values_max: int) -> None:
+    count, level = 0, [document]
+    for _ in range(DEPTH_MAX + 1):
+        following: list[object] = []
+        for value in level:
+            if isinstance(value, dict | list | tuple):
+                if (count := count + len(value)) > values_max:
+                    raise ValueError(f"its aliases expand to more than {values_max} values")
+                following += value.values() if isinstance(value, dict) else value
+            elif isinstance(value, int) and abs(value) >= _INTEGER_END:
+                raise ValueError(f"it has a number of more than {DIGITS_MAX} digits")
+        if not following:
+            return
+        level = following
+    raise ValueError(_TOO_DEEP)
