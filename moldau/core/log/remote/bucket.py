@@ -8,14 +8,14 @@ of its own or an earlier epoch: nobody can list them afterwards.
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
 from typing import NamedTuple
 
-import msgspec
 from google_crc32c import value as crc32c
 from msgspec.structs import replace
 
 from moldau.core.base.clock import Clock
-from moldau.core.base.decoding import prepared
+from moldau.core.base.executors import do_nothing
 from moldau.core.log.remote.config import KEY_FILE, KEYS, TAKEOVER, URL
 from moldau.core.log.remote.manifest import (
     ABANDONED,
@@ -28,6 +28,7 @@ from moldau.core.log.remote.manifest import (
     RemoteSegment,
     SegmentIndex,
     decode,
+    decode_index,
     encode,
     writer_of,
 )
@@ -84,16 +85,24 @@ def may_delete(claim: Claim, writer: Writer) -> bool:
 
 
 class Bucket:
-    """Methods raise RemoteError. `transferred` is called with the size of each object, and may sleep."""
+    """Methods raise RemoteError. `transferred` is called with the size of each object, and may sleep.
+
+    `check_store` is called before this cluster writes, and raises if the store is unsuitable.
+    """
 
     def __init__(
-        self, store: ObjectStore, keys: KeyRing | None, clock: Clock, transferred: Callable[[int], None]
+        self,
+        store: ObjectStore,
+        keys: KeyRing | None,
+        clock: Clock,
+        transferred: Callable[[int], None],
+        check_store: Callable[[], None] = do_nothing,
     ) -> None:
         self.store = store
         self.clock = clock
         self._keys = keys
         self._transferred = transferred
-        self._has_conditional_writes = False
+        self._check_store = check_store
 
     # -- the claim
 
@@ -103,10 +112,10 @@ class Bucket:
         A node that `uploads` must also have the cluster's keys. Any other is the active controller, which confirms
         and stamps it, or gets Superseded.
         """
-        try:
-            return self._claim(writer, uploads)
-        except Conflict:  # another node of the cluster was faster
-            return self._claim(writer, uploads)
+        for _ in range(2):
+            with suppress(Conflict):  # another node of the cluster was faster, most likely during the store's check
+                return self._claim(writer, uploads)
+        return self._claim(writer, uploads)
 
     def stored_claim(self, writer: Writer) -> tuple[Claim | None, str | None]:
         """The claim and its version; None in a new prefix. Raises RemoteError if this is not the cluster's store."""
@@ -135,19 +144,10 @@ class Bucket:
         if not uploads:
             require_known_stamp(claim, writer)
             claim = replace(claim, confirmed=True, stamp=writer.stamps[1])
+        self._check_store()
         if claim != known:
             self.store.replace(CLAIM, encode(claim), version)
-        self._require_conditional_writes(claim)
         return claim
-
-    def _require_conditional_writes(self, claim: Claim) -> None:
-        if not self._has_conditional_writes:
-            try:
-                self.store.replace(CLAIM, encode(claim), None)
-            except Conflict:
-                self._has_conditional_writes = True
-            else:
-                raise RemoteError("the store ignores conditional writes, which tiered storage needs: upgrade it")
 
     # -- manifests
 
@@ -214,7 +214,7 @@ class Bucket:
     def index(self, path: str, segment: RemoteSegment) -> SegmentIndex:
         """Raises DamagedObject."""
         content = self.get(f"{path}/{segment.name}", INDEX, segment.key, segment.index_crc32c)
-        return msgspec.json.decode(content, type=prepared(SegmentIndex))
+        return decode_index(content, f"{path}/{segment.name}")
 
     def _cipher(self, folder: str, key: str) -> Cipher:
         try:

@@ -17,6 +17,7 @@ KEYS = "moldau.remote.storage.keys"
 KEY_FILE = "moldau.remote.storage.key.file"
 ENDPOINT = "moldau.remote.storage.s3.endpoint"
 REGION = "moldau.remote.storage.s3.region"
+ETAG_QUOTES = "moldau.remote.storage.s3.etag.quotes"
 TIMEOUT = "moldau.remote.storage.timeout.ms"
 
 _NAME = re.compile(r"[\w.-]+", re.ASCII)
@@ -69,6 +70,9 @@ class RemoteConfig:
         "moldau.remote.storage.s3.path.style.access",
         True,
         doc="Whether requests name the bucket in the path. If false, they name it in the host.",
+    )
+    etag_quotes: bool = option(
+        ETAG_QUOTES, True, doc="Whether If-Match has the ETag in quotes. Some stores accept it only without them."
     )
     retries: int = int32_option(
         "moldau.remote.storage.s3.retries",

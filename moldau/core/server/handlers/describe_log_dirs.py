@@ -47,8 +47,9 @@ def describe_log_dirs(ctx: RequestContext, request: DescribeLogDirsRequest, vers
                 wanted.setdefault(topic.topic, set()).update(topic.partitions)
     results = [_directory(ctx, directory, wanted, version) for directory in ctx.replicas.directories.all]
     response = DescribeLogDirsResponse(results=results)
-    if ctx.services.remote is not None and ctx.tenant is None:
-        response.remote_errors = _remote_errors(ctx, {REMOTE_PURGE: ctx.services.remote.purge.problem})
+    if (remote := ctx.services.remote) is not None and ctx.tenant is None:
+        store_problem = "" if remote.tasks else remote.ownership.problem  # tiered partitions report it themselves
+        response.remote_errors = _remote_errors(ctx, {REMOTE_PURGE: remote.purge.problem, REMOTE_UPLOAD: store_problem})
     return response
 
 

@@ -21,6 +21,7 @@ from moldau.core.log.remote.bucket import Bucket
 from moldau.core.log.remote.config import KEY_FILE, KEYS, RemoteConfig
 from moldau.core.log.remote.object_store import ObjectStore
 from moldau.core.server.remote.folder_store import FolderStore
+from moldau.core.server.remote.store_check import StoreCheck
 
 ENCRYPTION = "moldau.security.object_encryption"  # imported by name, because the broker must not load cryptography
 KEY_BYTES = 32
@@ -49,7 +50,7 @@ def open_bucket(config: RemoteConfig, transferred: Callable[[int], None] = do_no
         store = BucketStore(config)
     has_keys = config.keys or config.key_file
     keys = import_module(ENCRYPTION).MasterKeys(partial(master_keys, config)) if has_keys else None
-    return Bucket(store, keys, SystemClock(), transferred)
+    return Bucket(store, keys, SystemClock(), transferred, StoreCheck(store).run)
 
 
 def master_keys(config: RemoteConfig) -> dict[str, bytes]:

@@ -14,6 +14,7 @@ That takes some minutes, so a node deletes no records from the store until a sta
 
 from __future__ import annotations
 
+import logging
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -23,12 +24,14 @@ from moldau.core.log.file_names import REMOTE_RESTORED_FILE
 from moldau.core.log.remote.bucket import Writer
 from moldau.core.log.remote.config import ENABLE, TAKEOVER, URL, RemoteConfig
 from moldau.core.log.remote.jobs import ClaimPrefix, JobRunner
-from moldau.core.log.remote.object_store import NotOwner, Superseded
+from moldau.core.log.remote.object_store import Conflict, NotOwner, Superseded
 from moldau.core.metadata.configs.remote_topics import CLAIMED, RESTORED, cluster_problem, remote_record
 from moldau.core.metadata.image.metadata_image import CLUSTER_DEFAULT, MetadataImage, ResourceType
 
 if TYPE_CHECKING:
     from moldau.core.metadata.controller.quorum_controller import QuorumController
+
+log = logging.getLogger("moldau.server")
 
 STAMPS = "stamps"
 FIRST_STAMP_INTERVALS = 3  # after a start, so that a running original stamps before a fresh copy of it does
@@ -49,6 +52,7 @@ class Ownership:
         self._claim_ms = 0
         self._claimed_for: str | None = None  # the takeover of the last attempt, while this node is active
         self._active_ms = 0
+        self.problem = ""  # why this node, as the active controller, cannot use the store
         self._files = files
         self._path = f"{directory}/{REMOTE_RESTORED_FILE}"
         self._restored_at = files.read_file(self._path).decode(errors="replace") if files.exists(self._path) else None
@@ -94,7 +98,7 @@ class Ownership:
         """Claim and stamp the prefix when it is due, if this node is the active controller."""
         controller = self._controller
         if not controller.writer.active:
-            self._claimed_for = None
+            self._claimed_for, self.problem = None, ""
             return
         if self._claimed_for is None:
             self._active_ms = now_ms
@@ -117,7 +121,11 @@ class Ownership:
     ) -> None:
         """`stamp` is the one to write next time."""
         self._is_claiming = False
-        self._claim_ms = now_ms + config.task_interval_ms  # the partitions report an outage
+        self._claim_ms = now_ms + config.task_interval_ms
+        problem = "" if failure is None or isinstance(failure, Conflict | NotOwner | Superseded) else str(failure)
+        if problem and problem != self.problem:
+            log.warning("tiered storage cannot use its store: %s", problem)
+        self.problem = problem
         latest = self._controller.latest
         if not self._controller.writer.active or (_takeover(latest), _stamps(latest)) != (
             writer.takeover,

@@ -2,6 +2,7 @@
 
 Each object is one PUT, which takes 5 GB; no chunk or batch is that large. So a crash leaves no parts behind.
 Requests are retried here, because obstore does not retry all that S3 asks for, such as a 409 for a new object.
+A listing of folders is the exception: only obstore can retry one of its pages.
 """
 
 from __future__ import annotations
@@ -34,6 +35,8 @@ T = TypeVar("T")
 FIRST_PAUSE_S, PAUSE_MAX_S = 0.1, 5.0
 DELETE_KEYS_MAX = 1000  # S3's limit for one request
 WRITE_ID = "moldau-write"  # metadata that tells a conditional write from every other, even one with the same content
+_WRONG_CHECKSUM = {"x-amz-checksum-sha256": "A" * 43 + "="}
+_CHECKSUM_MISMATCHES = ("BadDigest", "XAmzContentChecksumMismatch")
 
 _NEXT_STEPS = {
     Kind.NO_BUCKET: f"create the bucket, or correct {URL}",
@@ -70,6 +73,7 @@ class BucketStore:
         self._url = config.url.rstrip("/")
         self._store = _client(config)
         self._digest = Digest.NONE
+        self._verifies_checksums: bool | None = None  # None until it has been tested
         self._has_bulk_delete = True
         self._has_confirmed_listing = False
 
@@ -77,15 +81,36 @@ class BucketStore:
         return self._read(key, lambda result: StoredObject(version=_etag(result), content=result.bytes().to_bytes()))
 
     def put(self, key: str, content: bytes) -> None:
+        sends_checksum = self._digest is Digest.SHA256
+        etag = self._upload(key, content).strip('"')
+        if etag and sends_checksum and self._digest is Digest.SHA256 and self._verifies_checksums:
+            return
         # The ETag is the MD5 digest of what the store has received, unless it encrypts with KMS.
-        if self._upload(key, content).strip('"') != hashlib.md5(content, usedforsecurity=False).hexdigest():
+        if etag != hashlib.md5(content, usedforsecurity=False).hexdigest():
+            if self._verifies_checksums is None and self._digest is not Digest.MD5:
+                self._test_checksums(key, content)
             stored = self.get(key)
             if stored is None or stored.content != content:
                 raise RemoteError(f"{self._url}/{key} differs from what was uploaded; check the store and any proxy")
 
+    def _test_checksums(self, key: str, content: bytes) -> None:
+        """Repeat an upload with a wrong checksum. If the store notices, checksums replace reading uploads back."""
+        try:
+            _client(self._config, _WRONG_CHECKSUM).put(key, content, use_multipart=False)
+        except s3.ERRORS as error:
+            failure = s3.failure_of(error)
+            if failure.code in _CHECKSUM_MISMATCHES:
+                self._verifies_checksums, self._digest = True, max(self._digest, Digest.SHA256)
+                return
+            if _is_transient(failure):
+                return
+        self._verifies_checksums = False
+
     def replace(self, key: str, content: bytes, version: str | None) -> str:
         if version is not None and self._read(key, _etag) is None:  # some releases of MinIO would create it
             raise Conflict(f"{self._url}/{key} was deleted")
+        if version is not None and not self._config.etag_quotes:
+            version = version.strip('"')
         mode, write_id = "create" if version is None else {"e_tag": version}, os.urandom(16).hex()
         try:
             etag = self._upload(key, content, mode=mode, attributes={WRITE_ID: write_id})
@@ -102,7 +127,7 @@ class BucketStore:
 
     def folders(self, path: str) -> list[str]:
         """In a versioned bucket, MinIO lists a deleted folder until its old versions have expired."""
-        listing = self._request("list", path, partial(self._store.list_with_delimiter, path))
+        listing = self._request("list", path, partial(self._retrying.list_with_delimiter, path), retry=False)
         if not listing["common_prefixes"] and not listing["objects"]:
             self._confirm_empty_listing()
         return [prefix.rpartition("/")[2] for prefix in listing["common_prefixes"]]
@@ -148,13 +173,17 @@ class BucketStore:
                     raise
                 digest = following
             else:
-                self._digest = digest
+                self._digest = max(self._digest, digest)  # another thread may have raised it
                 return etag or ""
 
     def _uploader(self, digest: Digest, content: bytes) -> S3Store:
         if digest is Digest.MD5:
             return _client(self._config, s3.md5_header(content))
         return self._with_sha256 if digest is Digest.SHA256 else self._store
+
+    @cached_property
+    def _retrying(self) -> S3Store:
+        return _client(self._config, retries=self._config.retries)
 
     @cached_property
     def _with_sha256(self) -> S3Store:
@@ -181,21 +210,24 @@ class BucketStore:
                     raise
             self._has_bulk_delete = False
 
-    def _request(self, verb: str, key: str, send: Callable[[], T]) -> T:
+    def _request(self, verb: str, key: str, send: Callable[[], T], *, retry: bool = True) -> T:
         """Retry what passes by itself. No retry begins after the timeout."""
         deadline_s = time.monotonic() + self._config.timeout_ms / 1000
-        retries, pause_s = self._config.retries, FIRST_PAUSE_S
+        retries, pause_s = self._config.retries if retry else 0, FIRST_PAUSE_S
         while True:
             try:
                 return send()
             except s3.ERRORS as error:
                 failure = s3.failure_of(error)
-            # A 409 says that another request was running, not that the condition is false.
-            is_transient = (failure.kind is Kind.UNAVAILABLE and failure.status != 501) or failure.status == 409
-            if not is_transient or not retries or time.monotonic() + pause_s >= deadline_s:
+            if not _is_transient(failure) or not retries or time.monotonic() + pause_s >= deadline_s:
                 raise _RequestFailed(f"{verb} {self._url}/{key}", failure)
             self._sleep(random.uniform(pause_s / 2, pause_s))
             retries, pause_s = retries - 1, min(2 * pause_s, PAUSE_MAX_S)
+
+
+def _is_transient(failure: Failure) -> bool:
+    # A 409 says that another request was running, not that the condition is false.
+    return (failure.kind is Kind.UNAVAILABLE and failure.status != 501) or failure.status == 409
 
 
 def _etag(result: GetResult) -> str:
@@ -207,7 +239,7 @@ def _last_write(result: GetResult) -> tuple[str | None, str]:
     return result.attributes.get(WRITE_ID), _etag(result)
 
 
-def _client(config: RemoteConfig, headers: dict[str, str] | None = None, **more: object) -> S3Store:
+def _client(config: RemoteConfig, headers: dict[str, str] | None = None, retries: int = 0, **more: object) -> S3Store:
     """obstore takes headers only for a whole client. Raises ConfigError."""
     url = urlsplit(config.url)
     endpoint = config.s3_endpoint
@@ -225,7 +257,7 @@ def _client(config: RemoteConfig, headers: dict[str, str] | None = None, **more:
             prefix=unquote(url.path).strip("/") or None,
             config=settings,
             client_options=options,
-            retry_config={"max_retries": 0},
+            retry_config={"max_retries": retries, "retry_timeout": options["timeout"]},
             credential_provider=credentials,
         )
     except (exceptions.BaseError, ValueError) as error:

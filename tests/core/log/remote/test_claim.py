@@ -10,6 +10,7 @@ from moldau.core.log.remote.bucket import Bucket, Writer
 from moldau.core.log.remote.jobs import ClaimPrefix, CommitManifest, DeleteTopic, LoadManifest
 from moldau.core.log.remote.manifest import Manifest
 from moldau.core.log.remote.object_store import RemoteError, Superseded
+from moldau.core.server.remote.store_check import StoreCheck
 from tests.support.virtual_cluster.object_store import MemoryStore
 
 PATH = "topics/logs/id/0"
@@ -17,7 +18,7 @@ NEW, SETTLED = Writer("cluster", "", False), Writer("cluster", "", False, has_se
 
 
 def run(job, store):
-    return job.run(Bucket(store, None, SystemClock(), do_nothing), None)
+    return job.run(Bucket(store, None, SystemClock(), do_nothing, StoreCheck(store).run), None)
 
 
 @pytest.mark.parametrize("is_leader", [True, False])

@@ -10,6 +10,7 @@ import pytest
 from moldau.core.log.remote.object_store import Conflict, RemoteError
 from moldau.core.server.remote.folder_store import FolderStore
 from moldau.core.server.remote.s3_store import BucketStore
+from moldau.core.server.remote.store_check import StoreCheck
 from tests.support.apps.fake_s3 import FakeS3
 from tests.support.apps.s3_server import BUCKET, KMS_KEY, SECRET_KEY, S3Server, remote_config
 from tests.support.scale import only_in_prove
@@ -60,6 +61,10 @@ def store(open_store):
 def unlists_folders(request):
     """In a versioned bucket, MinIO lists a deleted folder until its old versions have expired."""
     return request.node.callspec.params["open_store"] != "s3-locked"
+
+
+def test_it_passes_the_check_at_the_start(store):
+    StoreCheck(store).run()
 
 
 def test_a_new_prefix_is_empty(store):
@@ -214,3 +219,12 @@ def test_an_etag_is_the_md5_digest_only_without_kms(server, monkeypatch):
     assert BucketStore(remote_config(server.url)).replace("plain.json", b"x", None) == digest
     use_kms(monkeypatch)
     assert BucketStore(remote_config(server.url)).replace("kms.json", b"x", None) != digest
+
+
+@pytest.mark.external
+def test_only_the_first_upload_is_read_back_with_kms(server, monkeypatch):
+    use_kms(monkeypatch)
+    store = BucketStore(remote_config(server.url))
+    store.put("first", b"1")
+    monkeypatch.setattr(store, "get", pytest.fail)
+    store.put("second", b"2")

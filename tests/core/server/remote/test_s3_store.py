@@ -1,5 +1,8 @@
 """The S3 store, with responses that a real server gives only under load or with special settings."""
 
+import base64
+import hashlib
+
 import pytest
 
 from moldau.core.base.errors import ConfigError
@@ -7,6 +10,7 @@ from moldau.core.base.s3 import md5_header
 from moldau.core.log.remote.config import RemoteConfig, endpoint_problem
 from moldau.core.log.remote.object_store import Conflict, RemoteError
 from moldau.core.server.remote.s3_store import BucketStore
+from moldau.core.server.remote.store_check import StoreCheck
 from tests.support.apps.fake_s3 import FakeS3
 from tests.support.apps.s3_server import remote_config
 from tests.support.apps.web_server import Reply
@@ -157,13 +161,52 @@ def test_an_upload_is_read_back_only_if_its_etag_is_not_its_digest(server, store
     server.script.append(Reply(200, headers={"ETag": '"c4ca4238a0b923820dcc509a6f75849b"'}))
     store.put("a", b"1")
     store.put("b", b"1")
-    assert [request.method for request in server.requests] == ["PUT", "PUT", "GET"]
+    store.put("c", b"1")
+    # The second upload is repeated with a wrong checksum, which this store ignores.
+    assert [request.method for request in server.requests] == ["PUT", "PUT", "PUT", "GET", "PUT", "GET"]
+
+
+def test_an_upload_is_not_read_back_if_the_store_verifies_checksums(server, store):
+    def verify(request):
+        right = base64.b64encode(hashlib.sha256(request.body).digest()).decode()
+        return request.headers.get("x-amz-checksum-sha256", right) != right and error(400, "BadDigest")
+
+    intercept(server, verify)
+    store.put("a", b"1")
+    store.put("b", b"2")
+    assert [request.method for request in server.requests] == ["PUT", "PUT", "GET", "PUT"]
+    for request in server.requests[1::2]:  # S3 rejects an x-amz header that is not signed
+        assert "x-amz-checksum-sha256" in request.headers["authorization"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("reply", [error(503, "SlowDown"), error(429, "TooManyRequests")], ids=["503", "429"])
+def test_a_listing_continues_with_its_throttled_page(server, store, reply):
+    page = (
+        "<CommonPrefixes><Prefix>moldau/t/a/</Prefix></CommonPrefixes><NextContinuationToken>2</NextContinuationToken>"
+    )
+    server.script += [Reply(200, f"<ListBucketResult>{page}</ListBucketResult>".encode()), reply]
+    server.objects["moldau/t/b/0.log"] = b""
+    assert store.folders("t") == ["a", "b"]
+    assert ["continuation-token" in request.path for request in server.requests] == [False, True, True]
+
+
+def test_a_store_that_wants_etags_without_quotes_works_with_the_setting_that_its_error_names(server, store):
+    def add_quotes(request):
+        if etag := request.headers["If-Match"]:
+            request.headers.replace_header("If-Match", f'"{etag}"')
+
+    intercept(server, add_quotes)
+    with pytest.raises(RemoteError, match=r"If-Match.*etag\.quotes=false"):
+        StoreCheck(store).run()
+    StoreCheck(BucketStore(remote_config(server.url, etag_quotes=False))).run()
+    assert server.objects == {}
 
 
 @pytest.mark.parametrize("stored", [{}, {"moldau/a": b"changed"}])
 def test_an_upload_that_the_store_has_changed_or_lost_fails(server, store, stored):
     server.objects |= stored
-    server.script.append(Reply(200, headers={"ETag": '"other"'}))
+    intercept(server, lambda request: request.method == "PUT" and Reply(200, headers={"ETag": '"other"'}))
     with pytest.raises(RemoteError, match="differs from what was uploaded"):
         store.put("a", b"1")
 

@@ -1,0 +1,67 @@
+"""Tests that a store does what tiered storage relies on, with two small objects in a folder of their own."""
+
+from __future__ import annotations
+
+import os
+import threading
+from contextlib import suppress
+
+from moldau.core.log.remote.config import ETAG_QUOTES
+from moldau.core.log.remote.object_store import Conflict, ObjectStore, RemoteError
+
+
+class StoreCheck:
+    def __init__(self, store: ObjectStore) -> None:
+        self._store = store
+        self._folder = f"check-{os.urandom(8).hex()}"  # for all attempts, so that failed ones do not fill the store
+        self._lock = threading.Lock()
+        self._has_passed = False
+
+    def run(self) -> None:
+        """Test the store, unless it has passed before. Raise RemoteError with the first fault."""
+        with self._lock:
+            if self._has_passed:
+                return
+            try:
+                self._test_conditional_writes(f"{self._folder}/versions.json")
+                self._test_objects(f"{self._folder}/segment/chunk")
+            except RemoteError:
+                with suppress(RemoteError):
+                    self._store.delete_folder(self._folder)
+                raise
+            self._has_passed = True
+
+    def _test_conditional_writes(self, key: str) -> None:
+        self._replace(key, None)  # a failed attempt may have left the object
+        if (first := self._store.get(key)) is None:
+            raise _unsuitable("does not create an object by a conditional write (If-None-Match)")
+        if self._replace(key, None):
+            raise _unsuitable("ignores conditional writes (If-None-Match)")
+        if not (second := self._replace(key, first.version)):
+            raise RemoteError(
+                "the store rejects a conditional write (If-Match) with the object's current ETag. If it expects ETags "
+                f"without quotes, set {ETAG_QUOTES}=false; otherwise check any proxy"
+            )
+        if self._store.get(key) != second:
+            raise _unsuitable("does not return the content and ETag that were written last")
+        if self._replace(key, first.version):
+            raise _unsuitable("ignores conditional writes (If-Match)")
+
+    def _replace(self, key: str, version: str | None) -> tuple[bytes, str] | None:
+        """Write new content. Return it with its version, or None after a conflict."""
+        content = os.urandom(16)
+        with suppress(Conflict):
+            return content, self._store.replace(key, content, version)
+        return None
+
+    def _test_objects(self, key: str) -> None:
+        self._store.put(key, os.urandom(16))
+        if self._store.folders(self._folder) != ["segment"]:
+            raise _unsuitable("does not list a new object")
+        self._store.delete_folder(self._folder)
+        if self._store.get(key) is not None:
+            raise _unsuitable("still returns a deleted object")
+
+
+def _unsuitable(fault: str) -> RemoteError:
+    return RemoteError(f"the store {fault}, so tiered storage cannot use it: upgrade it, and check any proxy or cache")
