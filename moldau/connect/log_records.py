@@ -52,7 +52,8 @@ def may_hold_line(fields: Collection[Any]) -> bool:
 class OmissionWarnings:
     """Warns once about each field that a target does not get."""
 
-    def __init__(self, advice: str, problem: str = "lacks") -> None:
+    def __init__(self, advice: str, problem: str = "lacks", effect: str = ", so it is left out") -> None:
+        self._effect = effect
         self._problem = problem
         self._advice = advice
         self._warned: set[tuple[str, str]] = set()
@@ -63,8 +64,8 @@ class OmissionWarnings:
                 continue
             self._warned.add((target, field))
             logger.warning(
-                "%s %s the field %.200r of log records, so it is left out: %s",
-                *(target, self._problem, field, self._advice),
+                "%s %s the field %.200r of log records%s: %s",
+                *(target, self._problem, field, self._effect, self._advice),
             )
             if len(self._warned) == _WARNED_MAX:
                 logger.warning("%s %s too many fields of log records to name any more", target, self._problem)

@@ -452,6 +452,9 @@ class Database(ABC):
     has_transactional_ddl: ClassVar[bool] = False
     statement_rows = 3000  # the most rows in one statement, where a statement has several
 
+    def limit_lock_waits(self, timeout_ms: int) -> None:  # noqa: B027 - SQLite has one lock for all tables
+        """Let later statements fail when they have waited this long for a table's lock."""
+
     def folded(self, name: str) -> str:
         """The name that an unquoted one stands for."""
         dialect = self._engine.dialect
@@ -528,6 +531,11 @@ class Database(ABC):
     @abstractmethod
     def delete(self, table: SqlTable, keys: Sequence[str], rows: Rows) -> None:
         """Delete the rows with these keys."""
+
+    def delete_one(self, table: SqlTable, columns: Sequence[str], row: Sequence[Any]) -> bool:
+        """Delete one row that has exactly these values. Return whether there was one."""
+        del columns, row
+        raise ValueError(f"{table.name} needs a key in this database: set moldau.keyless.tables=skip")
 
     def is_json(self, table: SqlTable, column: str) -> bool:
         """Return whether a column takes only JSON text."""

@@ -182,6 +182,11 @@ class SQLite(Database):
         where = " AND ".join(f"{self.quote(key)} = ?" for key in keys)
         self._many(f"DELETE FROM {self.quote(table.name)} WHERE {where}", table, keys, rows)
 
+    def delete_one(self, table: SqlTable, columns: Sequence[str], row: Sequence[Any]) -> bool:
+        name, same = self.quote(table.name), " AND ".join(f"{self.quote(column)} IS ?" for column in columns)
+        delete = f"DELETE FROM {name} WHERE _rowid_ = (SELECT _rowid_ FROM {name} WHERE {same} LIMIT 1)"
+        return bool(self.driver.execute(delete, _stored(table, columns, [row])[0]).rowcount)
+
     def _insert(self, table: SqlTable, columns: Sequence[str]) -> str:
         names = ", ".join(map(self.quote, columns))
         return f"INSERT INTO {self.quote(table.name)} ({names}) VALUES ({', '.join('?' * len(columns))})"

@@ -4,7 +4,7 @@
   name differs only in case.
 - The types of new columns come from the record schemas, or else from the values in the first batch. Lists and objects
   become `jsonb`. A batch of integers creates a `bigint` column, which rejects a later `10.5`: create such columns
-  yourself.
+  yourself. For log records, the column is widened.
 - A string is converted if nothing is lost: `"12"`, `"NaN"`, `"Infinity"` and `"-Infinity"` to a number,
   `"2026-03-01T12:00:00Z"` to a timestamp, JSON to `json`. PostgreSQL parses strings for `uuid`, enums, arrays and all
   other types.

@@ -13,7 +13,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.connect import BadRecords
 from moldau.connect.runtime import task_control, worker
 from moldau.connect.runtime.sink import sink_task
-from moldau.connect.runtime.tasks import WorkerTask
+from moldau.connect.runtime.tasks import TaskState, WorkerTask
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from moldau.connect.sql.postgresql.dialect import PostgreSQL as Connection
 from moldau.connect.sql.sink.connector import SqlSink
@@ -31,10 +31,10 @@ def _sink(target: Target, **more: str) -> dict[str, str]:
     return {"name": "c", "connector.class": "JdbcSink", "topics": "lines", "connection.url": target.url, **more}
 
 
-def _produce(rig: ConnectRig, *values: bytes) -> None:
+def _produce(rig: ConnectRig, *values: bytes, topic: str = "lines") -> None:
     producer = rig.connection.producer({})
     for value in values:
-        producer.produce("lines", b'{"id":%b}' % value)
+        producer.produce(topic, b'{"id":%b}' % value)
     producer.flush()
 
 
@@ -61,6 +61,35 @@ def test_no_record_is_lost_to_a_missing_table_or_a_recreated_topic(rig: ConnectR
     _produce(rig, b"3", b"4", b"5")
     _once(rig, config)
     assert sqlite.sql("SELECT id FROM lines") == [(1,), (2,), (3,), (4,), (5,)]
+
+
+@pytest.mark.slow
+def test_once_writes_the_other_tables_before_it_fails(rig: ConnectRig, sqlite: Target) -> None:
+    for topic in ("absent", "bad"):
+        make_topic(rig.connection.bootstrap, topic, 1)
+        _produce(rig, b"1", b'"x"', b"2", topic=topic)
+    _produce(rig, b"1", b"2")
+    for table in ("lines", "bad"):
+        sqlite.sql(f"CREATE TABLE {table} (id int)")
+    assert _once(rig, _sink(sqlite, topics="absent,bad,lines")).state is TaskState.FAILED
+    assert (sqlite.sql("SELECT id FROM lines"), sqlite.sql("SELECT id FROM bad")) == ([(1,), (2,)], [(1,)])
+    assert Admin(rig.connection).committed("connect-c") == {("lines", 0): 2, ("bad", 0): 1}
+
+
+@pytest.mark.parametrize("target", ["postgresql", "mariadb"], indirect=True)
+def test_a_locked_table_holds_up_no_other(rig: ConnectRig, target: Target) -> None:
+    make_topic(rig.connection.bootstrap, "busy", 1)
+    target.sql('CREATE TABLE busy (id int); CREATE TABLE "lines" (id int)')
+    _produce(rig, b"1", topic="busy")
+    with rig.worker() as running:
+        with target.connect_mariadb() if target.server else psycopg.connect(target.url.removeprefix("jdbc:")) as other:
+            other.cursor().execute("LOCK TABLE busy WRITE" if target.server else "LOCK TABLE busy")
+            (task,) = running.create(_sink(target, topics="busy,lines", **{"moldau.lock.timeout.ms": "200"})).tasks
+            wait_until(lambda: "the table busy is locked" in task.trace, state=lambda: task.trace)
+            _produce(rig, b"2")
+            wait_until(lambda: target.sql('SELECT id FROM "lines"') == [(2,)])
+            assert task.state is TaskState.RUNNING
+        wait_until(lambda: target.sql("SELECT id FROM busy") == [(1,)] and not task.trace)
 
 
 def test_the_records_before_a_rejected_one_are_written(rig: ConnectRig, sqlite: Target) -> None:

@@ -123,6 +123,9 @@ class MySQLWrites(Database):
             with suppress(pymysql.Error):
                 driver.cursor().execute("SET wait_timeout = DEFAULT")
 
+    def limit_lock_waits(self, timeout_ms: int) -> None:
+        self.execute(f"SET lock_wait_timeout = {max(1, timeout_ms // 1000)}")  # InnoDB limits the waits for rows
+
     def is_transient(self, error: BaseException) -> bool:
         return isinstance(error, pymysql.OperationalError) and error.args[0] in _CONFLICTS
 
@@ -267,6 +270,16 @@ class MySQLWrites(Database):
             self._run_many(table, start, (literal(key) for (key,) in rows), ",", ")")
         else:  # some versions scan the table for (a, b) IN (...)
             self._delete_where(table, (" AND ".join(self._pairs(keys, row)) for row in rows))
+
+    def delete_one(self, table: SqlTable, columns: Sequence[str], row: Sequence[Any]) -> bool:
+        same = []
+        for column, name, value in zip(columns, map(self.quote, columns), map(literal, row), strict=True):
+            type_ = table.columns[column]
+            cast = "JSON" if isinstance(type_, sa.JSON) else "FLOAT" if isinstance(type_, sa.REAL) else None
+            same.append(f"{name} <=> CAST({value} AS {cast})" if cast else f"{name} <=> {value}")
+            if _TEXT.match(self._described[table.name].declared[column]):  # its collation may take "a" for "A"
+                same.append(f"CAST(CONVERT({name} USING utf8mb4) AS BINARY) <=> {value}")
+        return bool(self._run(f"DELETE FROM {self.quote(table.name)} WHERE {' AND '.join(same)} LIMIT 1", table))
 
     def is_json(self, table: SqlTable, column: str) -> bool:
         # MariaDB's JSON is LONGTEXT with this check.

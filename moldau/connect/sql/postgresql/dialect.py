@@ -46,7 +46,7 @@ _STAGING = "pg_temp.moldau_staging"
 _CHECK_DEFERRED = "SET CONSTRAINTS ALL IMMEDIATE;SET CONSTRAINTS ALL DEFERRED"
 _CANCEL_S = 5.0
 _DEFAULTS = {"fallback_application_name": "moldau", "client_encoding": "UTF8"}
-_LIMIT_LOCK_WAITS = "SELECT set_config('lock_timeout', '5s', true) WHERE current_setting('lock_timeout') = '0'"
+_LIMIT_LOCK_WAITS = "SELECT set_config('lock_timeout', '{}ms', true) WHERE current_setting('lock_timeout') = '0'"
 # The server's or the user's settings could round floats, or print values in a form that another server misreads.
 _SNAPSHOT = """
 SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY;
@@ -103,7 +103,7 @@ class PostgreSQL(Database):
             return psycopg.connect(prepare_threshold=None, **{**_DEFAULTS, **address.parameters})  # type: ignore[arg-type]
 
         self._writes = writes
-        self._once = once
+        self._lock_timeout_ms = 5000 if once else 0
         self._warned_of_hidden_sessions = False
         self._copying: _PendingCopy | None = None
         self._statements: list[str] = []  # not sent yet; never at the same time as `_copying`
@@ -143,8 +143,8 @@ class PostgreSQL(Database):
         with super().transaction(), self._finished():
             if settings:
                 self.execute(settings)
-            if self._once:
-                self.execute(_LIMIT_LOCK_WAITS)
+            if self._lock_timeout_ms:
+                self.execute(_LIMIT_LOCK_WAITS.format(self._lock_timeout_ms))
             yield
 
     @contextmanager
@@ -200,6 +200,9 @@ class PostgreSQL(Database):
 
     def own_type(self, column: TypeEngine[Any]) -> TypeEngine[Any]:
         return JSONB() if type(column) is sa.JSON else column
+
+    def limit_lock_waits(self, timeout_ms: int) -> None:
+        self._lock_timeout_ms = timeout_ms
 
     def hold(self, names: Sequence[str]) -> None:
         takeover.hold(self.driver, str(self._schema), names)
@@ -477,6 +480,17 @@ class PostgreSQL(Database):
         names = self._names(keys)
         conditions = ([f"{each} = {literal(value)}" for each, value in zip(names, row, strict=True)] for row in rows)
         self._queue(table, [f"DELETE FROM {name} WHERE {' AND '.join(same)}" for same in conditions])
+
+    def delete_one(self, table: SqlTable, columns: Sequence[str], row: Sequence[Any]) -> bool:
+        assert isinstance(table, _PostgreSQLTable)
+        name, same = self.quote(table.name), []
+        for column, value in zip(columns, row, strict=True):
+            # Types such as json and point have no equality.
+            cast = "::text" * (table.kinds[column] in (ColumnKind.JSON, ColumnKind.OTHER))
+            equals = f"{cast} = {literal(value)}::{table.types[column].declared}{cast}"
+            same.append(self.quote(column) + (" IS NULL" if value is None else equals))
+        first = f"SELECT tableoid, ctid FROM {name} WHERE {' AND '.join(same)} LIMIT 1"
+        return bool(self.driver.execute(f"DELETE FROM {name} WHERE (tableoid, ctid) = ({first})").rowcount)
 
     def _names(self, columns: Sequence[str]) -> list[str]:
         return [self.quote(column) for column in columns]

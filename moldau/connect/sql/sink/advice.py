@@ -43,6 +43,8 @@ _ADVICE = {
     None: "remove the cause in the database, and restart the task",
 }
 _MYSQL_CONSTRAINT = re.compile(r"`([^`]+)`, CONSTRAINT `([^`]+)` FOREIGN KEY|for key '(?:.*\.)?([^']+)'$")
+_LOCK_TIMEOUTS = ("55P03", 1205)
+_SERVER_LIMITS = ("54000", "54011", "22003", "22P05", 1117, 1118, 1166, 1264, 1300, 1366, 3140, 3157)
 _MYSQL_DISCONNECTS = (1053, 1317, 1927, *range(2000, 2100), 4031)
 
 
@@ -67,6 +69,15 @@ def is_about_statement(error: BaseException) -> bool:
     """Return whether the server has rejected a statement, as opposed to a lost connection or an interrupt."""
     code = _code(error)
     return bool(code) and code not in _MYSQL_DISCONNECTS and not str(code).startswith(("08", "57", "SQLITE_INTERRUPT"))
+
+
+def is_lock_timeout(error: BaseException) -> bool:
+    return _code(error) in _LOCK_TIMEOUTS
+
+
+def exceeds_server(error: BaseException) -> bool:
+    """Return whether the server cannot store a row's size, nesting, numbers or characters."""
+    return _code(error) in _SERVER_LIMITS
 
 
 def first_line(error: BaseException) -> str:

@@ -19,6 +19,7 @@ from __future__ import annotations
 import logging
 import threading
 from abc import abstractmethod
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
@@ -28,7 +29,7 @@ from typing import TypeVar
 
 import sqlalchemy as sa
 
-from moldau.connect.batching import TargetUnavailable
+from moldau.connect.batching import TargetUnavailable, TopicUnavailable
 from moldau.connect.connector import BadRecords
 from moldau.connect.fingerprinting import FingerprintingSink
 from moldau.connect.log_records import OmissionWarnings
@@ -36,13 +37,15 @@ from moldau.connect.records import Offsets, RowRecords, SinkRecord, TopicPartiti
 from moldau.connect.reminders import Reminders
 from moldau.connect.retries import RetryPolicy
 from moldau.connect.settings import Setting
-from moldau.connect.sql.database import Database, TableChanged, TableName
+from moldau.connect.sql.database import OFFSETS_TABLE, Database, TableChanged, TableName
+from moldau.connect.sql.sink.advice import is_lock_timeout
 from moldau.connect.sql.sink.batch_writer import BatchWriter
 from moldau.connect.sql.sink.envelopes import PLACEHOLDER, Placeholder, may_be_events, with_carrier_source
 from moldau.connect.sql.sink.offsets_table import SinkOffsetsTable
 from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.row_changes import KAFKA_COLUMNS
-from moldau.connect.sql.sink.tables import NeedsDdl, UnusableTable, format_problem
+from moldau.connect.sql.sink.tables import NeedsDdl, NeedsMigration, UnusableTable, format_problem
+from moldau.connect.sql.sink.unfit_values import UNFIT
 
 logger = logging.getLogger("moldau.connect")
 
@@ -51,6 +54,7 @@ T = TypeVar("T")
 _PLACE, _OFFSET = attrgetter("topic", "original_topic", "partition"), attrgetter("offset")
 _SEQUENCE_EXHAUSTED = "2200H"  # the standard counts it among the errors of data
 _SUSPICIOUS_REJECTIONS = 10  # in a row
+_MIGRATIONS_MAX = 100  # of one table for one batch; a restart continues after them
 _WARNINGS = {
     "skipped_deletes": "skips deletes, because delete.enabled is false",
     "skipped_truncates": "skips truncates, because truncate.enabled is false",
@@ -76,6 +80,10 @@ _WARNINGS = {
 
 class _TrialEnded(Exception):
     """Rolls back a transaction that only looked for bad records."""
+
+
+class _Refitted(Exception):
+    """A batch was rejected and rolled back, and its log records will now be fitted to their tables."""
 
 
 class BaseSqlSink(FingerprintingSink):
@@ -135,6 +143,27 @@ class BaseSqlSink(FingerprintingSink):
         allowed=("auto", "always", "never"),
         doc="Whether rows are written without foreign key checks; auto does so for captured changes.",
     )
+    keyless_tables = Setting(
+        "moldau.keyless.tables",
+        str,
+        "copy",
+        allowed=("copy", "skip"),
+        doc="What happens to a captured table without a key, if the primary key comes from `record_key`. `skip` "
+        "counts `excluded_keyless_records`.",
+    )
+    shares_tables = Setting(
+        "moldau.shared.tables",
+        bool,
+        False,
+        doc="Whether `${source.table}` may merge source tables, and a truncate of one may empty a shared target.",
+    )
+    lock_timeout_ms = Setting(
+        "moldau.lock.timeout.ms",
+        int,
+        10_000,
+        least=0,
+        doc="How long a task with several topics waits for a locked table before it writes the others. 0 is no limit.",
+    )
     exact_numbers = True
     reads_log_keys = True
     _database: Database | None = None
@@ -187,6 +216,8 @@ class BaseSqlSink(FingerprintingSink):
             removes_gone_rows=self.removes_gone_rows is not False,
             removes_older_rows=bool(self.removes_gone_rows),
             keeps_truncated_rows=self.settings.get("truncate.enabled") is False,
+            copies_keyless=self.keyless_tables == "copy",
+            shares_tables=self.shares_tables,
             snapshot_wait_records=self.snapshot_wait_records,
         )
         self._database = self._open_database()
@@ -211,6 +242,7 @@ class BaseSqlSink(FingerprintingSink):
             "to store it, set moldau.log.columns.required=true",
             "has a column with a default or a constraint in place of",
         )
+        self._moved = OmissionWarnings(f"they are in its column {UNFIT}", "cannot store some values of", effect="")
         self._reminders = Reminders()
         self._rejections = 0  # since the last commit
         self._rounded_columns: set[tuple[TableName, str]] = set()
@@ -230,6 +262,8 @@ class BaseSqlSink(FingerprintingSink):
                 self._database.close()
 
     def open(self, partitions: Sequence[TopicPartition]) -> Offsets:
+        if self.has_several_topics and self.lock_timeout_ms and not self.once:
+            self._db.limit_lock_waits(self.lock_timeout_ms)
         self._writer.gone.open(partitions, self.origins)
         return self._offsets.open(partitions, self.topic_ids, self._check_restart)
 
@@ -304,7 +338,12 @@ class BaseSqlSink(FingerprintingSink):
         while True:
             try:
                 return step()
+            except _Refitted:
+                step = again
             except Exception as error:
+                if self.has_several_topics and not self.once and is_lock_timeout(_of_driver(error)):
+                    table = self._writer.rows.errors.table or OFFSETS_TABLE
+                    raise TopicUnavailable(f"the table {table} is locked: end the transaction that holds it") from None
                 is_stale = isinstance(error, TableChanged)
                 if not (is_stale or self._db.is_transient(_of_driver(error))):
                     if (failure := self._writer.rows.errors.failure(error)) is error:
@@ -313,16 +352,25 @@ class BaseSqlSink(FingerprintingSink):
                 if not retries.failed(TargetUnavailable(self._reason(error), 0 if is_stale else None), obeys=True):
                     raise
                 logger.warning("%s writes a batch again: %s", self.name, retries.error)
+                self.report_retry(str(retries.error))
                 self.counts["retried_batches"] += 1
                 if self.interrupted.wait(retries.left_s):
                     raise
                 step = again
 
     def _with_ddl(self, attempt: Callable[[], T]) -> T:
+        migrations: Counter[TableName | None] = Counter()
         while True:
             try:
                 return attempt()
             except NeedsDdl as needed:
+                table = self._writer.rows.errors.table
+                migrations[table] += isinstance(needed, NeedsMigration)
+                if migrations[table] > _MIGRATIONS_MAX:
+                    raise UnusableTable(
+                        f"the table {table} still does not fit its records after {_MIGRATIONS_MAX} migrations: "
+                        "create it yourself, with the columns and the key that its source has now"
+                    ) from None
                 self._writer.tables.run(needed)
 
     def _send(self, records: Sequence[SinkRecord], after: Offsets) -> None:
@@ -372,15 +420,27 @@ class BaseSqlSink(FingerprintingSink):
                 )
 
     def _report_changed_values(self) -> None:
+        unfit = self._writer.rows.logs.unfit
+        unfit.committed()
+        for (table, field), count in unfit.moved.items():
+            self.counts["unfit_log_values"] += count
+            self._moved.warn(f"{self.name}: the table {table}", [field])
         for warnings, omitted in (
             (self._omissions, self._writer.rows.omitted),
             (self._crowded_out, self._writer.rows.crowded_out),
-            (self._misfits, self._writer.rows.logs.misfits),
+            (self._misfits, self._writer.rows.logs.misfits - unfit.moved),
             (self._kept_out, self._writer.rows.logs.kept_out),
         ):
             for (table, field), count in (+omitted).items():
                 self.counts["omitted_log_fields"] += count
                 warnings.warn(f"{self.name}: the table {table}", [field])
+        for table, count in (+self._writer.rows.unmatched).items():
+            self.counts["unmatched_rows"] += count
+            self._reminders.warn(
+                "%s: %s has no key and lacks a row that its source has changed, so it may differ until it is read "
+                "again. Capture does that after a migration. Otherwise use one partition, and send a snapshot signal",
+                *(self.name, table),
+            )
         for (table, column), count in self._writer.rows.rounded.items():
             self.counts["rounded_values"] += count
             if (table, column) not in self._rounded_columns:
@@ -407,7 +467,12 @@ class BaseSqlSink(FingerprintingSink):
             self._writer.tables.forget()
             if not isinstance(error, self._db.data_errors) and not isinstance(_of_driver(error), self._db.data_errors):
                 raise
-            reasons = self._rejected(records)
+            unfit = self._writer.rows.logs.unfit
+            if unfit.begin_checks(records):
+                raise _Refitted from None
+            packed, reasons = len(unfit.packed), self._rejected(records)
+            if not reasons and len(unfit.packed) > packed:
+                raise _Refitted from None
             if not reasons:
                 raise
             if self.skips_bad_records:
@@ -452,7 +517,9 @@ class BaseSqlSink(FingerprintingSink):
                         raise UnusableTable(f"{self._reason(error)}: {advice}") from None
                     if tables.has_altered:  # that is rolled back; looking a table up costs more than the attempt
                         tables.forget()
-                    if len(part) == 1:
+                    if len(part) == 1 and self._writer.rows.logs.unfit.pack(records[part.start], error):
+                        left.append(part)
+                    elif len(part) == 1:
                         reasons[part.start] = self._reason(error)
                         if not self.skips_bad_records:
                             break

@@ -2,8 +2,11 @@
 
 - A create, read or update writes `after`, as `insert.mode` says.
 - A delete or a tombstone deletes the row. `JdbcSink` rejects it without `delete.enabled`.
-- A truncate deletes all earlier rows. That includes the rows of other source tables in the same target, with a warning.
+- A truncate deletes all earlier rows. If other source tables share the target, that needs `moldau.shared.tables=true`.
   Debezium's truncates are in order with other events only if the topic has one partition.
+- With `pk.mode=record_key`, a table without a key is copied to a table without one. An update or a delete removes one
+  row with all values of `before`. If there is none, the sink warns and counts `unmatched_rows`.
+  `moldau.keyless.tables=skip` leaves the table out.
 - Heartbeats, schema changes, transaction records and logical messages are skipped.
 - With `pk.mode=none`, an update of a table without a key adds a row. The sink warns and counts `appended_updates`. With
   `truncate.enabled=true` the table is taken for a copy, and the task stops instead: give the source a key.
@@ -34,8 +37,8 @@ from moldau.connect.sql.sink.envelopes import EventKind, Placeholder, as_in_topi
 from moldau.connect.sql.sink.key_changes import NEW_KEY, OLD_KEY, KeyChanges
 from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.row_changes import change_of
-from moldau.connect.sql.sink.row_writer import RowWriter
-from moldau.connect.sql.sink.snapshots.gone_rows import GoneRows
+from moldau.connect.sql.sink.row_writer import OLD_ROW, RowWriter
+from moldau.connect.sql.sink.snapshots.gone_rows import GoneRows, is_captured
 from moldau.connect.sql.sink.tables import TargetTables, UnusableTable
 from moldau.serialization.changes.snapshot_marks import AWAITS_SNAPSHOT, find_mark
 from moldau.serialization.retractions import has_retraction, is_retraction
@@ -63,7 +66,9 @@ class BatchWriter:
             self.rows.crowded_out,
             logs.misfits,
             logs.kept_out,
+            logs.unfit.moved,
             self.rows.rounded,
+            self.rows.unmatched,
         ):
             counts.clear()
         if isinstance(records, RowRecords) and not may_be_events(records.rows.fields):
@@ -77,15 +82,31 @@ class BatchWriter:
                 self.gone.write(name, usable, partial(self._write_table, name), is_log=self._is_log(name, usable))
 
     def _without_lost_keys(self, name: TableName, records: list[SinkRecord]) -> list[SinkRecord]:
-        """Leave out the records of a source table that is between two keys. It is read again when it has the next."""
+        """Leave out the captured records without a key that are not copied.
+
+        A source table that is between two keys is read again when it has the next.
+        """
         options = self._options
-        is_copy = options.pk_mode == "record_key" and options.insert_mode != "insert"
-        if not is_copy or None not in map(attrgetter("key"), records) or self.tables.get(name) is None:
+        if options.pk_mode != "record_key" or None not in map(attrgetter("key"), records):
+            return records
+        if not options.copies_keyless:
+            kept = [record for record in records if not _is_keyless(record)]
+            self.counts["excluded_keyless_records"] += len(records) - len(kept)
+            return kept
+        if not self._is_keyed(name, records[0]):  # a tombstone without a key only follows its delete
+            return [record for record in records if record.value is not None or not _is_keyless(record)]
+        if options.insert_mode == "insert":
             return records
         kept = [record for record in records if not _has_lost_key(record)]
         if len(kept) < len(records):
             self.counts["skipped_keyless_records"] += len(records) - len(kept)
         return kept
+
+    def _is_keyed(self, name: TableName, first: SinkRecord) -> bool:
+        """Return whether the table has a key, or will get one from its first record."""
+        if (table := self.tables.get(name)) is None:
+            return first.key is not None
+        return table.traits.is_view or bool(self.rows.primary_keys.of(table))
 
     def _is_log(self, name: TableName, records: Sequence[SinkRecord]) -> bool:
         """Whether the table stores these change events as rows."""
@@ -176,13 +197,14 @@ class BatchWriter:
         return record
 
     def _write_events(self, name: TableName, events: _Events) -> None:
-        events = self._followed(name, events)
+        events, by_key = self._followed(name, events), self._options.pk_mode == "record_key"
         pending: list[SinkRecord] = []
 
         def write_pending() -> None:
-            if pending:
-                self.rows.write(name, pending, captured=True)
-                pending.clear()
+            for is_keyless, run in groupby(pending, lambda record: by_key and record.key is None):
+                write = self.rows.write_keyless if is_keyless else partial(self.rows.write, captured=True)
+                write(name, list(run))
+            pending.clear()
 
         paired = self._complete_key_changes(events)
         for record, kind in events:
@@ -194,6 +216,9 @@ class BatchWriter:
                 if self._is_enabled(self._options.truncates, "truncate"):
                     write_pending()
                     self.rows.truncate(name, record.origin.topic)
+                continue
+            if by_key and record.key is None:
+                pending += self._keyless_rows(name, record, operation) if kind is not None else ()
                 continue
             lsn = _key_change_lsn(record, operation) if kind is not None and record.headers else None
             is_moved = lsn is not None and lsn not in paired and self._options.deletes
@@ -209,12 +234,6 @@ class BatchWriter:
                 row = record.value.get("after")
                 if not isinstance(row, dict):
                     raise ValueError(f"its operation is {operation}, but it has no row in `after`")
-                if record.key is None and self._options.pk_mode == "record_key":
-                    raise ValueError(
-                        "it has no key, so its source table probably has no primary key: leave its topic out of this "
-                        "sink, or capture the table again with message.key.columns. If the table has got a key since, "
-                        "Moldau's capture has read it again, so skip these records"
-                    )
                 if record.key is None and operation == "u" and self._options.pk_mode == "none":
                     self._note_keyless_update(name)
                 unchanged = self._placeholder.fields(row) if operation == "u" or lsn is not None else ()
@@ -226,6 +245,24 @@ class BatchWriter:
                     flat = structs.replace(flat, value=flat.value | found)
             pending.append(flat)
         write_pending()
+
+    def _keyless_rows(self, name: TableName, event: SinkRecord, operation: str) -> Iterator[SinkRecord]:
+        """Yield the row that a change without a key deletes, and then the one that it inserts."""
+        before, after = event.value.get("before") or {}, event.value.get("after")
+        if self._is_keyed(name, event) or self._options.insert_mode == "update":
+            raise ValueError(
+                f"it has no key, but {name} is written by key: capture its source again with message.key.columns, or "
+                "set moldau.keyless.tables=skip. If the source has got a key since, Moldau's capture has read it again"
+            )
+        flat = structs.replace(event, value_schema=row_schema(event))
+        if operation == "u" or (operation == "d" and self._is_enabled(self._options.deletes, "delete")):
+            if not before:
+                raise ValueError("it has neither a key nor its old row: give its source REPLICA IDENTITY FULL")
+            yield structs.replace(flat, value=before, headers=[*event.headers, OLD_ROW])
+        if isinstance(after, dict):
+            after = after | {field: before[field] for field in self._placeholder.fields(after) if field in before}
+        if operation != "d":
+            yield structs.replace(flat, value=after or ())  # anything but a row is rejected
 
     def _note_keyless_update(self, name: TableName) -> None:
         """An update becomes a second row. That is right for a table of changes, but not for one that is emptied."""
@@ -265,13 +302,17 @@ class BatchWriter:
         return is_enabled
 
 
-def _has_lost_key(record: SinkRecord) -> bool:
-    if record.key is not None:
+def _is_keyless(record: SinkRecord) -> bool:
+    """Return whether a record is from a captured table without a key."""
+    if record.key is not None or (kind := event_kind(record)) is EventKind.METADATA:
         return False
-    mark = find_mark(record.headers)
-    if event_kind(record) is EventKind.CHANGE and record.value["op"] == "t":  # a real truncate never has a key
-        return mark is not None and mark.carrier
-    return mark is not None or AWAITS_SNAPSHOT in record.headers
+    if kind is EventKind.CHANGE and record.value["op"] == "t":  # a real truncate never has a key
+        return (mark := find_mark(record.headers)) is not None and mark.carrier
+    return is_captured(record) or AWAITS_SNAPSHOT in record.headers
+
+
+def _has_lost_key(record: SinkRecord) -> bool:
+    return _is_keyless(record) and (find_mark(record.headers) is not None or AWAITS_SNAPSHOT in record.headers)
 
 
 def _with_flatness(events: _Events, stored: set[EventKind]) -> Iterator[tuple[bool, SinkRecord, EventKind | None]]:

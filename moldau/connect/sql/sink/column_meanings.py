@@ -20,6 +20,7 @@ logger = logging.getLogger("moldau.connect")
 
 _TIMESTAMPS = {ColumnKind.TIMESTAMP, ColumnKind.LOCAL_TIMESTAMP}
 _TIMES = {*_TIMESTAMPS, ColumnKind.DATE, ColumnKind.TIME}
+_NUMBERS = {ColumnKind.BOOLEAN, ColumnKind.INTEGER, ColumnKind.FLOAT, ColumnKind.DECIMAL}
 _BASE64 = re.compile(r"(?![0-9]+$)([A-Za-z0-9+/=]{4})+")
 
 
@@ -64,6 +65,8 @@ class ColumnMeanings:
             effect = "text such as 3.10 is stored as a number"
         elif kind is ColumnKind.INTEGER and kind_of(wanted) in _TIMES:
             effect = "dates and times are stored as numbers"
+        elif kind is ColumnKind.TEXT and kind_of(wanted) in _NUMBERS:
+            effect = "its values are compared and sorted as text"
         elif using := self._conversion(kind, kind_of(wanted), schema):
             (statement,) = alterations_for(self._db).retype(table, column, wanted)
             return f". Unless you want that, run: {script([f'{statement} USING {self._db.quote(column)} {using}'])}"

@@ -9,7 +9,7 @@ field. Files that are read as plain data do not get it. If a field has no column
 - Otherwise, or if the database denies the text column, the field is left out until you add its column. The sink warns
   once for each field, and counts `omitted_log_fields`. `moldau.log.columns.required=true` rejects the record instead.
 
-These fields are left out too:
+These fields get no column. They are kept in `moldau_unfit` if that is possible, and are otherwise left out too:
 
 - A field from which `severity`, `timestamp` or `message` was read, such as `level` or `time`, if its column is denied
   or cannot store the value.
@@ -45,6 +45,7 @@ from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.own_columns import OwnColumns
 from moldau.connect.sql.sink.statement_groups import RowChange
 from moldau.connect.sql.sink.tables import TargetTables, Types
+from moldau.connect.sql.sink.unfit_values import UnfitValues
 from moldau.connect.sql.values import ColumnKind, ValueChanged, in_zone
 
 _GAINED_FIELDS = REPEATED_FIELDS | {"timestamp_missing", PRECISE_TIME, BODY_FORMAT, BYTES_PATHS}
@@ -61,6 +62,7 @@ class LogColumns:
         self.misfits: Counter[tuple[TableName, str]] = Counter()  # the values that the table cannot store
         self.kept_out: Counter[tuple[TableName, str]] = Counter()  # of columns that are the table's own
         self.own = OwnColumns(database, is_new_sink=options.is_new)
+        self.unfit = UnfitValues(database, options, tables, may_round=may_round)
         self._may_round = may_round
         self._db = database
         self._options = options
@@ -78,15 +80,18 @@ class LogColumns:
         """Return the fields that need a column: all but those of log records, which get one if the settings allow."""
         table = self._tables.get(name)
         missing = _without_column(table, fields)
+        if missing and table is not None and is_log_record(records[0]):
+            table = self.unfit.reserve(table, len(missing))
         is_typed = table is None or self._options.evolves  # whether `TargetTables.fitted` creates the columns
         gained = _GAINED_FIELDS.intersection(() if table is None else missing)
-        if not missing or (is_typed and not gained and len(missing) <= self._tables.room(table)):
+        if not missing or (is_typed and not gained and len(missing) < self._tables.room(table)):
             return fields
         if table is not None:
             missing = _without_column(table := self._tables.current(table), fields)
         of_logs = _values_of_logs([field for field in missing if field not in keys], rows, records)
         if is_typed:
-            room = max(0, self._tables.room(table) - (len(missing) - len(of_logs)))
+            reserved = table is None and self.unfit.may_alter
+            room = max(0, self._tables.room(table) - reserved - (len(missing) - len(of_logs)))
             surplus = sorted(of_logs, key=lambda field: (field not in COMMON, -len(of_logs[field])))[room:]
             # A job that has never needed a new column may lack the privilege to add one.
             optional = [field for field in of_logs if field in gained and field not in surplus]
@@ -125,14 +130,20 @@ class LogColumns:
         has_own = (may_hold_line(fields) or is_log_record(records[0])) and self._own_fields(table, fields)
         return bool(has_own or is_renamed or self._misfitting(table, fields, values_of))
 
-    def adapted(self, name: TableName, changes: Sequence[RowChange], records: Sequence[SinkRecord]) -> list[RowChange]:
-        """Return the changes, those of log records without what the table cannot store and with a column per field."""
+    def adapted(
+        self, name: TableName, changes: Sequence[RowChange], records: Sequence[SinkRecord]
+    ) -> tuple[list[RowChange], dict[int, dict[str, Any]]]:
+        """Return the changes with a column for each field of a log record, and the values that get none, by index."""
+        left_out: dict[int, dict[str, Any]] = {}
         table, result = self._tables.get(name), list(changes)
         rows: dict[int, dict[str, Any]] = {}
         names: dict[str, str] = {}  # for the whole batch: a field keeps its column in a row without its namesake
         for index, (change, record) in enumerate(zip(changes, records, strict=True)):
             if change.fields is not None and is_log_record(record):
-                rows[index] = row = self._storable(name, table, change.fields, change.key)
+                row, misfits = self._storable(name, table, change.fields, change.key)
+                rows[index] = row
+                if misfits:
+                    left_out[index] = misfits
                 names |= _stored_apart(table, row)
                 if self._share_a_column(table, row):
                     distinct = self._distinct_names(table, list(row), change.key)
@@ -143,7 +154,7 @@ class LogColumns:
             if not row.keys().isdisjoint(own.values()) or self._share_a_column(table, list(map(own.get, row, row))):
                 own = self._distinct_names(table, list(row), key)
             result[index] = RowChange({own.get(field, field): value for field, value in row.items()}, key)
-        return result
+        return result, left_out
 
     def zoneless_times(self, table: SqlTable, fields: Collection[str], values_of: _ValuesOf) -> list[str]:
         """Return the fields for which `with_zones` may be needed."""
@@ -164,13 +175,14 @@ class LogColumns:
 
     def _storable(
         self, name: TableName, table: SqlTable | None, row: Mapping[str, Any], keys: Collection[str]
-    ) -> dict[str, Any]:
+    ) -> tuple[dict[str, Any], dict[str, Any]]:
         misfits = self._misfitting(table, row, lambda field: [row[field]]).difference(keys)
-        self.misfits.update((name, field) for field in misfits if row[field] is not None)
+        lost = {field: row[field] for field in sorted(misfits) if row[field] is not None}
+        self.misfits.update((name, field) for field in lost)
         own = self._own_fields(table, row).difference(keys, misfits)
         kept_out = [field for field in own if self.own.is_repeated(field, row)]
         self.kept_out.update((name, field) for field in kept_out)
-        return {field: value for field, value in row.items() if field not in misfits and field not in kept_out}
+        return {field: value for field, value in row.items() if field not in misfits and field not in kept_out}, lost
 
     def _own_fields(self, table: SqlTable | None, fields: Collection[str]) -> frozenset[str]:
         """The fields whose column is the table's own. A field that a setting names is meant for its column."""

@@ -54,6 +54,8 @@ class SinkOptions:
     keeps_truncated_rows: bool = False  # the user has turned truncates off, so the table may have more than its source
     removes_older_rows: bool = False  # also from a table that may have rows from before the sink
     snapshot_wait_records: int = 1_000_000
+    copies_keyless: bool = True  # whether captured tables without a key are copied; else skipped
+    shares_tables: bool = False  # the user has declared that source tables share their targets
     replaces_nulls: bool = False
     reads_json_strings_header: bool = True
     hides_values: bool = False  # whether errors must not show the values of records

@@ -14,6 +14,7 @@ from moldau.connect.json_numbers import exact_number
 from moldau.connect.records import Schema, SinkRecord
 from moldau.connect.sql.database import Database, SqlTable
 from moldau.connect.sql.sink.options import SinkOptions
+from moldau.connect.sql.sink.snapshots.table_writers import source_of
 from moldau.connect.sql.sink.statement_groups import RowChange
 from moldau.serialization.json_strings import marked_fields
 from moldau.serialization.retractions import is_retraction
@@ -90,7 +91,8 @@ def key_of(options: SinkOptions, record: SinkRecord) -> Mapping[str, Any]:
         return dict(zip(names or KAFKA_COLUMNS, (topic, record.partition, record.offset), strict=True))
     part, which = (record.key, "key") if mode == "record_key" else (record.value, "value")
     if part is None:
-        raise ValueError(f"it has no {which}, from which {options.names.pk_mode} takes the primary key")
+        advice = "; moldau.keyless.tables=skip leaves out its table" * (mode == "record_key" and any(source_of(record)))
+        raise ValueError(f"it has no {which}, from which {options.names.pk_mode} takes the primary key{advice}")
     if not isinstance(part, dict):
         if mode == "record_value":
             raise ValueError(_NO_FIELDS)

@@ -6,6 +6,7 @@ import logging
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
+from dataclasses import replace
 from datetime import UTC
 from functools import partial
 from itertools import chain, groupby
@@ -15,6 +16,7 @@ from typing import Any
 import sqlalchemy as sa
 
 from moldau.connect.converters.types_header import BINARY_HEADER, CAPTURE_HEADER
+from moldau.connect.log_records import is_log_record, may_hold_line
 from moldau.connect.records import RowRecords, Schema, SinkRecord, TypedTuples
 from moldau.connect.reminders import Reminders
 from moldau.connect.settings import BadSettings
@@ -45,7 +47,7 @@ from moldau.connect.sql.sink.row_changes import (
     with_json_texts,
 )
 from moldau.connect.sql.sink.statement_groups import RowChange
-from moldau.connect.sql.sink.tables import READ_AGAIN, TargetTables, Types
+from moldau.connect.sql.sink.tables import READ_AGAIN, TargetTables, Types, UnusableTable
 from moldau.connect.sql.sink.text_keys import TextKeys
 from moldau.connect.sql.sink.untyped_values import UntypedValues
 from moldau.connect.sql.values import ColumnKind, ValueChanged, column_type, in_zone
@@ -54,6 +56,8 @@ from moldau.serialization.changes.snapshot_marks import find_mark
 from moldau.serialization.json_strings import JSON_STRINGS_HEADER
 
 logger = logging.getLogger("moldau.connect")
+
+OLD_ROW = ("moldau.old.row", b"")  # the header of a record for `write_keyless` whose row is to be deleted
 
 _Rows = Sequence[tuple[Any, ...]]
 _CHUNK_ROWS = 500  # the database stores one chunk while the next is checked
@@ -67,6 +71,7 @@ class RowWriter:
         self.omitted: Counter[tuple[TableName, str]] = Counter()  # the values of log records without a column
         self.crowded_out: Counter[tuple[TableName, str]] = Counter()  # those for which no column can be added
         self.rounded: Counter[tuple[TableName, str]] = Counter()  # by table and column
+        self.unmatched: Counter[TableName] = Counter()  # the changes without a key whose old row was missing
         self.has_met_captured_rows = False
         self._may_round = may_round
         self._zero_date_columns: set[tuple[TableName, str]] = set()  # those that were warned of
@@ -146,10 +151,11 @@ class RowWriter:
         def values_of(field: str) -> list[Any]:
             return list(map(itemgetter(fields.index(field)), rows))
 
-        if not self.logs.needs_adapting(name, fields, values_of, records):
+        if not (self.logs.unfit.is_checking or self.logs.needs_adapting(name, fields, values_of, records)):
             required = self.logs.required(name, fields, (), values(), records, types_of)
             table = self._tables.fitted(name, required, (), types_of)
-            if not self.logs.zoneless_times(table, fields, values_of):
+            may_move = self.logs.unfit.is_needed(table, fields) and (may_hold_line(fields) or is_log_record(records[0]))
+            if not (may_move or self.logs.zoneless_times(table, fields, values_of)):
                 self._replica.enter(table)
                 step = _CHUNK_ROWS if self._db.inserts_asynchronously else len(rows)
                 fitting = {
@@ -191,6 +197,21 @@ class RowWriter:
         else:
             problem = f"the keys of records for {name} have different fields: list the fields to use"
             raise BadSettings({options.names.pk_fields: problem})
+
+    def write_keyless(self, name: TableName, records: Sequence[SinkRecord]) -> None:
+        """Insert captured rows that have no key, and delete those with the header `OLD_ROW`."""
+        table, options = self._tables.get(name), replace(self._options, pk_mode="none")
+        records = self._added.with_defaults(name, table, self._untyped.checked(name, table, records, captured=True))
+        self._write_changes(name, records, [change_of(options, record) for record in records], True)
+
+    def _apply_keyless(self, table: SqlTable, records: Sequence[SinkRecord], changes: Sequence[RowChange]) -> None:
+        pairs = ((record.headers, change.fields or {}) for record, change in zip(records, changes, strict=True))
+        for (headers, fields), run in groupby(pairs, lambda pair: (pair[0], tuple(pair[1]))):
+            columns, rows = self._columns(table, fields, [tuple(row.values()) for _, row in run])
+            if OLD_ROW not in headers:
+                self._db.insert(table, columns, rows)
+            else:  # a stop for a missing row would also hold back the snapshot that repairs the copy
+                self.unmatched[table.name] += sum(not self._db.delete_one(table, columns, row) for row in rows)
 
     def holds(self, name: TableName, record: SinkRecord) -> bool:
         """Return whether the row of a record's key is known to have exactly the record's values."""
@@ -244,7 +265,7 @@ class RowWriter:
     ) -> None:
         """Write captured changes that have the same key fields, which may not be the table's key."""
         table, keys, primary_keys = self._tables.get(name), tuple(changes[0].key), self.primary_keys
-        if table is None or not primary_keys.differs(table, keys):
+        if table is None or not primary_keys.differs(table, keys, records[-1]):
             self._write_changes(name, records, changes, captured)
             return
         # Such a table works until its own key is violated.
@@ -292,13 +313,16 @@ class RowWriter:
         schemas = {each: field_schemas(options, record, changes[0].key) for each, record in samples.items()}
         known = list(schemas.values())
         self.errors.schemas = known[-1]
+        unfit, left_out = self.logs.unfit, dict[int, dict[str, Any]]()
+        if unfit.packed:
+            changes = [unfit.with_packed(name, *pair) for pair in zip(changes, records, strict=True)]
         written, fields = _written(changes)
 
         def values_of(field: str) -> list[Any]:
             return [row.get(field) for row in written]
 
         if not captured and self.logs.needs_adapting(name, fields, values_of, records):
-            changes = self.logs.adapted(name, changes, records)
+            changes, left_out = self.logs.adapted(name, changes, records)
             written, fields = _written(changes)
         fill = partial(self._fill, known, records[0].origin.topic) if captured else None
         types_of = partial(self._types, known, written, captured)
@@ -339,12 +363,16 @@ class RowWriter:
         if self._replica.is_captured:
             for of_record in schemas.values():
                 self._meanings.check(table, of_record, keys, self._binary_mode)
+        elif left_out or unfit.is_needed(table, fields):
+            table, read = unfit.fitted(table, read, records, left_out)
         with_generated = read if self._replica.is_captured and table.generated else None
         if with_generated:
             read = without_generated(table, fields, read)
             by_lookup = by_lookup or not table.generated.isdisjoint(map(table.column, keys))
         for part in self._replica.runs(table, records):
-            if by_lookup:
+            if captured and not keys and options.pk_mode == "record_key":
+                self._apply_keyless(table, records[part], read[part])
+            elif by_lookup:
                 self._apply_by_lookup(table, keys, read[part])
             else:
                 self._apply(table, keys, read[part])
@@ -429,6 +457,12 @@ class RowWriter:
         # TRUNCATE would commit on some databases, and needs a privilege of its own on others.
         if (table := self._tables.get(name)) is not None:
             if self.renamed.is_shared(name, topic):  # its rows do not say which source they are from
+                if not self._options.shares_tables:
+                    raise UnusableTable(
+                        f"one of the source tables of {name} was truncated, and the sink cannot tell its rows from "
+                        "those of the others. Set moldau.shared.tables=true to delete all rows, and then send a "
+                        "snapshot signal for each source table that still has rows"
+                    )
                 logger.warning(
                     "one of the source tables of %s was truncated, and the sink deletes the rows of all. Send a "
                     "snapshot signal for each that still has rows; truncate.enabled=false prevents this",

@@ -16,7 +16,7 @@ from sqlalchemy.types import TypeEngine
 from moldau.connect.records import SinkRecord
 from moldau.connect.runtime.tasks import ConnectorTaskFailed
 from moldau.connect.sql.database import Database, SqlTable, TableName
-from moldau.connect.sql.sink.advice import first_line, is_about_statement
+from moldau.connect.sql.sink.advice import first_line, is_about_statement, is_lock_timeout
 from moldau.connect.sql.sink.migrations.alterations import alterations_for, script
 from moldau.connect.sql.sink.options import SinkOptions
 
@@ -72,6 +72,7 @@ class TargetTables:
         self._known: dict[TableName, SqlTable] = {}
         self._outcomes: dict[Hashable, Exception | None] = {}  # of the DDL that was run for this batch
         self._unaddable: set[tuple[TableName, str]] = set()  # the optional columns that the database has denied
+        self._narrow: set[tuple[TableName, str]] = set()  # the columns that it has refused to widen
         *qualifiers, table = _SEPARATOR.split(options.table_format) if database.has_schemas else [options.table_format]
         self._formats = (".".join(qualifiers), table)
 
@@ -112,7 +113,8 @@ class TargetTables:
             self._db.quote(name := self.identifier(field))
         except ValueError as error:
             return str(error)
-        is_reserved = not name or name in _SYSTEM_COLUMNS.get(self._db.family, ())
+        is_reserved = not name or "\0" in name or name in _SYSTEM_COLUMNS.get(self._db.family, ())
+        is_reserved |= self._db.family == "mysql" and max(name) > "\uffff"  # it would store an emoji as "?"
         return f"no column can have the name {name!r}: rename the field" if is_reserved else None
 
     def room(self, table: SqlTable | None) -> int:
@@ -203,11 +205,7 @@ class TargetTables:
     def add_if_possible(self, table: SqlTable, types: Types) -> None:
         """Add columns that the sink can do without, unless it lacks the privilege or the table has no room."""
         name, database = table.name, self._db
-        columns = {
-            self.identifier(field): type_
-            for field, type_ in types.items()
-            if (name, self.identifier(field)) not in self._unaddable
-        }
+        columns = {self.identifier(field): type_ for field, type_ in types.items() if not self.is_denied(name, field)}
         columns = dict(islice(columns.items(), self.room(table)))
         if not columns:
             return
@@ -221,11 +219,29 @@ class TargetTables:
                     with connection.begin_nested() if database.has_transactional_ddl else nullcontext():
                         database.add_columns(name, {column: type_})
                 except (ValueError, database.driver_error, sa.exc.DBAPIError) as error:
-                    if database.is_transient(error):
+                    if database.is_transient(error) or is_lock_timeout(error):
                         raise
                     self._unaddable.add((name, column))  # harmless if another task has just added it
 
         self._altered(name, columns, add_each)
+
+    def is_denied(self, name: TableName, field: str) -> bool:
+        """Return whether `add_if_possible` has failed to add the field's column."""
+        return (name, self.identifier(field)) in self._unaddable
+
+    def retype_if_possible(self, table: SqlTable, column: str, type_: TypeEngine[Any]) -> SqlTable:
+        """Return the table with a wider column, or unchanged if the database denies that."""
+
+        def retype() -> None:
+            cause = f"the column {column} of the table {table.name} is too narrow"
+            try:
+                self.execute(cause, self.alterations.retype(table, column, type_))
+            except UnusableTable as denied:
+                self._narrow.add((table.name, column))
+                logger.warning("%s", denied)
+
+        table = self.current(table)  # SQLite copies only the columns that are described
+        return table if (table.name, column) in self._narrow else self._altered(table.name, [column, "wider"], retype)
 
     def created(self, name: TableName, columns: Types, keys: Sequence[str]) -> SqlTable:
         return self._altered(name, columns, lambda: self._db.create(name, columns, keys))
@@ -264,7 +280,7 @@ class TargetTables:
                     self._db.execute(statement)
         except (self._db.driver_error, sa.exc.DBAPIError) as wrapped:
             error = getattr(wrapped, "orig", wrapped)
-            if self._db.is_transient(error) or not is_about_statement(error):
+            if self._db.is_transient(error) or is_lock_timeout(error) or not is_about_statement(error):
                 raise
             raise UnusableTable(
                 f"{cause}, and the sink cannot alter it ({first_line(error)}): remove that cause, or as the table's "

@@ -177,16 +177,16 @@ def numbered_fields(count: int, first: int = 0) -> dict[str, bool]:
 
 @pytest.mark.parametrize("settings", [CREATES, CREATES | {"auto.evolve": "true"}])
 @pytest.mark.parametrize("at_first", [1590, 1700])
-def test_log_records_lose_only_the_fields_beyond_the_column_limit(
+def test_log_records_keep_the_fields_beyond_the_column_limit(
     postgresql: Target, settings: dict[str, str], at_first: int, caplog: pytest.LogCaptureFixture
 ) -> None:
     with started(postgresql.url, settings) as sink:
         sink.put(records(numbered_fields(at_first) | LINE, LINE))
         sink.put(records(LINE | {"message": "b"} | numbered_fields(20, 5000)))
     assert postgresql.sql("SELECT message FROM t") == [("a",), ("a",), ("b",)]
-    assert sink.counts["omitted_log_fields"] == at_first + 20 + len(LINE) - 1600
+    assert sink.counts["unfit_log_values"] == at_first + 20 + len(LINE) - 1599
     assert len(postgresql.sql("SELECT * FROM t")[0]) == 1600
-    assert "the most columns that the database allows" in caplog.text
+    assert "in its column moldau_unfit" in caplog.text
     assert "add the column" not in caplog.text
 
 
@@ -348,7 +348,7 @@ def test_records_with_a_name_in_different_cases_share_a_new_column(sqlite: Targe
 
 
 @pytest.mark.parametrize(("kind", "name"), [("sqlite", ""), ("postgresql", "xmin"), ("postgresql", "n" * 64)])
-def test_a_name_that_no_column_can_have_costs_a_log_record_only_that_field(
+def test_a_name_that_no_column_can_have_is_kept_for_a_log_record(
     request: pytest.FixtureRequest, kind: str, name: str
 ) -> None:
     target: Target = request.getfixturevalue(kind)
@@ -356,7 +356,8 @@ def test_a_name_that_no_column_can_have_costs_a_log_record_only_that_field(
         with pytest.raises(BadRecords, match="name"):
             sink.put(records({"id": 1, name: 1}))
         sink.put(records(LINE | {name: 1}))
-    assert (target.sql("SELECT * FROM t"), sink.counts["omitted_log_fields"]) == ([tuple(LINE.values())], 1)
+    assert target.sql("SELECT * FROM t") == [(*LINE.values(), f'{{"{name}":1}}')]
+    assert (sink.counts["unfit_log_values"], sink.counts["omitted_log_fields"]) == (1, 0)
 
 
 @pytest.mark.parametrize("value", [{"level": "info"}, LINE | {"pid": "none"}], ids=["of a row", "of another field"])
@@ -390,8 +391,10 @@ def test_a_column_that_the_database_denies_does_not_cost_the_others(postgresql: 
     postgresql.sql(LOG_TABLE)
     with started(postgresql.url, CREATES) as sink:
         sink.put(records(LINE | {"xmin": "a system column", "n" * 64: "too long", "logger": "x"}))
-    assert postgresql.sql("SELECT * FROM t") == [(*LINE.values(), "x")]
-    assert sink.counts["omitted_log_fields"] == 2
+    assert postgresql.sql("SELECT * FROM t") == [
+        (*LINE.values(), "x", f'{{"{"n" * 64}":"too long","xmin":"a system column"}}')
+    ]
+    assert sink.counts["unfit_log_values"] == 2
 
 
 def test_log_records_reach_a_view_which_takes_no_columns(target: Target) -> None:

@@ -89,7 +89,8 @@ class Alterations:
         key = sa.inspect(self._db.connection).get_pk_constraint(table.name.table, table.name.schema)
         dropped = f"DROP CONSTRAINT {self._db.quote(key['name'])}" if key["name"] else "DROP PRIMARY KEY"
         clauses = [f"ADD COLUMN {self._db.quote(name)} {self.type_text(type_)}" for name, type_ in added.items()]
-        return [f"{self._alter(table)} {', '.join([*clauses, dropped, self._key_clause(keys)])}"]
+        clauses += [dropped] if key["constrained_columns"] else []
+        return [f"{self._alter(table)} {', '.join([*clauses, self._key_clause(keys)])}"]
 
     def drop_references(self, table: SqlTable) -> list[str]:
         """Drop the foreign keys that keep the primary key from being replaced."""

@@ -64,6 +64,7 @@ class PrimaryKeys:
 
     def __init__(self, database: Database, options: SinkOptions, tables: TargetTables, stored: MigrationsTable) -> None:
         self.sweep = Sweep()
+        self.is_shared: Callable[[TableName, str], bool] = lambda _table, _topic: False  # with others than this topic
         self._db = database
         self._options = options
         self._tables = tables
@@ -75,12 +76,15 @@ class PrimaryKeys:
             table.primary_key = frozenset(self._db.primary_key(table.name))
         return table.primary_key
 
-    def differs(self, table: SqlTable, keys: Sequence[str]) -> bool:
-        """Return whether the table has a primary key, and no unique index of these fields."""
+    def differs(self, table: SqlTable, keys: Sequence[str], record: SinkRecord) -> bool:
+        """Return whether the table has no unique index of these fields, but has another primary key or needs one."""
         columns = frozenset(table.column(key) or key for key in keys)
         if not keys or table.traits.is_view or columns in table.traits.unique:
             return False
-        return self.of(table) not in (frozenset(), columns) and not self._db.has_unique_index(table, columns)
+        is_read_again = self.sweep.progress is not None or AWAITS_SNAPSHOT in record.headers
+        if not self.of(table) and not (self.needs_index and is_read_again and self.sweep.is_possible()):
+            return False
+        return self.of(table) != columns and not self._db.has_unique_index(table, columns)
 
     def is_former(self, table: SqlTable, keys: Sequence[str], record: SinkRecord) -> bool:
         """Return whether the record is from before a change of the key."""
@@ -213,10 +217,8 @@ class PrimaryKeys:
         must_empty = change.lacks_key or self._lacks_key(table, keys)
         if must_empty:
             statements.insert(len(references), f"DELETE FROM {self._db.quote(table.name)}")
-        cause = (
-            f"the table {table.name} has the primary key ({', '.join(change.former)}), but its records have the key "
-            f"({', '.join(keys)})"
-        )
+        former = f"the primary key ({', '.join(change.former)})" if change.former else "no primary key"
+        cause = f"the table {table.name} has {former}, but its records have the key ({', '.join(keys)})"
         mark, is_awaited = find_mark(change.record.headers), AWAITS_SNAPSHOT in change.record.headers
         is_safe = change.snapshot is not None or ((is_awaited or mark is not None) and not must_empty)
         if is_safe and options.evolves and not references:
@@ -231,6 +233,9 @@ class PrimaryKeys:
         if must_empty and not is_safe:
             is_read = is_awaited or (mark is not None and mark.is_counted and self.needs_index)
             step = f"its rows lack the new key, so {'they are sent again;' if is_read else READ_AGAIN + ', and'} run"
+        if self.is_shared(table.name, change.record.origin.topic):
+            cause += f". Other source tables share it, so give each its own target with {options.names.table_format}"
+            return UnusableTable(f"{cause}. Only if all of them have the new key, {step}: {script(statements)}")
         return UnusableTable(f"{cause}. If the source's key has changed, {step}: {script(statements)}")
 
     @property

@@ -69,6 +69,7 @@ class RenamedColumns:
         self._retyped = RetypedColumns(database, options)
         self.is_shared: Callable[[TableName, str], bool] = lambda _table, _topic: False  # with others than this topic
         self._described_for: dict[TableName, Migrations] = {}
+        self._reused: dict[TableName, Collection[str]] = {}  # fields whose older keys must not decide their columns
 
     def follow(
         self, name: TableName, records: Sequence[SinkRecord], snapshot: int | None, *, are_envelopes: bool
@@ -116,14 +117,18 @@ class RenamedColumns:
             fields = _fields([record for record in renamed if _is_row_of(record, snapshot)], are_envelopes)
             if self._garbled(self._tables.get(name), migrations, fields):
                 raise NeedsMigration(partial(self._take_back, name, _Batch(fields, (), records[-1].origin.topic, True)))
-        if not any(map(is_retype, steps := [*migrations.steps, *pending])) or all(map(is_, renamed, records)):
+        steps = [*migrations.steps, *pending]
+        reused = self._reused.get(name, ())
+        if not (reused or any(map(is_retype, steps))) or all(map(is_, renamed, records)):
             return renamed
         # An older value stays while its column can store it: a table of changes would never get it again.
         takes = partial(self._retyped.takes, self._tables.get(name))
         renamer = Renamer(steps, are_envelopes=are_envelopes, takes=takes)
         is_keyed = self._options.pk_mode == "record_key" and self._options.insert_mode != "insert"
         pairs = [
-            pair for pair in zip(records, headers, strict=True) if not (is_keyed and renamer.has_former_key(*pair))
+            pair
+            for pair in zip(records, headers, strict=True)
+            if not (is_keyed and renamer.has_former_key(*pair, reused))
         ]
         if skipped := len(records) - len(pairs):
             logger.info("skipped %d records for %s whose key has its former type; their rows follow", skipped, name)
@@ -145,7 +150,9 @@ class RenamedColumns:
             self._tables.alterations.await_batches()
             self._stored.forget()
             migrations, table = self._stored.get(name), self._db.find(name)
-            if table is not None and (garbled := self._garbled(table, migrations, batch.fields)):
+            if table is None:  # the batch had created it, for a key that the source has since replaced
+                self._reused[name] = batch.fields
+            elif garbled := self._garbled(table, migrations, batch.fields):
                 column, schema = garbled
                 is_own = column not in self._db.primary_key(name) and not self._has_others(table, migrations, batch)
                 may_replace = is_own and self._options.evolves and self._options.removes_gone_rows

@@ -6,7 +6,7 @@ again when the source's offsets are reset. So a record that lacks a step is olde
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, TypeVar
 
@@ -96,13 +96,12 @@ class Renamer:
         schema = row_schema(record) if self._are_envelopes else record.value_schema
         return self._with_steps(record, [step for step in steps if not self._keeps_value(schema, step)])
 
-    def has_former_key(self, record: SinkRecord, header: bytes | None) -> bool:
-        """Return whether a field of the record's key has got another type since, and the table cannot store it."""
-        schema = record.key_schema
-        return schema is not None and any(
-            is_retype(step) and step.old in schema.fields and not self._keeps_value(schema, step)
-            for step in self._later_steps(record, header)
-        )
+    def has_former_key(self, record: SinkRecord, header: bytes | None, reused: Container[str]) -> bool:
+        """Return whether a key's field has got another type since, or is `reused`, and the table cannot store it."""
+        fields = record.key_schema.fields if record.key_schema else {}
+        steps = self._later_steps(record, header)
+        names = (step.old for step in steps if is_retype(step) or (step.new is None and step.old in reused))
+        return any(name in fields and not (self._takes and self._takes(name, fields[name])) for name in names)
 
     def _later_steps(self, record: SinkRecord, header: bytes | None) -> list[Step]:
         topic = record.original_topic or record.topic

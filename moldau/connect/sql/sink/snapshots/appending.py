@@ -27,7 +27,7 @@ def appends(options: SinkOptions, record: SinkRecord, event_fields: Collection[s
     """
     if options.insert_mode == "insert" or options.pk_mode in ("none", "kafka"):
         return True
-    if is_log and options.pk_mode == "record_value":
+    if is_log if options.pk_mode == "record_value" else record.key is None:
         return True
     keyed = record.key if options.pk_mode == "record_key" else record.value
     names = options.pk_fields or (keyed if isinstance(keyed, dict) else ())

@@ -95,6 +95,7 @@ class GoneRows:
         self._connector = connector
         self._writers = TableWriters(database, connector)
         rows.renamed.is_shared = lambda table, topic: self._sharing(Copy(table, topic)) is not None
+        rows.primary_keys.is_shared = rows.renamed.is_shared
         self._store = SnapshotTables(database, tables, connector)
         self._has_store = False
         self._obstacle = None if options.deletes or options.truncates else "delete.enabled is false"
@@ -121,7 +122,7 @@ class GoneRows:
         has_marks = False
         for (topic, original), run in groupby(records, _TOPICS):
             of_topic = list(run)
-            if not (_is_captured(of_topic[0]) or _is_captured(of_topic[-1]) or _has_repeats(of_topic)):
+            if not (is_captured(of_topic[0]) or is_captured(of_topic[-1]) or _has_repeats(of_topic)):
                 continue
             for source, record in dict(zip(map(source_of, of_topic), of_topic, strict=True)).items():
                 if event_kind(record) is not EventKind.METADATA:
@@ -138,19 +139,39 @@ class GoneRows:
                 self._obstacle = f"{error}; let its user create tables, restart it, and {_READ_AGAIN}"
                 self._writers = TableWriters(self._db, self._connector)  # to register each copy as not tracked
         for copy, of_copy in sources.items():
+            self._require_own_table(copy, of_copy)
             self._writers.register(copy, of_copy, is_tracked=self._obstacle is None)
         self._copies.update(sources)
-        if self._options.insert_mode == "upsert" and self._options.pk_mode != "kafka":
+        if self._replaces_rows and not self._options.shares_tables:
             self._warn_of_shared_tables(sources)
+
+    @property
+    def _replaces_rows(self) -> bool:
+        return self._options.insert_mode == "upsert" and self._options.pk_mode != "kafka"
+
+    def _require_own_table(self, copy: Copy, sources: set[tuple[str | None, str | None]]) -> None:
+        """Stop a new source table whose target has its name by accident. A fixed name or a router shows intent."""
+        options = self._options
+        is_checked = self._tables.by_source and self._replaces_rows and options.is_new and not options.shares_tables
+        if not is_checked or "${source.table}" not in options.table_format or self._sources[copy] >= sources:
+            return
+        known = self._writers.source_tables(copy.table)
+        tables = known | {table for _, table in sources if table}
+        if tables != known and len(set(map(str.casefold, tables))) > 1:
+            raise UnusableTable(
+                f"the source tables {' and '.join(sorted(tables))} would share the table {copy.table}, where rows with "
+                f"equal keys replace each other. Add ${{source.schema}} or ${{source.db}} to "
+                f"{options.names.table_format} and reset the offsets, or set moldau.shared.tables=true"
+            )
 
     def _warn_of_shared_tables(self, sources: Mapping[Copy, Iterable[tuple[str | None, str | None]]]) -> None:
         for copy, of_copy in sources.items():
-            if copy.table in self._shared or self._sources[copy].issuperset(of_copy):
+            if self._sources[copy].issuperset(of_copy):
                 continue
             self._sources[copy].update(of_copy)
             with self._db.transaction():
                 reason = self._writers.sharing(copy, lambda _: False)
-            if reason:
+            if reason and copy.table not in self._shared:
                 self._shared.add(copy.table)
                 message = "%s: rows of %s replace each other if their sources use the same keys, because %s"
                 logger.warning(message, self._connector, copy.table, reason)
@@ -226,15 +247,18 @@ class GoneRows:
 
     def _without_repeats(self, copy: Copy, records: list[SinkRecord], *, is_log: bool = False) -> list[SinkRecord]:
         """Leave out the rows that the source has sent again by itself, if the table would have them twice."""
-        if not records or not appends(self._options, records[0], self._origins.event_fields, is_log=is_log):
+        is_appended = partial(appends, self._options, event_fields=self._origins.event_fields, is_log=is_log)
+        if not records or not is_appended(records[0]):
             return records
         progress = self._followed[copy].progress if copy in self._followed else None
         emptied = progress.id if progress is not None and progress.phase is Phase.REMOVED else None
         kept: list[SinkRecord] = []
-        for (_, headers), run in groupby(records, _RUN):
-            mark = find_mark(headers)
-            if REPEATED_TABLE in headers and not (mark is not None and mark.id == emptied and _may_empty(mark)):
-                self.counts["skipped_repeated_rows"] += len(list(run))
+        for (headers, _), grouped in groupby(records, lambda record: (record.headers, record.key is None)):
+            mark, run = find_mark(headers), list(grouped)
+            if not is_appended(run[0]):  # the first record had no key, but these have one
+                kept += run
+            elif REPEATED_TABLE in headers and not (mark is not None and mark.id == emptied and _may_empty(mark)):
+                self.counts["skipped_repeated_rows"] += len(run)
             elif REPEATED_ROW not in headers:
                 kept += run
         return kept
@@ -322,7 +346,7 @@ class GoneRows:
             table = self._tables.get(copy.table)
             if was_tracked or table is None or not self._store.has_rows(table):  # then no row is younger than the mark
                 self._remove(followed)
-            elif options.pk_mode not in ("record_key", "record_value"):
+            elif options.pk_mode != "record_value" and (options.pk_mode != "record_key" or record.key is None):
                 self._keep(followed, f"it has no key, and this sink may have missed that it was emptied; {_READ_AGAIN}")
 
     def _older_rows(self, copy: Copy, *, is_routed: bool = False) -> str | None:
@@ -487,7 +511,7 @@ class GoneRows:
             )
 
 
-def _is_captured(record: SinkRecord) -> bool:
+def is_captured(record: SinkRecord) -> bool:
     return any(source_of(record)) or find_mark(record.headers) is not None
 
 

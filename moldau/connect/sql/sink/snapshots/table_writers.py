@@ -123,6 +123,13 @@ class TableWriters:
                     self.track(copy, Tracking.NONE)
             self._registered.add((number, text))
 
+    def source_tables(self, table: TableName) -> set[str]:
+        """Return the source tables that are registered for a table. Call it outside of a transaction."""
+        is_source = sa.and_(OFFSETS.c.partition == self._number(table), OFFSETS.c.topic.startswith(WRITERS[2]))
+        with self._db.transaction():
+            texts = self._db.connection.scalars(sa.select(OFFSETS.c.topic).where(is_source))
+            return {text.removeprefix(WRITERS[2]) for text in texts}
+
     def _older_rows(self, copy: Copy) -> str | None:
         """What is known of the rows that a table has before its first writer is registered."""
         try:

@@ -1,0 +1,189 @@
+"""With `auto.create` or `auto.evolve`, a log record is stored even if a value does not fit its column.
+
+- A `bigint` column becomes `numeric` for a fraction or a larger number. In SQLite it becomes `DOUBLE`.
+- Any other such value goes to the text column `moldau_unfit`, as JSON: `{"status":"done"}`. Its own column is `NULL`.
+  The sink adds `moldau_unfit` at the first such value, or before the table has more than 100 columns. It warns once
+  for each field, and counts `unfit_log_values`.
+- PostgreSQL's text cannot have the character NUL. The column gets U+FFFD instead, and `moldau_unfit` has the original.
+- If the server rejects a row for its size, nesting or character set, all fields go to `moldau_unfit`, except for the
+  key, `timestamp` and `severity`.
+
+If the sink may not alter the table, as with `auto.evolve=false`, add `moldau_unfit` yourself. Without that column, or
+with `moldau.log.columns.required=true`, the record is rejected. It is also rejected for a key or `NOT NULL` column.
+
+Implementation:
+Checking each value would slow every batch. So the checks begin when a batch is rejected, and end with the first batch
+that does not need them.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections import Counter, defaultdict
+from collections.abc import Collection, Mapping, Sequence
+from decimal import Decimal
+from typing import Any
+
+import sqlalchemy as sa
+
+from moldau.connect.log_records import is_log_record
+from moldau.connect.records import SinkRecord, TopicPartition
+from moldau.connect.sql.database import Database, SqlTable, TableName
+from moldau.connect.sql.sink.advice import exceeds_server
+from moldau.connect.sql.sink.options import SinkOptions
+from moldau.connect.sql.sink.statement_groups import RowChange
+from moldau.connect.sql.sink.tables import TargetTables
+from moldau.connect.sql.values import ColumnKind, ValueChanged, convert, in_zone, text_of
+
+UNFIT = "moldau_unfit"
+
+_WIDE_COLUMNS = 100  # MySQL's limit on the size of a row may deny further columns from about 200 on
+_MARIADB_DEPTH = 31
+_NOT_ASCII = re.compile(r"[^\x00-\x7f]+")
+_ESCAPED_NUL = re.compile(r"(?<!\\)(\\\\)*\\u0000")
+
+
+class UnfitValues:
+    """Keeps the values of log records that their columns cannot store. Its methods run in the sink's transaction."""
+
+    def __init__(self, database: Database, options: SinkOptions, tables: TargetTables, *, may_round: bool) -> None:
+        self.may_alter = (options.evolves or options.adds_log_columns) and not options.requires_log_columns
+        self.is_checking = False
+        self.moved: Counter[tuple[TableName, str]] = Counter()  # by table and field
+        self.packed: set[tuple[TopicPartition, int]] = set()  # the records whose rows the server cannot store
+        self._db = database
+        self._options = options
+        self._tables = tables
+        self._may_round = may_round
+
+    def begin_checks(self, records: Sequence[SinkRecord]) -> bool:
+        """Note that a batch was rejected. Return whether checking its values may help."""
+        if self.is_checking or self._options.requires_log_columns:
+            return False
+        self.is_checking = any(map(is_log_record, records))
+        return self.is_checking
+
+    def pack(self, record: SinkRecord, error: BaseException) -> bool:
+        """Note that one record was rejected. Return whether moving all of its fields may help."""
+        place = record.origin, record.offset
+        if place in self.packed or not (self.is_checking and is_log_record(record) and exceeds_server(error)):
+            return False
+        self.packed.add(place)
+        return True
+
+    def committed(self) -> None:
+        self.is_checking = bool(self.moved)
+        self.packed.clear()
+
+    def reserve(self, table: SqlTable, new_columns: int) -> SqlTable:
+        """Return a table that is growing wide with the column for unfit values, while it still has room for it."""
+        return self._with_column(table) if len(table.columns) + new_columns > _WIDE_COLUMNS else table
+
+    def is_needed(self, table: SqlTable, fields: Collection[str]) -> bool:
+        """Return whether `fitted` may change rows with these fields."""
+        missing = [field for field in fields if table.column(field) is None]
+        if self.is_checking or table.column(UNFIT):
+            return self.is_checking or self._options.insert_mode != "insert" or bool(missing)
+        return any(self._tables.room(table) <= 1 or self._tables.is_denied(table.name, field) for field in missing)
+
+    def with_packed(self, name: TableName, change: RowChange, record: SinkRecord) -> RowChange:
+        """Return the change with its fields in one, if the server has rejected its row."""
+        row, key = change
+        if row is None or (record.origin, record.offset) not in self.packed:
+            return change
+        table = self._tables.get(name)
+        if table is not None and self._with_column(table).column(UNFIT) is None:
+            return change
+        kept = {field: value for field, value in row.items() if field in key or field in ("timestamp", "severity")}
+        moved = {field: value for field, value in row.items() if field not in kept}
+        kept |= {field: None for field in moved if table and table.column(field)}  # an upsert keeps absent fields
+        return RowChange(kept | {UNFIT: self._text(name, moved)}, key)
+
+    def fitted(
+        self,
+        table: SqlTable,
+        changes: Sequence[RowChange],
+        records: Sequence[SinkRecord],
+        left_out: Mapping[int, dict[str, Any]],
+    ) -> tuple[SqlTable, Sequence[RowChange]]:
+        """Widen the table, and move what does not fit. `left_out` has the values that rows have lost, by index."""
+        if self._options.requires_log_columns or not (self.may_alter or table.column(UNFIT)):
+            return table, changes
+        rows = {index: row for index, (row, _) in enumerate(changes) if row and is_log_record(records[index])}
+        values: dict[str, dict[int, Any]] = defaultdict(dict)
+        for index, row in rows.items():
+            for field, value in row.items():
+                if value is not None and field not in changes[index].key:
+                    values[field][index] = value
+        unfit = defaultdict(dict, {index: dict(of_row) for index, of_row in left_out.items()})
+        for field, of_field in values.items():
+            if (self.is_checking or not table.column(field)) and not self._fit(table, field, [*of_field.values()]):
+                table = self._widened(table, field, of_field.values())
+                for index, value in of_field.items():
+                    if not self._fit(table, field, [value]):
+                        unfit[index][field] = value
+        table, result = self._with_column(table) if unfit else table, list(changes)
+        for index, row in rows.items() if table.column(UNFIT) else ():
+            moved, text = unfit[index], row.get(UNFIT)
+            readable = {field: _readable(table, field, value) for field, value in moved.items() if field in row}
+            if moved:
+                text = self._text(table.name, moved if text is None else moved | {UNFIT: text})
+            result[index] = RowChange({**row, **readable, UNFIT: text}, changes[index].key)
+        return table, result
+
+    def _with_column(self, table: SqlTable) -> SqlTable:
+        if self.may_alter and table.column(UNFIT) is None:
+            self._tables.add_if_possible(table, {UNFIT: sa.Text()})
+        return self._tables.get(table.name) or table
+
+    def _text(self, name: TableName, values: Mapping[str, Any]) -> str:
+        """Count moved values, and return them as JSON in ASCII, which any character set can store."""
+        self.moved.update((name, field) for field in values)
+        return _NOT_ASCII.sub(lambda match: json.dumps(match[0])[1:-1], text_of(values))
+
+    def _fit(self, table: SqlTable, field: str, values: Sequence[Any]) -> bool:
+        """Return whether these values stay in the field's column."""
+        if (column := table.column(field)) is None or column in table.traits.not_null:
+            return column is not None
+        kind, family = table.kinds[column], self._db.family
+        is_checked_json = kind is ColumnKind.TEXT and self._db.is_json(table, column)  # as in MariaDB
+        try:
+            values = convert(ColumnKind.JSON, values) if is_checked_json else values
+            values = self._db.fitted(table, column, in_zone(kind, values, self._options.zone))
+        except ValueError as error:
+            return self._may_round and isinstance(error, ValueChanged) and len(values) == 1
+        # The dialects leave these limits to the driver or the server.
+        if is_checked_json:
+            nested = (text for text in values if text.count("[") + text.count("{") >= _MARIADB_DEPTH)
+            return all(self._db.connection.scalar(sa.select(sa.func.json_valid(text))) for text in nested)
+        if kind is ColumnKind.INTEGER and not getattr(table.columns[column], "unsigned", False):
+            return all(-(2**63) <= value < 2**63 for value in values)
+        if family == "mysql" and kind in (ColumnKind.FLOAT, ColumnKind.DECIMAL):
+            return all(Decimal(value).is_finite() for value in values)
+        if family == "postgresql" and kind is ColumnKind.JSON:
+            return not any(map(_ESCAPED_NUL.search, values))
+        return family != "postgresql" or kind is not ColumnKind.TEXT or not any("\0" in value for value in values)
+
+    def _widened(self, table: SqlTable, field: str, values: Collection[Any]) -> SqlTable:
+        """Return the table with a wider type for an integer column, if some of these values are other numbers."""
+        column, database = table.column(field), self._db
+        numbers = [value for value in values if type(value) in (int, float, Decimal)]
+        if column is None or not isinstance(table.columns[column], sa.BigInteger) or table.traits.is_view:
+            return table
+        if not self.may_alter or database.family == "generic" or self._fit(table, field, numbers):
+            return table
+        if database.family != "sqlite":
+            return self._tables.retype_if_possible(table, column, sa.Numeric())
+        # SQLite's only wider type is a float, which would round a large integer that is already stored.
+        is_large = ~database.column(column).between(-(2**53), 2**53)
+        large = sa.select(sa.literal(1)).select_from(database.clause(table.name)).where(is_large).limit(1)
+        if all(type(number) is int for number in numbers) or database.connection.scalar(large):
+            return table
+        return self._tables.retype_if_possible(table, column, sa.Double())
+
+
+def _readable(table: SqlTable, field: str, value: Any) -> str | None:
+    """Return what a column gets in place of a moved value."""
+    has_nul = type(value) is str and "\0" in value and table.kinds.get(table.column(field) or "") is ColumnKind.TEXT
+    return value.replace("\0", "\ufffd") if has_nul else None
