@@ -36,7 +36,7 @@ from moldau.serialization.registry_client import (
     RegistryUnreachable,
     SchemaReference,
 )
-from moldau.serialization.schema_decoder import fetch_references
+from moldau.serialization.schema_decoder import fetch_references, fetch_schema
 from moldau.serialization.schemas import ParsedSchema, ReferencedText, parse
 from moldau.serialization.schemas.errors import SchemaError, excerpt
 from moldau.serialization.settings import SerializerSettings
@@ -107,10 +107,7 @@ class SchemaCache:
         """
 
         def fetch(client: RegistryClient) -> CachedSchema:
-            if isinstance(schema_id, int):
-                found = client.schema(schema_id, topic=topic)
-            else:
-                found = client.schema_by_guid(schema_id, topic=topic)
+            found = fetch_schema(client, schema_id, topic)
             if not found.text:
                 raise RegistryUnreachable(f"{client.url} is not a schema registry: its response has no schema")
             return CachedSchema(schema_id, found, fetch_references(client, found))

@@ -165,3 +165,8 @@ def fetch_references(client: RegistryClient, schema: RegisteredSchema) -> list[R
 
     follow(schema.references)
     return list(found.values())
+
+
+def fetch_schema(client: RegistryClient, name: int | str, topic: str) -> RegisteredSchema:
+    """Fetch the schema that a record of `topic` names by its id or GUID."""
+    return client.schema(name, topic=topic) if isinstance(name, int) else client.schema_by_guid(name, topic=topic)

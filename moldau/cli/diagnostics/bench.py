@@ -34,6 +34,13 @@ _COUNT = click.option(
 _SIZE = click.option(
     "-s", "--size", type=click.IntRange(1, 1 << 30), default=100, show_default=True, help="Value size in bytes."
 )
+_ACKS = click.option(
+    "--acks",
+    type=click.Choice(["0", "1", "all"]),
+    default="all",
+    show_default=True,
+    help="The acknowledgements to wait for.",
+)
 
 
 @click.group()
@@ -49,13 +56,7 @@ def bench() -> None:
 @click.option(
     "-p", "--partitions", type=PARTITIONS, default=4, show_default=True, help="Partitions of the temporary topic."
 )
-@click.option(
-    "--acks",
-    type=click.Choice(["0", "1", "all"]),
-    default="all",
-    show_default=True,
-    help="The acknowledgements to wait for.",
-)
+@_ACKS
 @connection_options
 @output_option
 def produce(connection: Connection, output: str, topic: str | None, **given: Any) -> None:
@@ -97,13 +98,7 @@ def consume(connection: Connection, output: str, topic: str, count: int) -> None
 @click.option(
     "-r", "--rate", type=NumberRange(0.001, 1e9), default=200.0, show_default=True, help="Records per second."
 )
-@click.option(
-    "--acks",
-    type=click.Choice(["0", "1", "all"]),
-    default="all",
-    show_default=True,
-    help="The acknowledgements to wait for.",
-)
+@_ACKS
 @connection_options
 @output_option
 def latency(connection: Connection, output: str, **given: Any) -> None:

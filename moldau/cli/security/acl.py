@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
@@ -16,12 +15,12 @@ from moldau.cli.common.tenant_errors import check_own_name
 from moldau.client.admin.acls import AuthorizerSettings, acl_row, acls, authorizer_settings, create_acls, delete_acls
 from moldau.client.admin.tenants import describe_tenant
 from moldau.client.config import Connection
+from moldau.core.base.batching import batched
 from moldau.core.base.errors import MoldauError
 from moldau.core.base.text import decode_text
 from moldau.security import acl_text
 from moldau.security.acl import (
     CLUSTER_NAME,
-    AclBinding,
     AclFilter,
     AclOperation,
     AclPermissionType,
@@ -226,12 +225,9 @@ def import_acls(connection: Connection, file: str, *, exact: bool, dry_run: bool
         return
     if removed:
         confirm(f"Delete {len(removed)} entries?", yes=yes)
-    for chunk in _chunks(added):  # create first, so that no principal briefly loses access that it should keep
+    # Create first, so that no principal briefly loses access that it should keep.
+    for chunk in batched(added, ENTRIES_PER_REQUEST):
         create_acls(connection, chunk)
-    for chunk in _chunks(removed):
+    for chunk in batched(removed, ENTRIES_PER_REQUEST):
         delete_acls(connection, [AclFilter(*each) for each in chunk])
     message(f"{len(added)} created, {len(removed)} deleted")
-
-
-def _chunks(every: Sequence[AclBinding]) -> list[Sequence[AclBinding]]:
-    return [every[at : at + ENTRIES_PER_REQUEST] for at in range(0, len(every), ENTRIES_PER_REQUEST)]

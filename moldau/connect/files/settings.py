@@ -13,7 +13,7 @@ from moldau.connect.parsing.expressions import line_pattern
 from moldau.connect.parsing.settings import ParserSettings
 from moldau.connect.patterns import Pattern, timeout_setting
 from moldau.connect.records import TOPIC_NAME
-from moldau.connect.settings import BadSettings, Setting
+from moldau.connect.settings import Setting, collecting
 
 
 class FileSettings(ParserSettings):
@@ -137,10 +137,8 @@ class FileSettings(ParserSettings):
             problems["topic"] = (
                 f"{self.topic!r} is not a valid topic name: use up to 249 letters, digits, '.', '_' and '-'"
             )
-        try:
+        with collecting(problems):
             self.start_pattern()
-        except BadSettings as error:
-            problems |= error.problems
         if not self.has_log_fields and (self.parser not in ("csv", "json") or self.container_format is not None):
             problems["parser.log.fields"] = "false applies only with parser=csv or json, and without container.format"
         for name in ("parser.timestamp.field", "parser.timestamp.format", "parser.level.field"):

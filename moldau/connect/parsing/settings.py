@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping
-from typing import Any, ClassVar, TypeVar
+from collections.abc import Collection, Mapping
+from typing import Any, ClassVar
 from zoneinfo import ZoneInfo
 
 from moldau.connect.parsing import parsers
@@ -21,9 +21,7 @@ from moldau.connect.parsing.time_formats import time_reader
 from moldau.connect.parsing.timestamps import TimestampParser
 from moldau.connect.parsing.values import CsvValueParser, JsonValueParser, ValueParser
 from moldau.connect.patterns import timeout_setting
-from moldau.connect.settings import BadSettings, Setting, declared
-
-T = TypeVar("T")
+from moldau.connect.settings import BadSettings, Setting, checking, declared
 
 NAMES = (*parsers.NAMES, "regex", "grok", "csv")
 # The parsers that the settings with each prefix apply to. The first prefix that fits counts.
@@ -163,10 +161,12 @@ class ParserSettings:
         if self.parser is None:
             return ValueParser(None, counts)
         if self.parser == "nginx" and self.parser_log_format is not None:
-            own = _checked("parser.nginx.log_format", NginxFormat, self.parser_log_format, times)
+            with checking("parser.nginx.log_format"):
+                own = NginxFormat(self.parser_log_format, times)
             return ValueParser(own.parse, counts)
         formats = self.parser_time_format
-        read_time = None if formats is None else _checked("parser.timestamp.format", time_reader, formats, times)
+        with checking("parser.timestamp.format"):
+            read_time = None if formats is None else time_reader(formats, times)
         common = CommonFields(times, self.parser_time_field, read_time, self.parser_level_field, self.later_removed)
         if self.parser == "csv":
             return self._csv_parser(common, counts)
@@ -206,13 +206,6 @@ class ParserSettings:
             name = "parser.csv.header" if self.parser_header else "parser.csv.columns"
             raise BadSettings({name: "only files have a header line; set parser.csv.columns, and no parser.csv.header"})
         return CsvValueParser(form, counts)
-
-
-def _checked(setting: str, build: Callable[[str, TimestampParser], T], text: str, times: TimestampParser) -> T:
-    try:
-        return build(text, times)
-    except ValueError as error:
-        raise BadSettings({setting: str(error)}) from None
 
 
 def _lines(text: str | None) -> list[str]:

@@ -39,6 +39,7 @@ import msgspec
 from moldau.connect.runtime.views import StorageUnavailable
 from moldau.core.base.documents import load_struct
 from moldau.core.base.errors import ConfigError
+from moldau.core.base.files import opened_directory
 from moldau.core.base.syncs import sync_file
 
 SETTING = "moldau.connectors.file"
@@ -164,11 +165,8 @@ class ConnectorFile:
             file.flush()
             sync_file(file.fileno())
         temporary.replace(self.path)
-        directory = os.open(self.path.parent, os.O_RDONLY)
-        try:
+        with opened_directory(str(self.path.parent)) as directory:
             sync_file(directory)
-        finally:
-            os.close(directory)
 
     @staticmethod
     def _read(path: Path) -> _Content:

@@ -19,7 +19,7 @@ from moldau.connect.cdc.mysql.connection import Connection, quoted
 from moldau.connect.cdc.mysql.rights import Rights
 from moldau.connect.cdc.mysql.server import Server
 from moldau.connect.cdc.mysql.settings import BinlogSettings
-from moldau.connect.cdc.mysql.snapshots.scans import read_cells, select_list
+from moldau.connect.cdc.mysql.snapshots.scans import read_cells, row_comparison, select_list
 from moldau.connect.cdc.mysql.tables import CapturedTable, source_block
 from moldau.connect.cdc.names import TableId
 from moldau.connect.sql.database import SqlTable
@@ -83,11 +83,7 @@ class MySqlReader(TableReader):
         return f"CAST(CONV(LEFT(SHA2({line}, 256), {HASH_DIGITS}), 16, 10) AS UNSIGNED)"
 
     def compared(self, names: Sequence[str], operator: str, values: Sequence[str]) -> str:
-        """Spelled out, because the servers use no index for a comparison of rows."""
-        condition = f"{names[-1]} {operator} {values[-1]}"
-        for name, value in zip(names[-2::-1], values[-2::-1], strict=True):
-            condition = f"{name} {operator[0]} {value} OR {name} = {value} AND ({condition})"
-        return f"({condition})"
+        return row_comparison(names, operator[0], operator, values)
 
 
 def _rows(query: Query, statement: str) -> list[list[Any]]:

@@ -87,7 +87,7 @@ class Route:
         assert isinstance(sink.common, SinkSettings)
         self.listed_topics: Sequence[str] = sink.common.topics
         self.reached_topics: set[str] = set()
-        self._is_read = sink.common.topic_filter()
+        self._reads = sink.common.topic_filter()
         self._chains = source.make_chain(), sink.make_chain()
         self._options = options
         capture, writer = source.make(), sink.make()
@@ -150,9 +150,6 @@ class Route:
         except ConversionFailed as error:
             raise Incomparable(f"one of its rows is rejected: {error}") from None
         return structs.replace(record, key=key, key_schema=key_schema, value=value, value_schema=value_schema)
-
-    def _reads(self, topic: str) -> bool:
-        return self._is_read(topic)
 
     def _flat(self, record: Record, offset: int) -> Written:
         flat = _sink_record(record, offset)

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 from moldau.core.base.errors import MoldauError
 from moldau.serialization.masked_paths import FieldPaths, parse_registered
 from moldau.serialization.registry_client import RegistryClient
-from moldau.serialization.schema_decoder import RETRY_S, SCHEMAS_MAX
+from moldau.serialization.schema_decoder import RETRY_S, SCHEMAS_MAX, fetch_schema
 from moldau.serialization.schemas import ParsedSchema
 from moldau.serialization.wire_format import Headers, frame, schema_topics
 
@@ -51,10 +51,7 @@ class SchemaNames:
 
     def _load(self, name: int | str, topics: str, paths: FieldPaths) -> ParsedSchema:
         registry = self._registry
-        if isinstance(name, int):
-            registered = registry.schema(name, topic=topics)
-        else:
-            registered = registry.schema_by_guid(name, topic=topics)
+        registered = fetch_schema(registry, name, topics)
         schema = parse_registered(registry, registered)
         paths.add_versions(registry, schema, registered.id, topics)
         return schema

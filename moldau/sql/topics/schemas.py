@@ -12,6 +12,7 @@ from moldau.serialization.changes.column_types import UNKNOWN_TYPE, ColumnType
 from moldau.serialization.changes.payloads import UNREADABLE
 from moldau.serialization.masked_paths import FieldPaths, parse_registered
 from moldau.serialization.registry_client import RegisteredSchema, RegistryClient, RegistryRejected, RegistryUnreachable
+from moldau.serialization.schema_decoder import fetch_schema
 from moldau.serialization.schemas import ParsedSchema
 from moldau.serialization.schemas.avro import AvroSchema
 from moldau.serialization.schemas.errors import SchemaError
@@ -85,10 +86,7 @@ class TopicSchemas:
         if (registry := self._run.registry) is None:
             return Unreadable(_NO_REGISTRY)
         try:
-            if isinstance(name, int):
-                registered = registry.schema(name, topic=topics)
-            else:
-                registered = registry.schema_by_guid(name, topic=topics)
+            registered = fetch_schema(registry, name, topics)
             schema = self._parsed(registry, registered)
             if self._is_masked:
                 self.paths.add_versions(registry, schema.parsed, registered.id, topics)

@@ -146,8 +146,8 @@ class Arguments:
         return partial(to_json, hook=write_internal), lambda payloads: list(map(decode, payloads))
 
 
-def _canonical_json(value: Any) -> bytes:
-    """For a value that only its payload identifies: the order of a set differs between processes."""
+def canonical_json(value: Any) -> bytes:
+    """Encode a value as JSON that identifies it. Sets are sorted, because their order differs between processes."""
     return to_json(msgspec.to_builtins(value, order="deterministic", enc_hook=write_internal))
 
 
@@ -173,7 +173,7 @@ class Elements:
         self._is_own_rank = bool(by) and list(map(repr, by)) == [repr(aggregate.of)]
         self._is_own_rank &= not aggregate.needs_rows(value)
         if aggregate.needs_rows(value) and (aggregate.distinct or tiebreak != ARRIVAL):
-            self._encode = _canonical_json
+            self._encode = canonical_json
         self._tiebreak = [] if self._is_own_rank or aggregate.distinct else list(tiebreak)
 
     def counts(self, rows: GroupedRows, *, best_only: bool) -> dict[int, Counts]:

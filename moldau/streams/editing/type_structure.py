@@ -11,6 +11,7 @@ from typing import Any
 import msgspec
 
 from moldau.streams.dsl.values.row_formats import row_format
+from moldau.streams.dsl.values.value_classes import is_typed_dict
 from moldau.worker.class_fields import Field, is_pydantic, resolved_fields
 
 _HOOKS = (
@@ -46,7 +47,7 @@ def declared_fields(cls: Any) -> tuple[Field, ...] | None:
 
 
 def has_structure(cls: type) -> bool:
-    return issubclass(cls, Enum) or _is_typed_dict(cls) or declared_fields(cls) is not None
+    return issubclass(cls, Enum) or is_typed_dict(cls) or declared_fields(cls) is not None
 
 
 def field_options(cls: Any) -> dict[str, dict[str, Any]]:
@@ -55,7 +56,7 @@ def field_options(cls: Any) -> dict[str, dict[str, Any]]:
         return {}
     if issubclass(cls, Enum):
         return {name: {"value": member.value} for name, member in sorted(cls.__members__.items())}
-    if _is_typed_dict(cls):
+    if is_typed_dict(cls):
         return {name: {"type": hint, "required": name in cls.__required_keys__} for name, hint in _hints(cls).items()}
     fields = {field.name: {"type": field.annotation, "key": field.key} for field in declared_fields(cls) or ()}
     for name, options in _declared_options(cls).items():
@@ -141,7 +142,3 @@ def _hints(cls: type) -> dict[str, Any]:
         return typing.get_type_hints(cls, include_extras=True)
     except (NameError, TypeError, AttributeError):
         return {name: hint for base in reversed(cls.__mro__) for name, hint in inspect.get_annotations(base).items()}
-
-
-def _is_typed_dict(cls: type) -> bool:
-    return issubclass(cls, dict) and hasattr(cls, "__required_keys__")

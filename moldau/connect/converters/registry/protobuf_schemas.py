@@ -21,6 +21,7 @@ from moldau.connect.converters.logical_types import PRECISION, from_primitive, t
 from moldau.connect.converters.registry.names import field_names, scrubbed, type_name
 from moldau.connect.records import Schema, SchemaType
 from moldau.serialization.schemas.protobuf.parser import is_repeated, is_required
+from moldau.serialization.schemas.protobuf.printer import json_name
 
 _SPACE = "io.confluent.connect.protobuf"
 UNION, ENUM, _TAG = f"{_SPACE}.Union", f"{_SPACE}.Enum", f"{_SPACE}.Tag"
@@ -134,12 +135,12 @@ class ProtobufSchemaWriter:
         written = field_names(members, self._mapping.scrubs)
         numbers, reserved = _numbers({written[field]: each for field, each in members.items()}, former)
         nested: dict[str, list[str]] = {}
-        json_names = Counter(map(_json_name, written.values()))
+        json_names = Counter(map(json_name, written.values()))
 
         def declare(field: str, each: Schema, labelled: bool) -> str:
             before = None if former is None else former.fields_by_name.get(written[field])
             type_, options = self._field_type(field, each, before, nested, labelled)
-            if json_names[_json_name(written[field])] > 1:  # such as line_1 and line1
+            if json_names[json_name(written[field])] > 1:  # such as line_1 and line1
                 options = ", ".join(filter(None, (options, f'json_name = "{written[field]}"')))
             return f"{type_} {written[field]} = {numbers[written[field]]}{options and f' [{options}]'};"
 
@@ -216,12 +217,6 @@ class ProtobufSchemaWriter:
             return ""
         self._imports.add("confluent/meta.proto")
         return f"(confluent.field_meta) = {{ params: [{', '.join(pairs)}] }}"
-
-
-def _json_name(field: str) -> str:
-    """The name that Protobuf gives a field in JSON by default. No two fields may have the same."""
-    first, *words = field.split("_")
-    return first + "".join(word[:1].upper() + word[1:] for word in words)
 
 
 def _define(nested: dict[str, list[str]], name: str, lines: list[str]) -> str:

@@ -194,8 +194,7 @@ class SparseIndex(ABC):
         if not high:
             return 0, None
         size, before = self.layout.size, None
-        handle = self._files.open_read(self.path)
-        try:
+        with reading(self._files, self.path) as handle:
             while high - low > _READ_WHOLE // size:
                 middle = (low + high) // 2
                 entry = self._read_at(handle, middle)
@@ -204,8 +203,6 @@ class SparseIndex(ABC):
                 else:
                     high = middle
             content = self._files.pread(handle, (high - low) * size, low * size)
-        finally:
-            self._files.close(handle)
 
         def entry_at(index: int) -> IndexEntry:
             first, second = self.layout.unpack_from(content, index * size)

@@ -42,7 +42,6 @@ class RemoteLogManager:
             raise ConfigError(f"{TAKEOVER} can only be set with `moldau cluster alter --default`")
         check_remote_storage(config)
         self._env = env
-        self._controller = controller
         self._replicas = replicas
         self._runner = env.remote_jobs(config)
         self.ownership = Ownership(

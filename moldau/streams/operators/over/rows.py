@@ -16,11 +16,10 @@ from typing import Any
 import msgspec
 import polars as pl
 
-from moldau.streams.aggregation.elements import ARRIVAL, sort_keys
+from moldau.streams.aggregation.elements import ARRIVAL, canonical_json, sort_keys
 from moldau.streams.columnar.batch import ROW, TIME, ColumnBatch, evaluated, row_numbers
-from moldau.streams.columnar.model_hooks import write_internal
 from moldau.streams.columnar.polars_expressions import to_polars
-from moldau.streams.columnar.serde import ValueSerde, to_json
+from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.aggregates import Aggregate
 from moldau.streams.dsl.over.functions import WindowFunction
 from moldau.streams.dsl.over.step import OverNode
@@ -73,7 +72,7 @@ class RowBuilder:
         ]
         orders = _joined(parts, frame.height)
         encoded = self._serde.encode_column(values).to_list()
-        identities = map(_canonical_json, values) if node.takes_retractions and node.of.is_nested else encoded
+        identities = map(canonical_json, values) if node.takes_retractions and node.of.is_nested else encoded
         hashes = [blake2b(identity, digest_size=16).digest() for identity in identities]
         keys = _joined(
             [orders, *(sort_keys(frame[name].fill_null(-1)) for name in self._tiebreak), hashes], frame.height
@@ -133,8 +132,3 @@ def _positions(column: pl.Series, sign: int) -> list[Any]:
 
 def _joined(parts: Sequence[Sequence[bytes]], size: int) -> list[bytes]:
     return list(map(b"".join, zip(*parts, strict=True))) if parts else [b""] * size
-
-
-def _canonical_json(value: Any) -> bytes:
-    """The order of a set differs between processes."""
-    return to_json(msgspec.to_builtins(value, order="deterministic", enc_hook=write_internal))

@@ -58,7 +58,8 @@ class KeyOrder:
 
     def after(self, cursor: Key) -> str:
         literals = self._literals(cursor)
-        plain, exact = _compared(self._terms, ">", ">", literals), self._as_in_index(self._terms, ">", ">", literals)
+        plain = row_comparison(self._terms, ">", ">", literals)
+        exact = self._as_in_index(self._terms, ">", ">", literals)
         if plain == exact or any(map(_has_control_character, cursor)):
             return exact
         return f"{plain} AND {exact}"  # only the first can use the index
@@ -75,7 +76,7 @@ class KeyOrder:
     def _as_in_index(self, left: Sequence[str], operator: str, last_operator: str, right: Sequence[str]) -> str:
         """MariaDB's index sorts a CHAR with its padding, also in a collation whose comparisons ignore that."""
         left, right = (list(map(_padded, self._columns, terms)) for terms in (left, right))
-        return _compared(left, operator, last_operator, right)
+        return row_comparison(left, operator, last_operator, right)
 
     def _literals(self, key: Key) -> list[str]:
         return self._sortable(_literal(column, value) for column, value in zip(self._columns, key, strict=True))
@@ -101,8 +102,8 @@ def _is_long(column: Column) -> bool:
     return column.type in _UNBOUNDED or (column.length or 0) > _INDEXED_MAX
 
 
-def _compared(left: Sequence[str], operator: str, last_operator: str, right: Sequence[str]) -> str:
-    """Spelled out, because the servers use no index for a comparison of rows."""
+def row_comparison(left: Sequence[str], operator: str, last_operator: str, right: Sequence[str]) -> str:
+    """Compare two rows column by column, because the servers use no index for a comparison of rows."""
     found = f"{left[-1]} {last_operator} {right[-1]}"
     for one, other in zip(left[-2::-1], right[-2::-1], strict=True):
         found = f"{one} {operator} {other} OR {one} = {other} AND ({found})"
