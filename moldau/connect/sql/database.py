@@ -73,6 +73,7 @@ class TableTraits(NamedTuple):
     cascades: frozenset[str] = frozenset()  # "delete" and "update" (not of the key), if they can change other tables
     has_triggers: bool = False
     unwritable: str | None = None  # why no sink may write to it
+    loose: frozenset[str] = frozenset()  # see `Database.loose_columns`
 
     def is_independent(self, keys: Sequence[str]) -> bool:
         """Whether the order of changes with different keys makes no difference."""
@@ -543,8 +544,7 @@ class Database(ABC):
 
     def loose_columns(self, table: SqlTable) -> Collection[str]:
         """Return the text columns that are known to take several spellings, such as `a` and `A`, for one value."""
-        del table
-        return ()
+        return table.traits.loose
 
     def lookup_all(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> Rows:
         """`lookup` for several distinct keys. The rows that exist are returned in any order."""

@@ -80,10 +80,12 @@ class SQLite(Database):
             views = "SELECT 1 FROM sqlite_master WHERE type = 'view' AND name = ? COLLATE NOCASE"
             not_null = 'SELECT name, dflt_value FROM pragma_table_info(?) WHERE "notnull" AND NOT pk'
             defaults = dict(self.driver.execute(not_null, (name.table,)))
+            loose = "SELECT c.name FROM pragma_index_list(?) i, pragma_index_xinfo(i.name) c WHERE coll LIKE 'nocase'"
             table.traits = TableTraits(
                 is_view=bool(self.driver.execute(views, (name.table,)).fetchall()),
                 not_null=frozenset(defaults),
                 required=frozenset(column for column, default in defaults.items() if default is None),
+                loose=frozenset(row[0] for row in self.driver.execute(f'{loose} AND "unique"', (name.table,))),
             )
             untyped = (column for column, type_ in table.columns.items() if isinstance(type_, sa.types.NullType))
             table.kinds |= dict.fromkeys(untyped, ColumnKind.ANY)

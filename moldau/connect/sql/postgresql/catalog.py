@@ -198,7 +198,7 @@ def describe(connection: Connection, table: str) -> tuple[TableTraits, dict[str,
     indexes = connection.execute(_UNIQUE, asked).fetchall()
     [(depends_on_order, on_delete, on_update, has_triggers)] = connection.execute(_REPLICATION, asked)
     types: dict[str, BaseType] = {}
-    not_null, required, numbered, comparable = set(), set(), set(), set()
+    not_null, required, numbered, comparable, loose = set(), set(), set(), set(), set()
     for name, base, modifier, is_array, declared, unlimited, *flags in connection.execute(_COLUMNS, asked).fetchall():
         is_not_null, in_domain, is_generated, has_default, has_sequence, is_deterministic = flags
         brackets = "[]" if is_array else ""
@@ -212,6 +212,8 @@ def describe(connection: Connection, table: str) -> tuple[TableTraits, dict[str,
             numbered.add(name)
         if base in _COMPARABLE and is_deterministic and not is_array:
             comparable.add(name)
+        if (base == "citext" or not is_deterministic) and not is_array:
+            loose.add(name)
     traits = TableTraits(
         is_view=is_view,
         row_by_row=is_view or row_by_row,
@@ -229,6 +231,7 @@ def describe(connection: Connection, table: str) -> tuple[TableTraits, dict[str,
         required=frozenset(required),
         numbered=frozenset(numbered),
         comparable=frozenset(comparable),
+        loose=frozenset(loose),
     )
     return traits, types
 

@@ -155,7 +155,7 @@ class BaseSqlSink(FingerprintingSink):
         "moldau.shared.tables",
         bool,
         False,
-        doc="Whether `${source.table}` may merge source tables, and a truncate of one may empty a shared target.",
+        doc="Whether source tables that share a target may replace each other's rows, without a stop or a warning.",
     )
     lock_timeout_ms = Setting(
         "moldau.lock.timeout.ms",

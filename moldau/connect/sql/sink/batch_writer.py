@@ -2,7 +2,7 @@
 
 - A create, read or update writes `after`, as `insert.mode` says.
 - A delete or a tombstone deletes the row. `JdbcSink` rejects it without `delete.enabled`.
-- A truncate deletes all earlier rows. If other source tables share the target, that needs `moldau.shared.tables=true`.
+- A truncate deletes all earlier rows. That includes the rows of other source tables in the same target, with a warning.
   Debezium's truncates are in order with other events only if the topic has one partition.
 - With `pk.mode=record_key`, a table without a key is copied to a table without one. An update or a delete removes one
   row with all values of `before`. If there is none, the sink warns and counts `unmatched_rows`.

@@ -39,7 +39,7 @@ class KeySpellings:
             logger.warning(
                 "a row of %s replaces the one whose key has %s, because the collation of %s takes both spellings for "
                 "one. That is right if the key has only changed its case. If the source has both rows, give the key "
-                "a _bin collation, and %s",
+                "an exact or _bin collation, and %s",
                 *(table.name, ", ".join(map(repr, min(replaced))), ", ".join(key_columns[at] for at in places)),
                 READ_AGAIN if is_captured else "reset the connector's offsets",
             )

@@ -47,7 +47,7 @@ from moldau.connect.sql.sink.row_changes import (
     with_json_texts,
 )
 from moldau.connect.sql.sink.statement_groups import RowChange
-from moldau.connect.sql.sink.tables import READ_AGAIN, TargetTables, Types, UnusableTable
+from moldau.connect.sql.sink.tables import READ_AGAIN, TargetTables, Types
 from moldau.connect.sql.sink.text_keys import TextKeys
 from moldau.connect.sql.sink.untyped_values import UntypedValues
 from moldau.connect.sql.values import ColumnKind, ValueChanged, column_type, in_zone
@@ -219,11 +219,25 @@ class RowWriter:
         if table is None or fields is None:
             return False
         fields = _read(self._readers(table, fields, field_schemas(self._options, record, key), False), fields)
-        values = {field: value for field, value in fields.items() if value is not None}
-        for field in values:
+        for field in (field for field, value in fields.items() if value is not None):
             kind = table.kinds.get(table.column(field) or field)
             if kind is None or (field not in key and kind in (ColumnKind.JSON, ColumnKind.OTHER)):
                 return False  # the database may have no equality for its type
+        return self._has_row(table, fields)
+
+    def differs(self, name: TableName, record: SinkRecord) -> bool:
+        """Return whether the key of a captured row is known to have a row with other values."""
+        table, (fields, key) = self._tables.get(name), change_of(self._options, record)
+        if table is None or not fields or None in key.values() or not all(map(table.column, key)):
+            return False
+        fields = _read(self._readers(table, fields, field_schemas(self._options, record, key), True), fields)
+        inexact = (None, ColumnKind.JSON, ColumnKind.OTHER)  # the database may have no equality for them
+        names = [field for field in fields if field in key or table.kinds.get(table.column(field) or "") not in inexact]
+        has_key = self._has_row(table, {field: fields[field] for field in key})
+        return has_key and not self._has_row(table, {field: fields[field] for field in names})
+
+    def _has_row(self, table: SqlTable, fields: Mapping[str, Any]) -> bool:
+        values = {field: value for field, value in fields.items() if value is not None}
         nulls = [column for field in fields if field not in values and (column := table.column(field))]
         columns, (row,) = self._columns(table, list(values), [tuple(values.values())])
         stored = self._db.lookup(table, [columns[0], *nulls], columns, row)
@@ -437,8 +451,8 @@ class RowWriter:
         if len(groups) > 1 and table.traits.is_independent(key_columns):
             identities = table.identities(*self._keys(table, keys, changes)) if is_keyed else None
             groups = statement_groups.by_key(changes, identities)
-        # A sink that deletes has the right to read its keys.
-        checks_spellings = self._options.insert_mode == "upsert" and self._options.deletes
+        # In MySQL, only a sink that deletes is sure to have the right to read its keys.
+        checks_spellings = self._options.insert_mode == "upsert" and (self._options.deletes or table.traits.loose)
         for group in groups:
             if group[0].fields is None:
                 self._delete(table, *self._keys(table, keys, group))
@@ -457,12 +471,6 @@ class RowWriter:
         # TRUNCATE would commit on some databases, and needs a privilege of its own on others.
         if (table := self._tables.get(name)) is not None:
             if self.renamed.is_shared(name, topic):  # its rows do not say which source they are from
-                if not self._options.shares_tables:
-                    raise UnusableTable(
-                        f"one of the source tables of {name} was truncated, and the sink cannot tell its rows from "
-                        "those of the others. Set moldau.shared.tables=true to delete all rows, and then send a "
-                        "snapshot signal for each source table that still has rows"
-                    )
                 logger.warning(
                     "one of the source tables of %s was truncated, and the sink deletes the rows of all. Send a "
                     "snapshot signal for each that still has rows; truncate.enabled=false prevents this",

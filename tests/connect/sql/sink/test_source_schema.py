@@ -258,9 +258,6 @@ def test_one_source_of_a_shared_table_changes_no_rows_of_the_others_unnoticed(ta
     assert "replace each other if their sources use the same keys" in caplog.text
     copy.put(of_table("b", change({"id": 2, "y": 1}, ("x", "y"))))
     assert "Once all are migrated" in caplog.text
-    assert "moldau.shared.tables=true" in copy.stop_message(of_table("b", change({"id": 0}, op="t")))
-    assert len(copy.rows()) == 2
-    copy.settings["moldau.shared.tables"] = "true"
     copy.put(of_table("b", change({"id": 0}, op="t")))
     assert "the sink deletes the rows of all" in caplog.text
 

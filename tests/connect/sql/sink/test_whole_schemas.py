@@ -16,6 +16,7 @@ from tests.connect.sql.conftest import Target
 from tests.connect.sql.sink.migrating import Copy, change
 
 TYPES = {"doc": Schema("string", True, "io.debezium.data.Json"), "real": Schema("float", True)}
+BY_TABLE = {"collection.name.format": "${source.table}"}
 LAST = SnapshotMark(5, "t", SnapshotState.LAST, 1).header
 
 
@@ -54,21 +55,59 @@ def test_tables_without_a_key_can_be_left_out(sqlite: Target) -> None:
     assert sqlite.sql("SELECT 1 FROM sqlite_master WHERE name = 'log'") == []
 
 
-def test_tables_of_two_schemas_share_a_target_only_if_that_is_declared(sqlite: Target) -> None:
-    def of_schema(schema: str, key: str = "id") -> SinkRecord:
-        event = change({key: 1, "origin": schema}, topic=f"db.{schema}.t", key=[key])
-        event.value["source"] |= {"name": "db", "schema": schema, "table": "t"}
-        return event
+def of_schema(schema: str, id: int = 1, *, op: str = "r", key: str = "id", origin: str = "") -> SinkRecord:
+    row = {key: id, "origin": origin or schema, "doc": "{}", "day": 20_000}
+    types = TYPES | {"day": Schema("int32", True, "io.debezium.time.Date")}
+    event = change(row, op=op, topic=f"db.{schema}.t", key=[key], types=types)
+    event.value["source"] |= {"name": "db", "schema": schema, "table": "t"}
+    return event
 
-    copy = Copy(sqlite, {"collection.name.format": "${source.table}"})
+
+def test_a_new_source_table_stops_before_it_replaces_the_row_of_another(target: Target) -> None:
+    copy = Copy(target, BY_TABLE)
+    assert "a row of a.t would replace" in copy.stop_message(of_schema("b"), of_schema("a"))
     copy.put(of_schema("a"))
-    assert "a.t and b.t would share the table t" in copy.stop_message(of_schema("b"), skips_bad_records=True)
-    assert copy.rows() == [(1, "a")]
+    for _ in range(2):  # a restart does not clear it
+        message = copy.stop_message(of_schema("b", 2), of_schema("b"), skips_bad_records=True)
+        assert "a row of b.t would replace" in message
+    assert copy.rows("id, origin") == [(1, "a")]
     copy.settings["moldau.shared.tables"] = "true"
     copy.put(of_schema("b"))
     del copy.settings["moldau.shared.tables"]
-    copy.put(of_schema("b"))  # as after an upgrade: both are known writers
-    assert "give each its own target" in copy.stop_message(of_schema("b", "code"))
+    copy.put(of_schema("a"))  # as after an upgrade: both are known writers
+    assert "give each its own target" in copy.stop_message(of_schema("b", op="u", key="code"))
+
+
+def test_source_tables_are_merged_if_no_row_is_lost(target: Target, caplog: pytest.LogCaptureFixture) -> None:
+    copy = Copy(target, BY_TABLE)
+    copy.put(of_schema("a"), of_schema("b", 2), of_schema("b", 2, origin="read again"))
+    copy.put(of_schema("c", 3), of_schema("c", 1, origin="a"))
+    copy.put(of_schema("b", 2, op="d"), of_schema("archive", 2, op="c"))
+    copy.put(of_schema("renamed", 3, op="u"))
+    assert copy.rows("id, origin") == [(1, "a"), (2, "archive"), (3, "renamed")]
+    assert "replace each other if their sources use the same keys" in caplog.text
+
+
+def test_rows_from_before_the_sink_may_be_those_of_the_new_source_table(sqlite: Target) -> None:
+    sqlite.sql("CREATE TABLE t (id integer PRIMARY KEY, origin text)")
+    sqlite.sql("INSERT INTO t VALUES (2, 'dump')")
+    copy = Copy(sqlite, BY_TABLE)
+    copy.put(of_schema("a"))
+    copy.put(of_schema("b", 2))
+    assert copy.rows("id, origin") == [(1, "a"), (2, "b")]
+
+
+def test_keys_that_the_target_merges_are_reported(target: Target, caplog: pytest.LogCaptureFixture) -> None:
+    is_postgresql = "postgresql" in target.url
+    if is_postgresql:
+        target.sql("CREATE COLLATION nocase (provider = icu, locale = 'und-u-ks-level2', deterministic = false)")
+    collation = "nocase" if target.sqlite or is_postgresql else "utf8mb4_general_ci"
+    target.sql(f"CREATE TABLE t (id varchar(9) COLLATE {collation} PRIMARY KEY, n integer)")
+    copy = Copy(target, {"delete.enabled": str(collation != "nocase").lower()})
+    copy.put(change({"id": "a", "n": 1}), change({"id": "a", "n": 2}))
+    assert "both spellings" not in caplog.text
+    copy.put(change({"id": "A", "n": 3}))
+    assert "both spellings" in caplog.text
 
 
 def test_a_backlog_in_which_a_uuid_replaces_the_key_is_copied(postgresql: Target) -> None:

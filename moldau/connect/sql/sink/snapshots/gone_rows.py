@@ -39,13 +39,15 @@ from itertools import groupby
 from operator import attrgetter
 
 import msgspec
+from msgspec import structs
 
 from moldau.connect.origins import Origins
 from moldau.connect.records import SinkRecord, TopicPartition
 from moldau.connect.sql.database import Database, Rows, SqlTable, TableName
-from moldau.connect.sql.sink.envelopes import EventKind, event_kind
+from moldau.connect.sql.sink.envelopes import EventKind, event_kind, row_schema
 from moldau.connect.sql.sink.migrations.primary_keys import Sweep
 from moldau.connect.sql.sink.options import SinkOptions
+from moldau.connect.sql.sink.row_changes import key_of
 from moldau.connect.sql.sink.row_writer import RowWriter
 from moldau.connect.sql.sink.snapshots.appending import appends
 from moldau.connect.sql.sink.snapshots.snapshot_progress import Phase, SnapshotProgress
@@ -138,31 +140,44 @@ class GoneRows:
             except CannotCreate as error:
                 self._obstacle = f"{error}; let its user create tables, restart it, and {_READ_AGAIN}"
                 self._writers = TableWriters(self._db, self._connector)  # to register each copy as not tracked
+        options = self._options
+        may_collide = options.insert_mode == "upsert" and options.pk_mode != "kafka" and not options.shares_tables
+        # A fixed name or a router shows intent. A sink of an earlier release has not registered all its sources.
+        if may_collide and options.is_new and self._tables.by_source and "${source.table}" in options.table_format:
+            for copy in {copy.table: copy for copy in sources if sources[copy] - self._sources[copy]}.values():
+                # The write reports a bad record, or a failure of the database.
+                with suppress(self._db.driver_error, *self._db.data_errors), self._db.transaction():
+                    self._require_own_rows(copy, records)
         for copy, of_copy in sources.items():
-            self._require_own_table(copy, of_copy)
             self._writers.register(copy, of_copy, is_tracked=self._obstacle is None)
         self._copies.update(sources)
-        if self._replaces_rows and not self._options.shares_tables:
+        if may_collide:
             self._warn_of_shared_tables(sources)
 
-    @property
-    def _replaces_rows(self) -> bool:
-        return self._options.insert_mode == "upsert" and self._options.pk_mode != "kafka"
+    def _require_own_rows(self, copy: Copy, records: Sequence[SinkRecord]) -> None:
+        """Stop if a source table that is not yet registered would replace the row of another with other values.
 
-    def _require_own_table(self, copy: Copy, sources: set[tuple[str | None, str | None]]) -> None:
-        """Stop a new source table whose target has its name by accident. A fixed name or a router shows intent."""
-        options = self._options
-        is_checked = self._tables.by_source and self._replaces_rows and options.is_new and not options.shares_tables
-        if not is_checked or "${source.table}" not in options.table_format or self._sources[copy] >= sources:
-            return
+        Rows do not name their source, so only a source's first batch can prove that a row is not its own.
+        """
         known = self._writers.source_tables(copy.table)
-        tables = known | {table for _, table in sources if table}
-        if tables != known and len(set(map(str.casefold, tables))) > 1:
-            raise UnusableTable(
-                f"the source tables {' and '.join(sorted(tables))} would share the table {copy.table}, where rows with "
-                f"equal keys replace each other. Add ${{source.schema}} or ${{source.db}} to "
-                f"{options.names.table_format} and reset the offsets, or set moldau.shared.tables=true"
-            )
+        has_other_rows = bool(known) and not self._writers.older_rows(copy, is_routed=False)
+        written: dict[str, tuple[str, object]] = {}  # the source and the row of each key in this batch
+        for event in records:
+            if event_kind(event) is not EventKind.CHANGE or self._tables.name(event) != copy.table:
+                continue
+            source, row = str(source_of(event)[1]), event.value.get("after")
+            flat = structs.replace(event, value=row or event.value.get("before"), value_schema=row_schema(event))
+            key = repr(key_of(self._options, flat))  # a truncate has none, which ends the check
+            owner, earlier = written.get(key, (None, None))
+            written[key] = source, row
+            if source.casefold() in known or source == owner or event.value["op"] not in ("c", "r"):
+                continue
+            if earlier not in (None, row) or (not owner and has_other_rows and self._rows.differs(copy.table, flat)):
+                raise UnusableTable(
+                    f"a row of {source} would replace another source table's row with the same key in {copy.table}. "
+                    f"Add ${{source.schema}} or ${{source.db}} to {self._options.names.table_format} and reset the "
+                    "offsets, or allow it with moldau.shared.tables=true"
+                )
 
     def _warn_of_shared_tables(self, sources: Mapping[Copy, Iterable[tuple[str | None, str | None]]]) -> None:
         for copy, of_copy in sources.items():

@@ -124,11 +124,10 @@ class TableWriters:
             self._registered.add((number, text))
 
     def source_tables(self, table: TableName) -> set[str]:
-        """Return the source tables that are registered for a table. Call it outside of a transaction."""
+        """Return the source tables that are registered for a table, in lower case."""
         is_source = sa.and_(OFFSETS.c.partition == self._number(table), OFFSETS.c.topic.startswith(WRITERS[2]))
-        with self._db.transaction():
-            texts = self._db.connection.scalars(sa.select(OFFSETS.c.topic).where(is_source))
-            return {text.removeprefix(WRITERS[2]) for text in texts}
+        texts = self._db.connection.scalars(sa.select(OFFSETS.c.topic).where(is_source))
+        return {text.removeprefix(WRITERS[2]).casefold() for text in texts}
 
     def _older_rows(self, copy: Copy) -> str | None:
         """What is known of the rows that a table has before its first writer is registered."""
