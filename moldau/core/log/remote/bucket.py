@@ -87,7 +87,7 @@ def may_delete(claim: Claim, writer: Writer) -> bool:
 class Bucket:
     """Methods raise RemoteError. `transferred` is called with the size of each object, and may sleep.
 
-    `check_store` is called before this cluster writes, and raises if the store is unsuitable.
+    `check_store` is called before this cluster writes, with whether the prefix is in use. It may reject the store.
     """
 
     def __init__(
@@ -96,7 +96,7 @@ class Bucket:
         keys: KeyRing | None,
         clock: Clock,
         transferred: Callable[[int], None],
-        check_store: Callable[[], None] = do_nothing,
+        check_store: Callable[[bool], None] = do_nothing,
     ) -> None:
         self.store = store
         self.clock = clock
@@ -144,7 +144,7 @@ class Bucket:
         if not uploads:
             require_known_stamp(claim, writer)
             claim = replace(claim, confirmed=True, stamp=writer.stamps[1])
-        self._check_store()
+        self._check_store(known is not None)
         if claim != known:
             self.store.replace(CLAIM, encode(claim), version)
         return claim

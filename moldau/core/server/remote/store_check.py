@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import threading
 from contextlib import suppress
 
 from moldau.core.log.remote.config import ETAG_QUOTES
 from moldau.core.log.remote.object_store import Conflict, ObjectStore, RemoteError
+
+log = logging.getLogger("moldau.server")
 
 
 class StoreCheck:
@@ -17,34 +20,44 @@ class StoreCheck:
         self._lock = threading.Lock()
         self._has_passed = False
 
-    def run(self) -> None:
-        """Test the store, unless it has passed before. Raise RemoteError with the first fault."""
+    def run(self, is_in_use: bool = False) -> None:
+        """Test the store, unless it has passed before. Raise RemoteError with the first fault.
+
+        Moldau 0.4 required only If-None-Match. So for a prefix that `is_in_use`, other faults are only logged.
+        """
         with self._lock:
             if self._has_passed:
                 return
+            key, version = f"{self._folder}/versions.json", None
             try:
-                self._test_conditional_writes(f"{self._folder}/versions.json")
+                version = self._test_creation(key)
+                self._test_replacement(key, version)
                 self._test_objects(f"{self._folder}/segment/chunk")
-            except RemoteError:
+            except RemoteError as error:
                 with suppress(RemoteError):
                     self._store.delete_folder(self._folder)
-                raise
+                if version is None or not is_in_use:
+                    raise
+                log.warning("tiered storage goes on with its store, which fails a test: %s", error)
             self._has_passed = True
 
-    def _test_conditional_writes(self, key: str) -> None:
+    def _test_creation(self, key: str) -> str:
         self._replace(key, None)  # a failed attempt may have left the object
         if (first := self._store.get(key)) is None:
             raise _unsuitable("does not create an object by a conditional write (If-None-Match)")
         if self._replace(key, None):
             raise _unsuitable("ignores conditional writes (If-None-Match)")
-        if not (second := self._replace(key, first.version)):
+        return first.version
+
+    def _test_replacement(self, key: str, version: str) -> None:
+        if not (second := self._replace(key, version)):
             raise RemoteError(
                 "the store rejects a conditional write (If-Match) with the object's current ETag. If it expects ETags "
                 f"without quotes, set {ETAG_QUOTES}=false; otherwise check any proxy"
             )
         if self._store.get(key) != second:
             raise _unsuitable("does not return the content and ETag that were written last")
-        if self._replace(key, first.version):
+        if self._replace(key, version):
             raise _unsuitable("ignores conditional writes (If-Match)")
 
     def _replace(self, key: str, version: str | None) -> tuple[bytes, str] | None:
@@ -64,4 +77,4 @@ class StoreCheck:
 
 
 def _unsuitable(fault: str) -> RemoteError:
-    return RemoteError(f"the store {fault}, so tiered storage cannot use it: upgrade it, and check any proxy or cache")
+    return RemoteError(f"the store {fault}, which is unsafe: upgrade it, and check any proxy or cache")

@@ -6,6 +6,9 @@ import pytest
 
 from moldau.client.config import Connection
 from moldau.client.diagnostics.remote_health import remote_problems
+from moldau.core.base.clock import SystemClock
+from moldau.core.base.executors import do_nothing
+from moldau.core.log.remote.bucket import Bucket, Writer
 from moldau.core.log.remote.object_store import RemoteError
 from moldau.core.server.remote.store_check import StoreCheck
 from tests.support.apps.fake_s3 import FakeS3
@@ -66,3 +69,20 @@ def test_a_fault_is_reported_before_any_topic_is_tiered(tmp_path, caplog):
             connection = Connection.build(f"127.0.0.1:{broker.port}", "")
             wait_until(lambda: "If-Match" in str(remote_problems(connection)))
     assert "cannot use its store: the store rejects a conditional write" in caplog.text
+
+
+@pytest.mark.parametrize("method", ["replace", "delete_folder"])
+def test_a_prefix_that_is_in_use_gets_a_warning_for_what_earlier_releases_accepted(method, caplog):
+    def claim(*check):
+        Bucket(store, None, SystemClock(), do_nothing, *check).claim(Writer("cluster", "", False), uploads=True)
+
+    store = MemoryStore()
+    setattr(store, method, ignoring_conditions(store, of_creation=False) if method == "replace" else do_nothing)
+    with pytest.raises(RemoteError):
+        claim(StoreCheck(store).run)
+    claim()
+    claim(StoreCheck(store).run)
+    assert "fails a test" in caplog.text
+    store.replace = ignoring_conditions(store, of_creation=True)
+    with pytest.raises(RemoteError, match="If-None-Match"):
+        claim(StoreCheck(store).run)
