@@ -5,5 +5,6 @@ replaces a null by the schema's default.
 
 In a log record, the name of an object stands for its flattened fields, unless a field has that very name.
 `ExtractField`, `ValueToKey` and `HeaderFrom` read `user` as a struct of `user.id` and `user.mail`. `Cast`,
-`TimestampConverter` and `ReplaceField` apply to each of these fields.
+`TimestampConverter` and `ReplaceField` apply to each of these fields. Without a schema, one that cannot be converted
+stays as it is. An object is not renamed if a later step uses its old name.
 """

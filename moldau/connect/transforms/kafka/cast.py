@@ -98,6 +98,8 @@ class Cast(ReadsStructs, DataTransform):
         try:
             return self._cast(fields.get(name), None, target, name)
         except TransformFailed:
+            if name not in self._casts:  # a part of an object, in a log whose other lines have a plain value there
+                return fields[name]
             if name not in REPEATED_FIELDS or not may_hold_line(fields):
                 raise
         self.counts["omitted_log_fields"] += 1

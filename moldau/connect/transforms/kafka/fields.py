@@ -24,7 +24,7 @@ from moldau.connect.transforms.data import DataTransform, ReadsStructs, fields_o
 from moldau.connect.transforms.java.values import DECIMAL, EPOCH, datetime_of, float32, wrapped
 from moldau.connect.transforms.json_columns import Column
 from moldau.connect.transforms.kafka.log_objects import fields_named
-from moldau.connect.transforms.logs.paths import part_names
+from moldau.connect.transforms.logs.paths import moves_object, part_names
 from moldau.connect.transforms.removal.copies import MASK
 from moldau.connect.transforms.removal.fields import FieldRemoval, MasksCopies
 from moldau.connect.transforms.removal.names import NamedValues, owners
@@ -341,7 +341,7 @@ class ReplaceField(_RemovesFields):
         renames = {
             part: new + part[len(old) :]
             for old, new in sorted(self._renames.items())  # so `user.id` takes precedence over `user`
-            for part in ([old] if new.startswith(f"{old}.") else fields_named(self, fields, old))
+            for part in (fields_named(self, fields, old) if moves_object(old, new, self.later_fields) else [old])
         }
         return frozenset(part for name in self._included for part in fields_named(self, fields, name)), renames
 

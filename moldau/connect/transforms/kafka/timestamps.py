@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext, suppress
 from datetime import date, time
 from typing import Any
 
@@ -54,8 +55,11 @@ class TimestampConverter(ReadsStructs, DataTransform):
     def without_schema(self, data: Any) -> Any:
         if data is None or not self._name:
             return self._converted(parsed(data))
-        fields = fields_of(data)
-        return fields | {name: self._converted(fields.get(name)) for name in fields_named(self, fields, self._name)}
+        fields = fields_of(data).copy()
+        for name in fields_named(self, fields, self._name):
+            with nullcontext() if name == self._name else suppress(TransformFailed):  # not each part is a time
+                fields[name] = self._converted(fields.get(name))
+        return fields
 
     def with_schema(self, data: Any, schema: Schema) -> tuple[Any, Schema]:
         names = [name for name in fields_named(self, schema.fields, self._name) if name in schema.fields]

@@ -21,6 +21,7 @@ from moldau.connect.transforms.logs.paths import (
     Path,
     field_or_parts,
     glob_matcher,
+    moves_object,
     parts_of,
     path_of,
     place_for,
@@ -220,7 +221,7 @@ class RenameFields(Transform):
         "renames",
         list[str],
         doc="OLD:NEW pairs of dotted names, applied in order. A missing field is skipped. `user:actor` also turns "
-        "`user.mail` into `actor.mail`. An object is not moved into itself, as by `error:error.message`.",
+        "`user.mail` into `actor.mail`, unless the new name is inside `user`, or a later step still names `user`.",
     )
     overwrite = Setting(
         "overwrite",
@@ -258,7 +259,7 @@ class RenameFields(Transform):
         while pending:
             old, new = pending.pop()
             if (source := path_of(fields, old)) is None:
-                if not new.startswith(f"{old}."):
+                if moves_object(old, new, self.later_fields):
                     pending += [(f"{old}.{part}", f"{new}.{part}") for part in reversed(parts_of(fields, old))]
                 continue
             fields, value = taken(fields, source)

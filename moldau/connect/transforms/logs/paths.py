@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import fnmatch
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from decimal import Decimal
 from functools import lru_cache
 from typing import Any
@@ -77,6 +77,11 @@ def part_names(fields: Iterable[Any], name: str) -> list[str]:
     """Return the names of the fields that an object was flattened to."""
     prefix = f"{name}."
     return [part for part in fields if type(part) is str and part.startswith(prefix)]
+
+
+def moves_object(old: str, new: str, later_fields: Collection[str]) -> bool:
+    """Return whether a rename applies to a flattened object. A later step, such as a mask, must still find it."""
+    return old not in later_fields and not part_names([new, *later_fields], old)
 
 
 def parts_of(fields: dict[str, Any], name: str) -> dict[str, Any]:

@@ -85,3 +85,20 @@ def test_a_batch_may_have_one_name_for_a_field_and_for_an_object() -> None:
 def test_a_dropped_part_of_a_renamed_object_leaves_no_copy(rename: str, line: str) -> None:
     steps = ("Parse", {"parser": "auto"}), (rename, {"renames": "user:actor"}), ("DropFields", {"fields": "actor.mail"})
     assert "secret" not in str(one_by_one(chain_of_steps(*steps), [line]))
+
+
+@pytest.mark.parametrize("rename", ["RenameFields", "ReplaceField$Value"])
+@pytest.mark.parametrize("dropped", ["user", "user.mail", "user.*"])
+def test_a_rename_does_not_hide_an_object_from_a_later_step(rename: str, dropped: str) -> None:
+    chain = chain_of_steps((rename, {"renames": "user:name"}), ("DropFields", {"fields": dropped}))
+    values = [OTHERS | {"user": "ann"}, OTHERS | {"user.mail": "secret"}]
+    assert one_by_one(chain, values) == as_batch(chain, values) == [OTHERS | {"name": "ann"}, OTHERS]
+
+
+@pytest.mark.parametrize(
+    ("kind", "settings"),
+    [("Cast$Value", {"spec": "user:int64"}), ("TimestampConverter$Value", {"field": "user", "target.type": "unix"})],
+)
+def test_a_part_that_cannot_be_converted_stays(kind: str, settings: dict[str, str]) -> None:
+    values = [LOG | {"user.name": "ann"}]
+    assert one_by_one(chain_of(kind, settings), values) == values
