@@ -29,6 +29,9 @@ from moldau.streams.dsl.values.value_classes import is_model
 
 logger = logging.getLogger("moldau.streams")
 
+_FRACTION_SAMPLES, _SAMPLE_BYTES = 100, 4096  # of the first batches; a search of all input would slow decoding
+# More than 17 significant digits, which is the most that a program writes for a float.
+_LONG_FRACTION = re.compile(rb"[:,\[] ?-?(?=\d+\.)[0.]*+(?:\d\.?){17}[0.]*+[1-9]")
 _POST_INIT_SAMPLES = 64
 _PLAIN: dict[Any, Callable[[bytes], Any]] = {str: lambda data: data.decode(), bytes: bytes}
 _CANONICAL = frozenset({int, str, bytes, float, bool, type(None)})
@@ -69,6 +72,7 @@ class ValueSerde:
         self._is_raw = value.type in _PLAIN
         self._is_text = value.type is str
         self._samples_left = _POST_INIT_SAMPLES if not is_external and hasattr(value.type, "__post_init__") else 0
+        self._searches_left = _FRACTION_SAMPLES if is_external and value.type is dict else 0
 
     def decode_batch(self, records: RecordColumns) -> list[Any] | None:
         lines = records.lines if self._plain is None and len(records) else None
@@ -79,6 +83,7 @@ class ValueSerde:
         # msgspec takes any whitespace as a separator. The count proves one value per line only if no line is blank and
         # no value continues on the next line.
         data = np.frombuffer(lines, np.uint8)
+        self._check_fractions(data)
         if _NO_START[data[0]] or _NO_START.take(data[feeds[:-1] + 1]).any() or _NO_END.take(data[feeds - 1]).any():
             return None
         try:
@@ -118,6 +123,13 @@ class ValueSerde:
                     type(once).__name__,
                 )
 
+    def _check_fractions(self, content: Any) -> None:
+        """Warn once if the first input for a dict has a number that is too long for a float."""
+        self._searches_left -= 1
+        if self._searches_left >= 0 and content is not None and _LONG_FRACTION.search(content, 0, _SAMPLE_BYTES):
+            self._searches_left = 0
+            logger.warning("a long fraction loses digits with value=dict. To keep them, declare a class with a Decimal")
+
     def decode_valid(self, values: Sequence[bytes]) -> tuple[list[Any], list[Broken]]:
         """The values that can be decoded, and those that cannot."""
         rows, broken = [], []
@@ -130,6 +142,7 @@ class ValueSerde:
 
     def _each(self, values: Sequence[bytes]) -> Iterator[Any]:
         decode = self._plain or self._decode
+        self._check_fractions(values[0] if len(values) else b"")
         for index, value in enumerate(values):
             try:
                 found = decode(value)

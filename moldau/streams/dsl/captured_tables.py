@@ -10,7 +10,7 @@
 
 JSON may have schemas or not. Only the declared columns are converted and stored. `value=dict` gets all columns, and so
 does a pydantic model with `extra="allow"` or with a validator of its whole input. Stored rows keep the last values of a
-dropped column.
+dropped column, with a warning, until capture reads the table again.
 
 If a rejected event is skipped, the table keeps the earlier row. Results do not inherit the headers that start with
 `moldau.` or `__debezium.`. Without `changes=`, keys stay as they are, and a table only warns about a truncate.

@@ -105,6 +105,7 @@ class _EventDecoder:
         fields, has_all = accepted_names(row.type), accepts_any_name(row.type)
         self._unreported = defaulted_names(row.type)
         self._rows = None
+        self._is_table, self._seen, self._dropped = is_table, set[str](), set[str]()
         if (form := row_format(row.type)) is not None:
             fields, self._rows = dict(form.captured_types()), RowsWithKeys(source, row, form, formats)
             self._unreported = set(fields).difference(form.key_columns)
@@ -117,12 +118,20 @@ class _EventDecoder:
             is_table=is_table,
             ignores_case=form is not None,
             zero_date_is_null=form is not None,
-            on_layout=self._warn_of_defaults,
+            on_layout=self._warn_of_missing,
         )
 
-    def _warn_of_defaults(self, found: Collection[str], columns: Sequence[str]) -> None:
-        """Warn once for each field, because its default would hide a wrong name."""
-        for field in sorted(self._unreported.difference(found)):
+    def _warn_of_missing(self, fields: Collection[str], columns: Sequence[str]) -> None:
+        """Warn once of each field that has lost its column, or whose default would hide a wrong name."""
+        self._seen.update(fields if self._is_table else ())
+        for field in sorted(self._seen.difference(fields, self._dropped)):
+            self._dropped.add(field)
+            logger.warning(
+                "%s no longer has the column %s, but stored rows keep their values. If it was dropped, send the source "
+                "a snapshot signal for the table",
+                *(self._source.topic, field),
+            )
+        for field in sorted(self._unreported.difference(fields, self._dropped)):
             self._unreported.remove(field)
             logger.warning(
                 "%s has rows without the column %s, so that field gets its default. This is expected if the column "

@@ -389,3 +389,12 @@ def test_captured_avro_that_is_read_as_plain_rows_names_the_option() -> None:
     event = msgspec.defstruct("Envelope", [("op", str)])("c")
     with pytest.raises(TaskFailed, match='changes="debezium"'):
         TestDriver(app).send("in", event, key="1", headers={WRITER_HEADER: "shop"})
+
+
+def test_a_table_warns_once_that_its_rows_keep_a_dropped_column(caplog: pytest.LogCaptureFixture) -> None:
+    harbour = Harbour("output")
+    harbour.send(1, "r", 0, town="a", notes="!")
+    assert "keep their values" not in caplog.text
+    harbour.send(1, "u", 0, town="a")
+    harbour.send(1, "u", 0, town="a", length=7)
+    assert caplog.text.count("no longer has the column notes") == 1
