@@ -9,6 +9,7 @@ from moldau.core.log.partition_log import PartitionLog
 
 if TYPE_CHECKING:
     from moldau.core.log.remote.chunk_cache import ChunkCache
+    from moldau.core.server.remote.ownership import Ownership
     from moldau.core.server.remote.partition_task import PartitionTask
     from moldau.core.server.remote.task_context import TaskContext
     from moldau.core.server.remote.topic_purge import TopicPurge
@@ -21,6 +22,7 @@ class RemoteStatus(Protocol):
     context: TaskContext
     cache: ChunkCache
     purge: TopicPurge
+    ownership: Ownership
 
 
 def waiting_for_upload(log: PartitionLog) -> list[int]:
