@@ -48,7 +48,7 @@ class HealthExporter:
             if health.is_problem and before.get(node.id) is not health.state:
                 self._note(printable(f"warning: {node.kind} {node.name} is {health}{_last_error(node)}"))
             elif not health.is_problem and node.id in before:
-                self._note(printable(f"{node.kind} {node.name} is no longer {before[node.id]}, but {health}"))
+                self._note(printable(f"{node.kind} {node.name} was {before[node.id]}, and is now {health.state}"))
 
     @contextmanager
     def serving(self, listener: str, option: str) -> Iterator[None]:

@@ -19,6 +19,11 @@ from moldau.cli.common.platform_socket import STATUS, RunningPlatform, ask, find
 _COLUMNS = ("part", "state", "address", "records", "lag", "errors", "restarts")
 _PROBLEMS = ("blocked", "degraded")
 _QUIET_GROUPS_SHOWN = 10
+_REPLACED_STATES = {  # in the table, by the health that is shown instead
+    "blocked": ("running", "empty", "starting", "rebalancing"),
+    "degraded": ("running",),
+    "idle": ("running", "empty"),
+}
 
 
 @click.command()
@@ -81,7 +86,7 @@ def _lines(report: Mapping[str, Any]) -> Iterator[str]:
         lines += ["", *table(("part", "address"), [row for row in rows if row["address"]])]
     yield from lines
     if len(quiet) > _QUIET_GROUPS_SHOWN:
-        yield f"and {len(quiet) - _QUIET_GROUPS_SHOWN} more groups, which --output json lists"
+        yield f"--output json lists all {len(groups)} groups"
     if explained := [row for row in rows if row.get("health_reason")]:
         yield from ("", "Health:")
         yield from (
@@ -93,6 +98,6 @@ def _lines(report: Mapping[str, Any]) -> Iterator[str]:
 
 def _shown(row: Mapping[str, Any]) -> dict[str, Any]:
     """Return a row for the table, in which `running` means that no problem was measured."""
-    shows_health = row["state"] in ("running", "empty") and row.get("health") in (*_PROBLEMS, "idle")
+    shows_health = row["state"] in _REPLACED_STATES.get(row.get("health") or "", ())
     lag = row["lag"] if row["lag_is_exact"] else f"≤{row['lag']}"
     return {**row, "state": row["health"] if shows_health else row["state"], "lag": lag}

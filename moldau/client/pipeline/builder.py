@@ -41,6 +41,7 @@ from moldau.client.pipeline.progress import (
     connector_progress,
     parked_events,
     share_rejections,
+    uncommitted_partitions,
     waiting_partitions,
 )
 from moldau.client.pipeline.read_lag import LogExtents
@@ -114,6 +115,7 @@ class _GraphBuilder:
         self._edges: list[PipelineEdge] = []
         self._linked: set[str] = set()  # topics with an edge
         self._written: dict[str, list[float | None]] = {}  # the rates that a topic's writers report
+        self._dead_letter_counts = Counter[str]()  # by node id
         self.offsets: set[ReadOffset] = set()
         self.metered: dict[MeterKey, int] = {}
 
@@ -138,7 +140,8 @@ class _GraphBuilder:
         self._other_groups(discovered)
         self._topic_nodes()
         order = {kind: index for index, kind in enumerate(NodeKind)}
-        nodes = sorted(self._nodes, key=lambda node: (order[node.kind], node.name))
+        counted = (replace(node, dead_letters=self._dead_letter_counts[node.id]) for node in self._nodes)
+        nodes = sorted(counted, key=lambda node: (order[node.kind], node.name))
         return PipelineGraph(tuple(nodes), tuple(self._edges), tuple(problems))
 
     # Parts that report about themselves.
@@ -259,7 +262,7 @@ class _GraphBuilder:
     def _service(self, node: PipelineNode) -> None:
         if group := self._sample.groups.get(node.group or ""):
             node = self._group_reads(node, group)
-        if node.group and not (group and group.members):  # a consumer that hangs is removed from its group
+        if node.group and not (group and (group.members or group.committed)):
             absent = WaitingInput("group", f"its group {node.group} has no members", reader="group")
             node = replace(node, progress=replace(node.progress, inputs=(*node.progress.inputs, absent)))
         self._nodes.append(node)
@@ -303,8 +306,9 @@ class _GraphBuilder:
             progress = replace(node.progress, rejections={**node.progress.rejections, **share_rejections(group)})
             rejected = sum(counts.rejected for counts in group.share_counts.values())
             node = replace(node, error_count=rejected, progress=progress)
-        # A consumer without an offset may start at the end. But a service that never commits is taken to be stuck.
-        from_start = not group.committed if node.kind is NodeKind.SERVICE else node.kind is not NodeKind.GROUP
+        if not (from_start := node.kind in (NodeKind.PROGRAM, NodeKind.SINK)):
+            uncommitted = tuple(uncommitted_partitions(group, self._sample.extents.ends))
+            node = replace(node, progress=replace(node.progress, inputs=uncommitted))
         return self._reads(node, topics_of(group), group.committed, {}, from_start=from_start)
 
     def _topic_nodes(self) -> None:
@@ -384,7 +388,7 @@ class _GraphBuilder:
         if topics and all(map(self._is_missing, topics)):
             return replace(node.progress, missing_topics=tuple(topics))
         if not unread or (node.group and group is None and not self._sample.shows_missing):
-            return replace(node.progress, unmeasured="no committed offset of it is known")
+            return replace(node.progress, unmeasured="it has not committed an offset")
         # A group keeps the offsets of topics that it no longer reads.
         if assigned := group and {topic for topic, _ in group.owners_of(unread)}:
             unread = {key: count for key, count in unread.items() if key[0] in assigned}
@@ -392,7 +396,7 @@ class _GraphBuilder:
         if in_flight and any((delayed := in_flight.delayed).values()):
             progress = replace(progress, set_aside="some of its records wait for a retry")
             unread = {key: count for key, count in unread.items() if not count or count.records > delayed.get(key, 0)}
-        waiting = waiting_partitions(unread, offsets, self._sample.extents.ends, group, work)
+        waiting = waiting_partitions(unread, offsets, self._sample.extents, group, work)
         return replace(progress, inputs=(*progress.inputs, *waiting))
 
     def _is_missing(self, topic: str) -> bool:
@@ -429,6 +433,11 @@ class _GraphBuilder:
         if self._link(topic):
             self._written.setdefault(topic, []).append(rate)
             self._edges.append(PipelineEdge(node.id, node_id(NodeKind.TOPIC, topic), rate, dead_letter=dead_letter))
+        for key in self._topics[topic].keys if dead_letter and topic in self._topics else ():
+            # Any group that reads them takes care of them, such as that of `moldau group retry`.
+            offset = max((group.committed.get(key, 0) for group in self._sample.groups.values()), default=0)
+            self.offsets.add((key, offset))
+            self._dead_letter_counts[node.id] += (self._sample.extents.unread(key, offset) or RecordCount(0)).records
 
     def _link(self, topic: str) -> bool:
         is_shown = topic in self._topics or self._sample.shows_missing

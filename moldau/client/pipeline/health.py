@@ -9,7 +9,9 @@ from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from moldau.client.pipeline.model import (
+    DOWN_STATES,
     HEALTH_TIMEOUT_MS,
+    NO_OFFSET,
     Health,
     NodeKind,
     NodeState,
@@ -20,7 +22,6 @@ from moldau.client.pipeline.model import (
 )
 
 _IDLE_STATES = {NodeState.EMPTY: "has no members", NodeState.PAUSED: "is paused", NodeState.STOPPED: "is stopped"}
-_DOWN_STATES = (NodeState.FAILED, NodeState.UNREACHABLE)
 
 
 class _Wait(NamedTuple):
@@ -89,6 +90,8 @@ class HealthTracker:
                 elif now_ms - wait.goal_ms >= self._timeout_ms / 2:
                     busy_readers.add(waiting.reader)
                 wait = wait._replace(since_ms=now_ms)
+            elif waiting.offset == NO_OFFSET and waiting.end <= wait.goal:
+                wait = wait._replace(since_ms=now_ms)
             waits[waiting.name] = wait._replace(waiting=waiting)
         # A consumer works off a backlog one partition after the other. Its other partitions only wait for their turn.
         return {
@@ -98,20 +101,21 @@ class HealthTracker:
 
     def _judge(self, node: PipelineNode, history: _History, now_ms: int) -> PartHealth:
         progress = node.progress
-        if node.state in _IDLE_STATES:
-            backlog = f", with a lag of {node.lag}" if node.lag else ""
-            return PartHealth(Health.IDLE, now_ms, f"it {_IDLE_STATES[node.state]}{backlog}")
-        limit_ms = self._timeout_ms + (0 if node.is_waiting or node.state in _DOWN_STATES else progress.hold_ms)
+        limit_ms = self._timeout_ms + (0 if node.is_waiting or node.state in DOWN_STATES else progress.hold_ms)
         if overdue := [wait for wait in history.waits.values() if now_ms - wait.since_ms >= limit_ms]:
             oldest = min(overdue, key=lambda wait: wait.since_ms)
             return PartHealth(Health.BLOCKED, oldest.since_ms, oldest.waiting.description)
+        if node.state in _IDLE_STATES:
+            backlog = f", with a lag of {node.lag}" if node.lag else ""
+            return PartHealth(Health.IDLE, now_ms, f"it {_IDLE_STATES[node.state]}{backlog}")
         if reason := self._degradation(node, history, now_ms):
             return PartHealth(Health.DEGRADED, now_ms, reason)
         if progress.missing_topics:
             return PartHealth(Health.IDLE, now_ms, f"its topic {progress.missing_topics[0]} does not exist")
         if node.state in (NodeState.STARTING, NodeState.UNREACHABLE):
             return PartHealth(Health.UNKNOWN, now_ms, f"it is {node.state}")
-        return PartHealth(Health.UNKNOWN if progress.unmeasured else Health.OK, now_ms, progress.unmeasured)
+        remark = f"unread dead letters: {node.dead_letters}" if node.dead_letters else ""
+        return PartHealth(Health.UNKNOWN if progress.unmeasured else Health.OK, now_ms, progress.unmeasured or remark)
 
     def _degradation(self, node: PipelineNode, history: _History, now_ms: int) -> str:
         """Return why the part is degraded, or an empty string."""
@@ -129,10 +133,11 @@ class HealthTracker:
 
 def _waiting_inputs(node: PipelineNode) -> list[WaitingInput]:
     """Return the inputs that have to move. A part that cannot tell whether input waits counts as having some."""
-    if node.state in _IDLE_STATES:
+    # A program or a sink that hangs is removed from its group, so having no members does not excuse it.
+    if node.state in _IDLE_STATES and (node.state is not NodeState.EMPTY or node.kind is NodeKind.GROUP):
         return []
     inputs = list(node.progress.inputs)
-    if node.state in _DOWN_STATES or (node.state is NodeState.STARTING and node.lag is None):
-        reason = "it does not respond" if node.state is NodeState.UNREACHABLE else "it does not run"
+    if node.state in DOWN_STATES or (node.state is NodeState.STARTING and node.lag is None):
+        reason = "it does not respond" if node.state is NodeState.UNREACHABLE else "it is not running"
         inputs.append(WaitingInput("process", reason, reader="process"))
     return inputs

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 CLUSTER_UNREADABLE = "the cluster cannot be read"  # starts one of a graph's problems
 SHARE_GROUP = "share group"  # starts the detail of such a group's node
+NO_OFFSET = -1
 HEALTH_TIMEOUT_MS = 120_000  # twice the commit interval of Kafka Connect, the longest of the common consumers
 
 
@@ -35,6 +36,9 @@ class NodeState(StrEnum):
     FAILED = "failed"  # also a topic with a partition that has no leader
     UNREACHABLE = "unreachable"  # its configured URL does not respond
     MISSING = "missing"  # a topic that a part names and that does not exist yet
+
+
+DOWN_STATES = (NodeState.FAILED, NodeState.UNREACHABLE)
 
 
 class Health(StrEnum):
@@ -69,6 +73,7 @@ class WaitingInput(NamedTuple):
     """Input that waits for a part, such as a partition with lag. `description` is shown if it waits too long.
 
     A change of `offset` is progress, and so is a change of the counter `work`. Inputs with one `reader` share its time.
+    A consumer with `NO_OFFSET` may have started at the end, so only records that arrive later wait for it.
     """
 
     name: str
@@ -150,14 +155,16 @@ class PipelineNode:
     """Otherwise ``lag`` is an upper bound: some of its offsets may be markers, aborted or compacted."""
     is_waiting: bool = False
     """A connector runs, but its target or its schema registry is unavailable."""
+    dead_letters: int = field(default=0, compare=False)
+    """The records in its dead letter topics that no group has read."""
     progress: PartProgress = field(default=PartProgress(), compare=False)
     health: PartHealth | None = field(default=None, compare=False)
     """None for a topic."""
 
     @property
     def shown_state(self) -> str:
-        """Its state, unless that is `running` while it is blocked or degraded."""
-        return self.problem.state if self.problem and self.state is NodeState.RUNNING else self.state
+        """Its health if that is a problem, unless it has failed; otherwise its state."""
+        return self.problem.state if self.problem and self.state not in DOWN_STATES else self.state
 
     @property
     def problem(self) -> PartHealth | None:

@@ -7,7 +7,8 @@ from collections.abc import Iterator, Mapping
 from moldau.client.consumer.record_counts import RecordCount
 from moldau.client.groups.group_admin import SHARE
 from moldau.client.model import GroupDescription, PartitionKey
-from moldau.client.pipeline.model import PartProgress, WaitingInput
+from moldau.client.pipeline.model import NO_OFFSET, PartProgress, WaitingInput
+from moldau.client.pipeline.read_lag import LogExtents
 from moldau.client.pipeline.reports import ConnectorActivity
 
 REJECTS = "it rejects records"
@@ -16,7 +17,7 @@ REJECTS = "it rejects records"
 def waiting_partitions(
     unread: Mapping[PartitionKey, RecordCount | None],
     offsets: Mapping[PartitionKey, int],
-    ends: Mapping[PartitionKey, int],
+    extents: LogExtents,
     group: GroupDescription | None,
     work: int,
 ) -> Iterator[WaitingInput]:
@@ -29,10 +30,22 @@ def waiting_partitions(
             continue
         name, offset = f"{key[0]}-{key[1]}", offsets.get(key, 0)
         description = f"{name} is unavailable" if count is None else f"it does not get past offset {offset} of {name}"
+        scan = extents.scan(key, offset)
+        if count is not None and not scan.records and scan.stable is not None and scan.stable <= scan.reached:
+            description += ", where a transaction is open; see `moldau txn list`"
         # One slow record holds back a share group's start offset, while its members finish the others.
         finished = share_counts[key].accepted + share_counts[key].rejected if key in share_counts else 0
         reader = owners[key].id if key in owners else ""
-        yield WaitingInput(name, description, offset, ends.get(key, 0), work + finished, reader)
+        yield WaitingInput(name, description, offset, extents.ends.get(key, 0), work + finished, reader)
+
+
+def uncommitted_partitions(group: GroupDescription, ends: Mapping[PartitionKey, int]) -> Iterator[WaitingInput]:
+    """Yield the assigned partitions that have no offset yet. Kafka's console consumer is known to commit none."""
+    for key, owner in group.owners.items():
+        if key in ends and key not in group.committed and not group.name.startswith("console-consumer-"):
+            name = f"{key[0]}-{key[1]}"
+            description = f"it commits no offset for the new records of {name}"
+            yield WaitingInput(name, description, NO_OFFSET, ends[key], reader=owner.id)
 
 
 def share_rejections(group: GroupDescription) -> dict[tuple[str, str], int]:

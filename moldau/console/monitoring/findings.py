@@ -225,14 +225,17 @@ def dead_letter_findings(share_groups: Mapping[str, InFlight]) -> Iterator[Healt
 
 
 def health_findings(nodes: Iterable[PipelineNode]) -> Iterator[HealthFinding]:
-    """Report the parts that are blocked or degraded, and those that have rejected records before."""
+    """Report the parts that are blocked or degraded, and those with dead letters or earlier errors."""
     for node in nodes:
         title, page = f"{node.kind.capitalize()} {node.name}", (("map",), {"focus": node.id})
         step = f"Last error: {node.errors[0].message}" if node.errors else "See its page, and the log of its process."
         if node.problem:
             severity = Severity.PROBLEM if node.problem.state is Health.BLOCKED else Severity.WARNING
             yield HealthFinding(severity, f"{title} is {node.problem}", step, *page)
-        elif node.error_count:
+        if node.dead_letters:
+            text = f"{title} has {_count(range(node.dead_letters), 'dead letter')}"
+            yield HealthFinding(Severity.WARNING, text, "Retry them, or read them with a consumer group.", *page)
+        elif node.error_count and not node.problem:
             text = f"{title} has had {_count(range(node.error_count), 'error')}, but none recently"
             yield HealthFinding(Severity.NOTE, text, step, *page)
 

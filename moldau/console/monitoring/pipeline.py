@@ -61,7 +61,7 @@ class _LoginPipeline:
         options = site.options_of(login)
         self._login = login
         self._masking = options.masking
-        self._is_in_platform = login.tenant == options.own_tenant
+        self._is_in_platform = login.tenant == options.own_tenant and len(site.targets) == 1
         self._sampler = PipelineSampler(
             login.connection.settings,
             options.connect,

@@ -24,6 +24,7 @@ from functools import cached_property
 from typing import NamedTuple
 
 from moldau.client.pipeline.model import (
+    DOWN_STATES,
     SHARE_GROUP,
     Health,
     NodeKind,
@@ -40,7 +41,6 @@ from moldau.eventstore.subscriptions.parking import group_id
 Url = Callable[..., str]
 
 ANIMATED_MAX = 40  # wires; animating more of them would keep a browser busy
-DOWN = frozenset({NodeState.FAILED, NodeState.UNREACHABLE})
 
 
 @dataclass(frozen=True)
@@ -81,9 +81,10 @@ class NodeCard:
     @property
     def tone(self) -> str:
         """The colour: bad or warn for a problem, idle, or good."""
-        if self.node.state in DOWN or self.is_blocked:
+        if self.node.state in DOWN_STATES or self.is_blocked:
             return "bad"
-        if self.node.problem or self.node.error_count or self.node.is_waiting or self.lagging or self.parked:
+        node = self.node
+        if node.problem or node.error_count or node.dead_letters or node.is_waiting or self.lagging or self.parked:
             return "warn"
         is_measured = self.node.health is None or self.node.health.state is Health.OK
         return "good" if self.node.state is NodeState.RUNNING and is_measured else "idle"
@@ -92,16 +93,18 @@ class NodeCard:
     def status(self) -> str:
         """The most important thing to know about it, in a word or two; empty if it runs without problems."""
         count, state = self.node.error_count, self.node.state
-        if self.is_blocked and state not in DOWN:
+        if self.is_blocked and state not in DOWN_STATES:
             return Health.BLOCKED
-        if self.node.is_waiting and state not in DOWN:
+        if self.node.is_waiting and state not in DOWN_STATES:
             return "waiting"
-        if count and state not in DOWN:
+        if count and state not in DOWN_STATES:
             return f"{compact(count)} error{'' if count == 1 else 's'}"
         if self.parked:
             return f"{compact(self.parked)} parked"
-        if self.node.problem and state not in DOWN:
+        if self.node.problem and state not in DOWN_STATES:
             return Health.DEGRADED
+        if self.node.dead_letters and state not in DOWN_STATES:
+            return "dead letters"
         if state is NodeState.RUNNING:
             return "lagging" if self.lagging else ""
         return {NodeState.EMPTY: "no members", NodeState.MISSING: "not created"}.get(state, state.value)
@@ -136,7 +139,7 @@ class NodeCard:
         if self.parked and self.subscription:
             return self.url("topics", self.subscription[0], "parked", subscription=self.subscription[1])
         error = next(iter(self.node.errors), None)
-        explains = error is not None and (error.fatal or self.node.state not in DOWN)
+        explains = error is not None and (error.fatal or self.node.state not in DOWN_STATES)
         return self.cause_address(error if explains else None)
 
     def cause_address(self, error: PipelineError | None) -> str:
@@ -146,7 +149,7 @@ class NodeCard:
             return self.url(
                 "topics", record.topic, "record", partition=str(record.partition), offset=str(record.offset)
             )
-        if self.node.kind is NodeKind.TOPIC and self.node.state in DOWN:
+        if self.node.kind is NodeKind.TOPIC and self.node.state in DOWN_STATES:
             return self.url("topics", self.node.name, "partitions")
         return self.address
 

@@ -62,7 +62,7 @@ emails = Subscription("emails")
 emails.on(Placed)(lambda recorded: hang())
 
 if __name__ == "__main__":
-    from confluent_kafka import Consumer
+    from confluent_kafka import Consumer, TopicPartition
 
     store.append("order-1", [Placed(5)])
     settings = {"bootstrap.servers": os.environ["MOLDAU_BOOTSTRAP"], "auto.offset.reset": "earliest"}
@@ -70,6 +70,7 @@ if __name__ == "__main__":
     consumer.subscribe(["orders"])
     while True:
         if record := consumer.poll(1):
+            consumer.commit(offsets=[TopicPartition("orders", record.partition(), 0)], asynchronous=False)
             consumer.commit(hang(record))
 """
 PLATFORM = f"""{BROKER}

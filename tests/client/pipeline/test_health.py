@@ -8,6 +8,8 @@ import pytest
 
 from moldau.client.admin.metadata import ClusterState
 from moldau.client.connect_rest import ConnectorStatus, TaskStatus
+from moldau.client.consumer.record_counts import RangeScan
+from moldau.client.groups.group_configs import DEAD_LETTER_TOPIC
 from moldau.client.groups.in_flight import InFlight
 from moldau.client.model import (
     BrokerNode,
@@ -30,6 +32,7 @@ from moldau.client.pipeline.reports import (
     TaskProgress,
     TopologyStep,
 )
+from moldau.console.monitoring.findings import Severity, health_findings
 
 TIMEOUT_S = 10
 A, B = ("a", 0), ("b", 0)
@@ -98,8 +101,14 @@ CASES = {
     "its coordinator moves": (lambda t: sample() if t == 5 else sample(group({A: 5})), BLOCKED),
     "it has no members": (lambda t: sample(group({A: 5}, [])), {0: "idle"}),
     "it has never committed": (lambda t: sample(group({})), {0: "unknown"}),
-    "a service has never committed": (lambda t: sample(group({}), services=[SERVICE]), BLOCKED),
-    "a service has left its group": (lambda t: sample(group({A: 1000}, []), services=[SERVICE]), BLOCKED),
+    "it ignores new records too": (lambda t: sample(group({}), a=5 + (t > 3)), {0: "unknown", 13: "blocked"}),
+    "it never reads one partition": (lambda t: sample(group({B: 1000}), a=t), BLOCKED),
+    "a console consumer never commits": (lambda t: sample(group({}, name="console-consumer-7"), a=t), {0: "unknown"}),
+    "a sink has left its group": (lambda t: sample(group({A: 5}, [], "connect-c")), {0: "idle", 10: "blocked"}),
+    "a service starts at the end": (lambda t: sample(group({}), services=[SERVICE]), {0: "unknown"}),
+    "a service has left its group": (lambda t: sample(group({A: 5}, []), services=[SERVICE]), BLOCKED),
+    "a service commits without joining": (lambda t: sample(group({A: t}, []), services=[SERVICE]), OK),
+    "a service never joins": (lambda t: sample(services=[SERVICE]), BLOCKED),
     "a queue has one slow job": (lambda t: queue(accepted=t), OK),
     "a queue finishes nothing": (lambda t: queue(redelivered=t), BLOCKED | {1: "degraded"}),
     "a queue rejects once": (lambda t: queue(accepted=t, rejected=7 + (t >= 3)), OK | {3: "degraded", 13: "ok"}),
@@ -150,3 +159,17 @@ def test_a_part_is_blocked_since_its_last_progress_and_names_the_record():
     _, health = changes(lambda t: sample(group({A: min(t, 7)})))
     assert health.since == "1970-01-01T00:00:07Z"
     assert "offset 7 of a-0" in health.reason
+
+
+@pytest.mark.parametrize("stable", [5, 1000])
+def test_an_open_transaction_is_named_as_the_cause(stable):
+    extents = LogExtents(ends={A: 1000}, scans={(A, 5): RangeScan(A, 5, 5, stable=stable)})
+    _, health = changes(lambda t: replace(sample(group({A: 5})), extents=extents))
+    assert ("transaction" in health.reason) == (stable == 5)
+
+
+@pytest.mark.parametrize(("read", "texts"), [(0, ["Group g has 516 dead letters"]), (516, [])])
+def test_dead_letters_are_reported_without_any_counter_until_a_group_has_read_them(read, texts):
+    workers = group({A: 1000}, [(A,)], kind="share", share_configs={DEAD_LETTER_TOPIC: "b"})
+    graph = build_graph(sample(workers, group({B: read}, [], "retry"), b=516))
+    assert [finding.text for finding in health_findings(graph.nodes) if finding.severity > Severity.NOTE] == texts
