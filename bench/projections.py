@@ -221,7 +221,7 @@ def projection_rows() -> list[Row]:
         row("SQLite", "expression", "an SQLAlchemy expression per event", None),
         row("SQLite", "event", "a statement per event", 10),
         row("SQLite", "batch", "batch handler", 10),
-        row("PostgreSQL", "event", "a statement per event", 10),
+        row("PostgreSQL", "event", "a statement per event", 5),
         row("PostgreSQL", "batch", "batch handler", 10),
     ]
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import AbstractContextManager, nullcontext
 from itertools import groupby
 from types import UnionType
 from typing import TYPE_CHECKING, Any, NamedTuple, Union, get_args, get_origin
@@ -23,7 +22,6 @@ if TYPE_CHECKING:
     from sqlalchemy import Connection
 
     from moldau.eventstore.projections.bridges import Bridge
-    from moldau.eventstore.projections.pipelining import StatementPipeline
 
 FAILED_EVENT = "_moldau_event"  # an attribute of a handler's exception
 ENDED_TRANSACTION = (
@@ -40,8 +38,8 @@ class Handler(NamedTuple):
 
 
 class Handlers:
-    def __init__(self, view: str, max_pipelined: int = 0, max_pipelined_bytes: int = 4 << 20) -> None:
-        self._view, self._max_pipelined, self._max_pipelined_bytes = view, max_pipelined, max_pipelined_bytes
+    def __init__(self, view: str) -> None:
+        self._view = view
         self.by_type: dict[type, Handler] = {}
 
     def add(self, function: Callable[..., Any], events: Iterable[type], *, takes_batch: bool) -> None:
@@ -65,43 +63,22 @@ class Handlers:
         by_type = {kind: handler for kind in kinds if (handler := self.of(kind)) is not None}
         transaction = None if bridge is None else database.get_transaction()
         handled = [recorded for recorded in events if type(recorded.event) in by_type]
-        # A single event gains little, and its handler then stops at the statement that fails.
-        with nullcontext() if bridge is None or len(handled) == 1 else self._pipeline(database) as pipeline:
-            for (function, is_async, takes_batch), run in groupby(handled, lambda each: by_type[type(each.event)]):
-                same = list(run)
-                calls: Sequence[Any] = [same] if takes_batch else same
-                for given in calls:
-                    origin = given[0] if takes_batch else given, takes_batch
-                    if pipeline is not None:
-                        pipeline.origin = origin
-                        if is_async:
-                            pipeline.drain()
-                    try:
-                        if is_async and bridge is not None:
-                            bridge.handle(function, database, given)
-                        elif pipeline is not None:
-                            sync_result(pipeline.call(function, given), "a handler")
-                        else:
-                            sync_result(function(database, given), "a handler")
-                        if transaction is not None and not transaction.is_active:
-                            raise StoreError(ENDED_TRANSACTION)
-                    except Exception as error:
-                        self._blame(error, origin)
-                        raise
-
-    def _pipeline(self, database: Connection) -> AbstractContextManager[StatementPipeline | None]:
-        if self._max_pipelined and database.dialect.driver == "psycopg":
-            from moldau.eventstore.projections.pipelining import StatementPipeline  # imports psycopg
-
-            if StatementPipeline.supports(database):
-                return StatementPipeline(database, self._max_pipelined, self._max_pipelined_bytes, self._blame)
-        return nullcontext()
-
-    def _blame(self, error: Exception, origin: tuple[Recorded, bool]) -> None:
-        first, is_batch = origin
-        place = "in a batch that begins at" if is_batch else "at"
-        error.add_note(f"projection {self._view}, {place} version {first.version} of stream {first.stream!r}")
-        vars(error)[FAILED_EVENT] = first
+        for (function, is_async, takes_batch), run in groupby(handled, lambda recorded: by_type[type(recorded.event)]):
+            same = list(run)
+            calls: Sequence[Any] = [same] if takes_batch else same
+            for given in calls:
+                try:
+                    if is_async and bridge is not None:
+                        bridge.handle(function, database, given)
+                    else:
+                        sync_result(function(database, given), "a handler")
+                    if transaction is not None and not transaction.is_active:
+                        raise StoreError(ENDED_TRANSACTION)
+                except Exception as error:
+                    first, at = (given[0], "in a batch that begins at") if takes_batch else (given, "at")
+                    error.add_note(f"projection {self._view}, {at} version {first.version} of stream {first.stream!r}")
+                    vars(error)[FAILED_EVENT] = first
+                    raise
 
 
 def _members(kind: type) -> Sequence[type]:

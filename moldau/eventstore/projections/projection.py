@@ -49,9 +49,8 @@ class Projection:
             version is then built beside the live one, and replaces it when it has caught up.
         max_parked: Above 0, an event on which a handler fails is parked, and the view continues with the other streams.
             The run ends if more events than this would be parked, or wait for a parked event of their stream.
-        max_pipelined: The number of writes that handlers may send to PostgreSQL before their responses are read. With
-            0, each statement waits for its response.
-        max_pipelined_bytes: The size of the parameters of such writes at which their responses are read.
+        max_pipelined: Has no effect. It is accepted for programs of version 0.4.
+        max_pipelined_bytes: Has no effect either.
 
     Raises:
         ValueError: The version is not an integer from 1 to 9,999,999, or a limit is negative.
@@ -91,7 +90,7 @@ class Projection:
         self.tables = tuple(tables)
         self.version = version
         self.max_parked = max_parked
-        self._handlers = Handlers(name, max_pipelined, max_pipelined_bytes)
+        self._handlers = Handlers(name)
 
     def on(self, *events: type) -> Callable[[H], H]:
         """Register the decorated function as the handler of some event types.

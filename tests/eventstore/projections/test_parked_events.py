@@ -34,7 +34,7 @@ from tests.support.brokers.in_process import InProcessBroker
 @in_loop
 async def test_a_stream_waits_until_its_event_is_replayed_or_discarded(database: Engine) -> None:
     failing, status = {2, 4}, ProjectionStatus("journal", "shop", [])
-    view = journal(Paid, failing=failing, max_parked=10)
+    view = journal(Paid, failing=failing, max_parked=10, max_pipelined=0, max_pipelined_bytes=1)  # as in 0.4
     assert (await view.parked(database), await view.replay(database)) == ([], 0)
     async with shop(MemoryLog()) as store:
         held = await store.append("a", [*map(Paid, range(1, 6)), Noted(0)])
