@@ -3,7 +3,7 @@
 | The record has | It is an error |
 |---|---|
 | An uncaught exception or a crash of Python, Java, Node.js or Go | At any level |
-| A status from 500 to 599, after a quoted request or in a field such as `status` or `res.statusCode` | At any level |
+| A status from 500 to 599, after a quoted request or Rails' `Completed`, or in a field like `status` | At any level |
 | Another Python traceback | At `info`, or without a level |
 | Another exception, also in a field such as `exc_info` | Without a level |
 
@@ -40,6 +40,7 @@ _FIND_CRASH, _FIND_TRACEBACK, _FIND_ANY_TRACE = (
 )
 _FIND_BY_SEVERITY = {PLAIN: _FIND_ANY_TRACE, INFO: _FIND_TRACEBACK}
 _FAILED_REQUEST = re.compile(r' HTTP/[\d.]{1,3}" 5\d\d\b')
+_FAILED_RAILS_REQUEST = re.compile(r"Completed 5\d\d (?:[A-Z][A-Za-z]++ ){1,4}in [\d.]++ms")
 
 _STATUS_FIELDS = frozenset((
     "status", "status_code", "statusCode", "StatusCode", "http_status", "http.status", "http.status_code",
@@ -69,6 +70,8 @@ def shows_failure(text: str, severity: str) -> bool:
     if "\x1b" in text:
         text = without_colours(text)
     find = _FIND_BY_SEVERITY.get(severity, _FIND_CRASH)
+    if "Completed 5" in text and _FAILED_RAILS_REQUEST.search(text):
+        return True
     return find(f"\n{text}") is not None or ('"' in text and _FAILED_REQUEST.search(text) is not None)
 
 

@@ -31,6 +31,8 @@ TEXTS = [
     ("http: panic serving 127.0.0.1:4000: no", "error"),
     ("INFO:root:saw a Traceback (most recent call last): once", "info"),
     ("INFO:root:SIGTERM: stopping", "info"),
+    ("INFO Completed 500 Internal Server Error in 12ms (ActiveRecord: 0.4ms)", "error"),
+    ("INFO Completed 500 jobs in 12ms", "info"),
     ('INFO:     127.0.0.1:53498 - "GET / HTTP/1.1" 500 Internal Server Error', "error"),
     ('INFO:     127.0.0.1:53498 - "GET / HTTP/1.1" 200 500', "info"),
 ]
