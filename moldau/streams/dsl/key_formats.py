@@ -37,5 +37,8 @@ def checked_key_types(key_type: KeyType) -> tuple[type, ...]:
     """Return the type of each part of an input's keys. Raises TypeError."""
     kinds = key_type if isinstance(key_type, tuple) else (key_type,)
     if any(kind not in (str, int, Decimal, datetime, date, UUID) for kind in kinds):
-        raise TypeError(f"key_type must be str, int, Decimal, datetime, date, UUID or a tuple of these: {key_type!r}")
+        raise TypeError(
+            "key_type must be str, int, Decimal, datetime, date, UUID or a tuple of these, "
+            f"written as (str, Decimal), not {key_type!r}"
+        )
     return kinds

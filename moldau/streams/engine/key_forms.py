@@ -80,11 +80,12 @@ class KeyForms:
                 # A key of the same length may be from a padded column that it fills.
                 if kind and kind not in other and len(other.get(None, key)) != len(key):
                     self.is_decided = True
+                    side = "the left side" if own is self._spellings[0] else "the table"
                     logger.warning(
-                        "%s: equal keys may not match, because one side spells them like %r and the other like %r. "
-                        "Read the first one's topic with key_type=%s, or a tuple of types for a key with several "
-                        "parts. If it is a field, convert it in on=",
-                        *(self._join, key[:_SHOWN_BYTES], other[None][:_SHOWN_BYTES], kind),
+                        "%s: equal keys may not match, because %s spells them like %r and the other side like %r. "
+                        "If that is a field, convert it in on=, because key_type does not apply to fields. If it is a "
+                        "record key, read %s with key_type=%s, or a tuple of types for a key with several parts",
+                        *(self._join, side, key[:_SHOWN_BYTES], other[None][:_SHOWN_BYTES], side, kind),
                     )
                     return
 
