@@ -11,6 +11,7 @@ where there are any. Whether the record's key is an id is another question, whic
 from __future__ import annotations
 
 import logging
+from collections import Counter
 from collections.abc import Collection, Iterable
 from typing import Any
 
@@ -23,6 +24,7 @@ PARSED_HEADER = ("moldau.parsed", b"1")
 UNPARSED = "unparsed_line"  # the only field of a line of plain data that does not have the format
 
 _WARNED_MAX = 1000
+_TARGET_WARNED_MAX = 20  # fields with ids in their names never end
 
 
 def has_log_fields(value: Any) -> bool:
@@ -50,22 +52,27 @@ def may_hold_line(fields: Collection[Any]) -> bool:
 
 
 class OmissionWarnings:
-    """Warns once about each field that a target does not get."""
+    """Warns once about each of the first fields that a target does not get."""
 
     def __init__(self, advice: str, problem: str = "lacks", effect: str = ", so it is left out") -> None:
         self._effect = effect
         self._problem = problem
         self._advice = advice
         self._warned: set[tuple[str, str]] = set()
+        self._by_target: Counter[str] = Counter()
 
     def warn(self, target: str, fields: Iterable[str]) -> None:
         for field in fields:
-            if (target, field) in self._warned or len(self._warned) >= _WARNED_MAX:
+            if (target, field) in self._warned or self._is_exhausted(target):
                 continue
             self._warned.add((target, field))
+            self._by_target[target] += 1
             logger.warning(
                 "%s %s the field %.200r of log records%s: %s",
                 *(target, self._problem, field, self._effect, self._advice),
             )
-            if len(self._warned) == _WARNED_MAX:
+            if self._is_exhausted(target):
                 logger.warning("%s %s too many fields of log records to name any more", target, self._problem)
+
+    def _is_exhausted(self, target: str) -> bool:
+        return len(self._warned) >= _WARNED_MAX or self._by_target[target] >= _TARGET_WARNED_MAX

@@ -96,5 +96,5 @@ def test_a_field_that_a_parser_keeps_does_not_block_a_rename(kind: str, kept: di
 
 def test_warnings_about_omitted_fields_end_with_a_notice(caplog: pytest.LogCaptureFixture) -> None:
     OmissionWarnings("add it").warn("the table t", map(str, range(2000)))
-    assert len(caplog.messages) == 1001
+    assert len(caplog.messages) == 21
     assert "too many fields" in caplog.messages[-1]
