@@ -1,7 +1,7 @@
 """An incremental snapshot reads a table in chunks while the stream of changes continues.
 
 A table that newly matches the include lists is read in this way, without a signal. A row that changes meanwhile may
-arrive only as that change. A table without a key, or with its own SELECT, is read in one piece while the stream waits.
+arrive only as that change. A table without a key, or with its own SELECT, is read in a blocking snapshot.
 The ORDER BY of such a SELECT is not kept.
 
 Implementation:
@@ -336,7 +336,7 @@ class IncrementalSnapshot:
         if scan.is_carrier:
             self._history.needs_no_carrier(scan.table)  # its next change is one
         elif scan.is_reread:
-            logger.warning("%s reads %s in one piece, while the stream waits: %s", name, scan.table, error)
+            logger.warning("%s reads %s in a blocking snapshot, which delays all changes: %s", name, scan.table, error)
             self._queue_blocking(scan)
         else:
             self._connector.counts["skipped_snapshots"] += 1

@@ -49,8 +49,14 @@ def changes_lost(settings: PostgresSettings, why: str, *, is_slot_invalid: bool 
 
 def instructions(settings: PostgresSettings, steps: Sequence[str]) -> str:
     """The message with these statements, each on a line of its own."""
-    listed = "".join(f"\n  {step}" for step in steps)
+    listed = "".join(f"\n  {_with_block_comment(step)}" for step in steps)
     return (
         f"database {settings.database} is not set up for capture. Run this in it as a superuser, "
         f"or as the administrator of a managed service:{listed}"
     )
+
+
+def _with_block_comment(step: str) -> str:
+    """Rewrite a step's `--` comment, which would hide the later statements where a log joins the lines."""
+    statement, _, comment = step.partition(";  -- ")
+    return f"{statement};  /* {comment.replace('*', ' * ')} */" if comment else step  # a name must not end the comment

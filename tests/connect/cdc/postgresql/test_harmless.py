@@ -397,7 +397,7 @@ def test_a_chosen_key_that_changes_lack_is_reported(source: Database, caplog: py
     source.run(TABLE)
     with Run(source, {"message.key.columns": "public.t:v"}) as run:
         assert summary(run.drain()) == [("r", 1, 1)]
-    assert "REPLICA IDENTITY FULL;  -- its replica identity lacks the key column v" in caplog.text
+    assert "REPLICA IDENTITY FULL;  /* its replica identity lacks the key column v" in caplog.text
 
 
 def test_a_varying_bit_string_keeps_its_length(source: Database) -> None:
@@ -431,12 +431,13 @@ def test_a_migration_can_update_a_table_without_a_key_while_the_connector_is_sto
     assert full == [("Scratch",), ("copied",), ("log",), ("p1",)]
 
 
-def test_the_event_trigger_is_removed_when_it_is_turned_off(source):
+def test_the_event_trigger_is_removed_when_it_is_turned_off(source, caplog):
     run = Run(source)
     run.catch_up()
     assert source.run("SELECT evtname FROM pg_event_trigger") == [("moldau_replica_identity",)]
     run.catch_up(NEVER_FULL)
     assert source.run("SELECT evtname FROM pg_event_trigger") == []
+    assert caplog.text.count("has created the event trigger") == 1
 
 
 def test_the_warning_of_a_publication_of_all_tables_makes_scratch_tables_writable(source, caplog):

@@ -311,7 +311,8 @@ class TableWatch:
         self._settings.counts["skipped_rereads"] += 1
         logger.warning(
             "%s: %s has lost its key, so its copies become outdated. It is read again once it has a key. If it is to "
-            "stay without one, send a signal for a blocking snapshot",
+            "stay without one, drop the primary key of each copy, restart its sink, and send a signal for a "
+            "blocking snapshot",
             *(self._settings.name, table),
         )
 

@@ -55,7 +55,8 @@ EXECUTE FUNCTION moldau_capture.set_identities();"""
 
 def keep_tables_writable(connection: Connection, settings: PostgresSettings) -> None:
     """Create or drop the trigger, as `moldau.replica.identity.full.enabled` says. Warn if there is none then."""
-    if bool(connection.execute(_IS_ENABLED).rowcount) != settings.sets_full_identity:
+    existed = bool(connection.execute(_IS_ENABLED).rowcount)
+    if existed != settings.sets_full_identity:
         # Another connector may be doing the same, or an administrator has dropped only the trigger.
         with suppress(psycopg.ProgrammingError, psycopg.IntegrityError, psycopg.InternalError):
             SetupRunner(connection, settings).run(_CREATE if settings.sets_full_identity else _DROP)
@@ -64,5 +65,11 @@ def keep_tables_writable(connection: Connection, settings: PostgresSettings) -> 
             "%s publishes all tables without the event trigger moldau_replica_identity, so a new table without a key "
             "rejects UPDATE and DELETE until the connector has seen it. If migrations use such tables, drop the "
             "publication, and set publication.autocreate.mode=filtered and snapshot.mode=when_needed",
+            settings.name,
+        )
+    elif not existed:
+        logger.warning(
+            "%s has created the event trigger moldau_replica_identity, which keeps new tables without a key writable. "
+            "Only a superuser can restore it from a dump. moldau.replica.identity.full.enabled=false removes it",
             settings.name,
         )
