@@ -107,6 +107,7 @@ class WorkerTask:
         self.recent_errors: deque[PipelineError] = deque(maxlen=RECENT_MAX)  # of skipped records
         self.fatal_error: PipelineError | None = None  # if a record caused it, it outlasts the task's restarts
         self.counts: Counter[str] = Counter()  # the connector's own
+        self.unapplied = 0  # the records that a sink has committed without their effect
         self.gauges: dict[str, float] = {}  # the same
         self.topics: set[str] = set()  # that it wrote to, or read from
         self.connector: Connector | None = None  # the current instance, for `interrupt`
@@ -205,6 +206,11 @@ class WorkerTask:
         """No records move, for a reason that passes by itself. `working` ends it."""
         if why != self._trace or self.fatal_error is None:
             self._trace, self.fatal_error = why, reported_error(why)
+
+    def report_unapplied(self, count: int, why: str) -> None:
+        """Count records that a sink could not apply, and show the reason among the task's errors."""
+        self.unapplied += count
+        self.recent_errors.append(reported_error(why))
 
     def hold_back(self, topics: Set[str], error: BaseException) -> bool:
         """Note that one of a sink's `topics` has ended its run. Return whether it should run again without a delay."""

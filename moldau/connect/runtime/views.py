@@ -90,7 +90,7 @@ def task_view(task: WorkerTask, worker_id: str = "") -> TaskView:
     errors += [PipelineError(f"{count} {causes[event]} ({event})") for event, count in losses.items()]
     state = task.state
     failure = type(task.failure).__name__ if state is TaskState.FAILED else ""
-    skipped = task.skipped + sum(losses.values())
+    skipped = task.skipped + task.unapplied + sum(losses.values())
     return TaskView(state, worker_id, task.trace, failure, task.records, skipped, errors, _progress(task))
 
 

@@ -169,6 +169,7 @@ class SinkTask:
         self._sink = self._task.connector = sink
         self._delivery = SinkDelivery(sink, self._task, self._dead, self._target, self._tracer)
         sink.report_retry = self._delivery.calls.report_retry
+        sink.report_unapplied, sink.suspect_topics = self._task.report_unapplied, self._task.held.suspects
         try:
             topics, dead_letters = self._settings.topics, self._settings.dead_letters
             require_sink_rights(self._connection, self._config, group_of(self._config.name), topics, dead_letters)

@@ -21,7 +21,7 @@ import psycopg
 import sqlalchemy as sa
 from psycopg.adapt import Transformer
 from psycopg.pq import Format
-from sqlalchemy.dialects.postgresql import DOMAIN, JSONB
+from sqlalchemy.dialects.postgresql import DOMAIN, INTERVAL, JSONB
 from sqlalchemy.types import TypeEngine
 
 from moldau.connect.records import Partition, Schema
@@ -46,6 +46,8 @@ _STAGING = "pg_temp.moldau_staging"
 _CHECK_DEFERRED = "SET CONSTRAINTS ALL IMMEDIATE;SET CONSTRAINTS ALL DEFERRED"
 _CANCEL_S = 5.0
 _DEFAULTS = {"fallback_application_name": "moldau", "client_encoding": "UTF8"}
+# A captured old row has only the length of an interval. Its months have 30.4375 days, and those of `epoch` have 30.
+_SECONDS = "extract(epoch FROM {0}) + extract(month FROM {0}) * 37800"
 _LIMIT_LOCK_WAITS = "SELECT set_config('lock_timeout', '{}ms', true) WHERE current_setting('lock_timeout') = '0'"
 # The server's or the user's settings could round floats, or print values in a form that another server misreads.
 _SNAPSHOT = """
@@ -488,7 +490,11 @@ class PostgreSQL(Database):
             # Types such as json and point have no equality.
             cast = "::text" * (table.kinds[column] in (ColumnKind.JSON, ColumnKind.OTHER))
             equals = f"{cast} = {literal(value)}::{table.types[column].declared}{cast}"
-            same.append(self.quote(column) + (" IS NULL" if value is None else equals))
+            condition = self.quote(column) + (" IS NULL" if value is None else equals)
+            if value is not None and isinstance(table.columns[column], INTERVAL):
+                stored, given = map(_SECONDS.format, (self.quote(column), f"{literal(value)}::interval"))
+                condition = f"({condition} OR {stored} = {given})"
+            same.append(condition)
         first = f"SELECT tableoid, ctid FROM {name} WHERE {' AND '.join(same)} LIMIT 1"
         return bool(self.driver.execute(f"DELETE FROM {name} WHERE (tableoid, ctid) = ({first})").rowcount)
 

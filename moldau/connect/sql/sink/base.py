@@ -55,16 +55,13 @@ _PLACE, _OFFSET = attrgetter("topic", "original_topic", "partition"), attrgetter
 _SEQUENCE_EXHAUSTED = "2200H"  # the standard counts it among the errors of data
 _SUSPICIOUS_REJECTIONS = 10  # in a row
 _MIGRATIONS_MAX = 100  # of one table for one batch; a restart continues after them
+_RETRY_LOCK_WAIT_MS = 250
 _WARNINGS = {
     "skipped_deletes": "skips deletes, because delete.enabled is false",
     "skipped_truncates": "skips truncates, because truncate.enabled is false",
     "skipped_repeated_rows": (
         "skips the rows of a table that its source has read again, because it would store them twice, and so may "
         "differ from it; for a copy, upsert by the source's key, or set truncate.enabled=true for a table without a key"
-    ),
-    "skipped_keyless_records": (
-        "skips the records of a captured table that has lost its key, so its copy is outdated until the source has "
-        "a primary key again"
     ),
     "skipped_retractions": (
         "skips retractions, so its table may keep results that a stream program has retracted; to delete them, give "
@@ -74,7 +71,20 @@ _WARNINGS = {
         "adds a row for each update of a table without a key; for a copy, give its source a primary key or "
         "message.key.columns, and upsert by that"
     ),
-    "unavailable_values": "lacks a large value of a row whose key changed; give its source REPLICA IDENTITY FULL",
+}
+_UNAPPLIED = {  # the counters that show a wrong copy, each with a message for the table's name
+    "unmatched_rows": (
+        "the table %s has no key and lacks a row that its source has updated or deleted, so it differs from its "
+        "source. Send a snapshot signal to repair it. If this recurs, give the source table a primary key"
+    ),
+    "skipped_keyless_records": (
+        "the table %s gets no changes, because its source has lost its key. Give the source a primary key again. Or "
+        "drop the copy's primary key, restart this sink, and send a signal for a blocking snapshot"
+    ),
+    "unavailable_values": (
+        "the table %s lacks a large value of a row whose key changed. Give its source REPLICA IDENTITY FULL, and send "
+        "a snapshot signal"
+    ),
 }
 
 
@@ -162,7 +172,8 @@ class BaseSqlSink(FingerprintingSink):
         int,
         10_000,
         least=0,
-        doc="How long a task with several topics waits for a locked table before it writes the others. 0 is no limit.",
+        doc="How long a task with several topics waits for a locked table before it writes the others. "
+        "A retry waits at most a second. 0 is no limit.",
     )
     exact_numbers = True
     reads_log_keys = True
@@ -244,6 +255,7 @@ class BaseSqlSink(FingerprintingSink):
         )
         self._moved = OmissionWarnings(f"they are in its column {UNFIT}", "cannot store some values of", effect="")
         self._reminders = Reminders()
+        self._lock_wait_ms = 0  # the limit that the connection has
         self._rejections = 0  # since the last commit
         self._rounded_columns: set[tuple[TableName, str]] = set()
 
@@ -262,10 +274,16 @@ class BaseSqlSink(FingerprintingSink):
                 self._database.close()
 
     def open(self, partitions: Sequence[TopicPartition]) -> Offsets:
-        if self.has_several_topics and self.lock_timeout_ms and not self.once:
-            self._db.limit_lock_waits(self.lock_timeout_ms)
+        self._limit_lock_waits(is_retry=False)
         self._writer.gone.open(partitions, self.origins)
         return self._offsets.open(partitions, self.topic_ids, self._check_restart)
+
+    def _limit_lock_waits(self, *, is_retry: bool) -> None:
+        """Set how long statements wait for a lock. A retry waits briefly, because it holds up the other topics."""
+        wait_ms = min(self.lock_timeout_ms, _RETRY_LOCK_WAIT_MS) if is_retry else self.lock_timeout_ms
+        if (self.has_several_topics or self._lock_wait_ms) and wait_ms != self._lock_wait_ms and not self.once:
+            self._db.limit_lock_waits(wait_ms)
+            self._lock_wait_ms = wait_ms
 
     def _check_restart(self, place: TopicPartition, offset: int) -> None:
         self.require_new_topic(place, offset)
@@ -307,12 +325,13 @@ class BaseSqlSink(FingerprintingSink):
         if not records:
             return lambda: None
         self._offsets.require_current(records)
+        after = _after(records)
+        self._limit_lock_waits(is_retry=any(place.topic in self.suspect_topics for place in after))
         self._writer.tables.begin_batch()
         if self._writer.tables.by_source:
             records = list(map(with_carrier_source, records))
         if not isinstance(records, RowRecords) or may_be_events(records.rows.fields):
             self._writer.gone.prepare(records)
-        after = _after(records)
         retries = RetryPolicy(self._options.retry_backoff_ms, self._options.retry_backoff_ms, self._options.retries)
 
         def write_again() -> None:
@@ -434,13 +453,10 @@ class BaseSqlSink(FingerprintingSink):
             for (table, field), count in (+omitted).items():
                 self.counts["omitted_log_fields"] += count
                 warnings.warn(f"{self.name}: the table {table}", [field])
-        for table, count in (+self._writer.rows.unmatched).items():
-            self.counts["unmatched_rows"] += count
-            self._reminders.warn(
-                "%s: %s has no key and lacks a row that its source has changed, so it may differ until it is read "
-                "again. Capture does that after a migration. Otherwise use one partition, and send a snapshot signal",
-                *(self.name, table),
-            )
+        for (table, counter), count in (+self._writer.rows.unapplied).items():
+            self.counts[counter] += count
+            self.report_unapplied(count, _UNAPPLIED[counter] % (table,))
+            self._reminders.warn("%s: " + _UNAPPLIED[counter], self.name, table)
         for (table, column), count in self._writer.rows.rounded.items():
             self.counts["rounded_values"] += count
             if (table, column) not in self._rounded_columns:

@@ -5,7 +5,8 @@
 - A truncate deletes all earlier rows. That includes the rows of other source tables in the same target, with a warning.
   Debezium's truncates are in order with other events only if the topic has one partition.
 - With `pk.mode=record_key`, a table without a key is copied to a table without one. An update or a delete removes one
-  row with all values of `before`. If there is none, the sink warns and counts `unmatched_rows`.
+  row with all values of `before`. If there is none, the sink warns. Outside of migrations, it also counts
+  `unmatched_rows` and is degraded.
   `moldau.keyless.tables=skip` leaves the table out.
 - Heartbeats, schema changes, transaction records and logical messages are skipped.
 - With `pk.mode=none`, an update of a table without a key adds a row. The sink warns and counts `appended_updates`. With
@@ -68,7 +69,7 @@ class BatchWriter:
             logs.kept_out,
             logs.unfit.moved,
             self.rows.rounded,
-            self.rows.unmatched,
+            self.rows.unapplied,
         ):
             counts.clear()
         if isinstance(records, RowRecords) and not may_be_events(records.rows.fields):
@@ -98,7 +99,9 @@ class BatchWriter:
         if options.insert_mode == "insert":
             return records
         kept = [record for record in records if not _has_lost_key(record)]
-        if len(kept) < len(records):
+        if _has_lost_key(records[-1]):
+            self.rows.unapplied[name, "skipped_keyless_records"] += len(records) - len(kept)
+        else:  # the source already has its next key
             self.counts["skipped_keyless_records"] += len(records) - len(kept)
         return kept
 
@@ -218,7 +221,9 @@ class BatchWriter:
                     self.rows.truncate(name, record.origin.topic)
                 continue
             if by_key and record.key is None:
-                pending += self._keyless_rows(name, record, operation) if kind is not None else ()
+                if kind is not None and (not pending or pending[-1].key is not None):  # it may query the catalog
+                    self._require_keyless(name, record)
+                pending += self._keyless_rows(record, operation) if kind is not None else ()
                 continue
             lsn = _key_change_lsn(record, operation) if kind is not None and record.headers else None
             is_moved = lsn is not None and lsn not in paired and self._options.deletes
@@ -241,19 +246,21 @@ class BatchWriter:
                 if lsn is not None and lsn not in paired:
                     write_pending()
                     found = self._key_changes.take(name, lsn, flat, unchanged)
-                    self.counts["unavailable_values"] += len(unchanged) - len(found)
+                    self.rows.unapplied[name, "unavailable_values"] += len(unchanged) - len(found)
                     flat = structs.replace(flat, value=flat.value | found)
             pending.append(flat)
         write_pending()
 
-    def _keyless_rows(self, name: TableName, event: SinkRecord, operation: str) -> Iterator[SinkRecord]:
-        """Yield the row that a change without a key deletes, and then the one that it inserts."""
-        before, after = event.value.get("before") or {}, event.value.get("after")
+    def _require_keyless(self, name: TableName, event: SinkRecord) -> None:
         if self._is_keyed(name, event) or self._options.insert_mode == "update":
             raise ValueError(
                 f"it has no key, but {name} is written by key: capture its source again with message.key.columns, or "
                 "set moldau.keyless.tables=skip. If the source has got a key since, Moldau's capture has read it again"
             )
+
+    def _keyless_rows(self, event: SinkRecord, operation: str) -> Iterator[SinkRecord]:
+        """Yield the row that a change without a key deletes, and then the one that it inserts."""
+        before, after = event.value.get("before") or {}, event.value.get("after")
         flat = structs.replace(event, value_schema=row_schema(event))
         if operation == "u" or (operation == "d" and self._is_enabled(self._options.deletes, "delete")):
             if not before:

@@ -2,20 +2,30 @@
 
 from __future__ import annotations
 
+from contextlib import ExitStack
 from typing import Any
+from unittest.mock import Mock, patch
 
 import pytest
 from msgspec import structs
 
 from moldau.connect import Schema, SinkRecord
 from moldau.connect.cdc import schemas
+from moldau.connect.runtime.tasks import WorkerTask
+from moldau.connect.runtime.views import task_view
+from moldau.connect.sql.database import Database
 from moldau.connect.sql.sink.migrations.renamed_columns import RenamedColumns
+from moldau.connect.sql.sink.tables import TargetTables
 from moldau.serialization.changes.snapshot_marks import AWAITS_SNAPSHOT, SnapshotMark, SnapshotState
 from moldau.serialization.repeated_records import REPEATED_TABLE
 from tests.connect.sql.conftest import Target
 from tests.connect.sql.sink.migrating import Copy, change
 
-TYPES = {"doc": Schema("string", True, "io.debezium.data.Json"), "real": Schema("float", True)}
+TYPES = {
+    "doc": Schema("string", True, "io.debezium.data.Json"),
+    "real": Schema("float", True),
+    "term": Schema("int64", True, "io.debezium.time.MicroDuration"),
+}
 BY_TABLE = {"collection.name.format": "${source.table}"}
 LAST = SnapshotMark(5, "t", SnapshotState.LAST, 1).header
 
@@ -46,6 +56,54 @@ def test_a_table_without_a_key_is_read_again_and_gets_a_key(target: Target) -> N
     copy.put(change({"id": 7, "n": 3}, at=4, headers=[mark.header, AWAITS_SNAPSHOT]))
     copy.put(change({"id": 7, "n": 3}, op="r", at=5, headers=[LAST, REPEATED_TABLE]))
     assert copy.rows("id, n") == [(7, 3)]
+
+
+def test_only_changes_that_leave_a_copy_wrong_count_as_skipped(sqlite: Target) -> None:
+    copy, task = Copy(sqlite), WorkerTask("c-0", Mock(), Mock())
+    lost = keyless("c", {"id": 1}, topic="keyed", headers=[AWAITS_SNAPSHOT])
+    copy.put(keyless("c", {"n": 1}), keyed := change({"id": 1}, topic="keyed"))
+    with ExitStack() as stack:
+        stack.callback((sink := copy.task()).stop)
+        sink.report_unapplied = task.report_unapplied
+        copy.send(sink, keyless("d", {"n": 2}, headers=[AWAITS_SNAPSHOT]), lost, keyed)
+        assert task_view(task).skipped == 0
+        copy.send(sink, keyless("d", {"n": 2}), lost)
+        copy.send(sink, keyless("d", {"n": 1, "added": 7}))
+    assert task_view(task).skipped == 2
+    assert [error.message.split()[2] for error in task_view(task).errors] == ["keyed", "t"]
+
+
+def test_a_copy_follows_a_source_that_lost_its_key_once_its_own_is_dropped(postgresql: Target) -> None:
+    copy, mark = Copy(postgresql), SnapshotMark(2, "t", SnapshotState.READ)
+    copy.put(change({"id": 1}))
+    postgresql.sql("ALTER TABLE t DROP CONSTRAINT t_pkey")
+    carrier = keyless("t", {}, headers=[structs.replace(mark, carrier=True).header])
+    copy.put(carrier, *[keyless("r", {"id": 2}, headers=[mark.header])] * 2)
+    assert copy.rows() == [(2,), (2,)]
+
+
+def test_a_row_without_a_key_is_found_by_the_length_of_its_interval(postgresql: Target) -> None:
+    postgresql.sql("CREATE TABLE t (term interval, terms interval[] DEFAULT '{}')")
+    postgresql.sql("INSERT INTO t VALUES ('30 days'), ('2 days'), ('1 month'), ('-13 months')")
+    lengths = (172_800_000_000, 2_629_800_000_000, -13 * 2_629_800_000_000)
+    Copy(postgresql).put(*(keyless("d", {"term": length, "terms": "{}"}) for length in lengths))
+    assert postgresql.sql("SELECT term::text FROM t") == [("30 days",)]
+
+
+def test_a_new_table_without_a_key_is_not_looked_up_for_each_record(sqlite: Target) -> None:
+    with patch.object(TargetTables, "get", autospec=True, side_effect=TargetTables.get) as get:
+        Copy(sqlite).put(*[keyless("c", {"n": 1})] * 100)
+    assert get.call_count < 50
+
+
+def test_only_the_retry_of_a_topic_waits_briefly_for_locks(sqlite: Target) -> None:
+    copy = Copy(sqlite)
+    with ExitStack() as stack, patch.object(Database, "limit_lock_waits") as limit:
+        stack.callback((sink := copy.task()).stop)
+        sink.has_several_topics, sink.suspect_topics = True, {"busy"}
+        for topic, wait_ms in ("busy", 250), ("t", 10_000):
+            copy.send(sink, change({"id": 1}, topic=topic))
+            limit.assert_called_with(wait_ms)
 
 
 def test_tables_without_a_key_can_be_left_out(sqlite: Target) -> None:

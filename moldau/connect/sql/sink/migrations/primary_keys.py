@@ -4,7 +4,7 @@ If the rows lack the new key, the table is emptied first, with a warning. Change
 `moldau.reread` are skipped, because the snapshot has their rows. The task stops with the statements instead if foreign
 keys refer to the key, if the source is Debezium, or if the sink may not delete the rows.
 
-While the source has no key, the rows stay as they are. The sink warns, and counts `skipped_keyless_records`.
+While the source has no key, the rows stay as they are. The sink is degraded, and counts `skipped_keyless_records`.
 
 Implementation:
 Gives a table the key that its captured records have now, or stops the sink with the statements for that.
@@ -226,8 +226,8 @@ class PrimaryKeys:
                 self._tables.execute(cause, statements)
             except UnusableTable as denied:
                 return denied
-            outcome = "its rows lacked that key, so it is empty until they are read again" * must_empty
-            logger.warning("%s: the key is changed, and %s", cause, outcome or "the rows stay")
+            outcome = "emptied the table, whose rows do not fit that key. The current snapshot refills it" * must_empty
+            logger.warning("%s. The sink has set the new key and %s", cause, outcome or "kept the rows")
             return None
         step = f"set {options.names.evolves}, or run" if is_safe and not references else "run"
         if must_empty and not is_safe:

@@ -440,7 +440,8 @@ class GoneRows:
             count = 0 if table is None else self._delete(copy, table, progress.id, keys)
             if count:
                 self.counts["removed_rows"] += count
-            message = f"deleted {count} rows of {copy.table} that its source has lost"
+            why = "a snapshot of its source lacks them" if keys else "its source was emptied or sends all rows again"
+            message = f"deleted {count} rows of {copy.table}, because {why}"
             self._messages.append((logging.WARNING if count else logging.INFO, message))
 
     def _delete(self, copy: Copy, table: SqlTable, snapshot: int, keys: Sequence[str]) -> int:
@@ -451,7 +452,7 @@ class GoneRows:
         except self._db.data_errors as error:
             reason = str(error).partition("\n")[0]
             raise UnusableTable(
-                f"the rows of {copy.table} that its source has lost cannot be deleted ({reason}): fix that, "
+                f"the rows of {copy.table} that are gone from its source cannot be deleted ({reason}): fix that, "
                 "or keep the rows with moldau.reread.deletes=false"
             ) from None
 
