@@ -119,3 +119,22 @@ def test_the_commands_read_two_stores_and_deal_with_parked_events(
     engine = create_engine(url)
     assert numbers(engine) == [2]
     engine.dispose()
+
+
+@pytest.mark.external
+@in_loop
+async def test_a_lost_connection_is_retried_and_parks_nothing(postgresql) -> None:
+    engine = create_engine(postgresql.emptied().replace("postgresql:", "postgresql+psycopg:"))
+    view, attempts = journal(Paid, max_parked=5), []
+
+    @view.on(Noted)
+    def disconnect_once(database, recorded):
+        attempts.append(recorded)
+        if len(attempts) == 1:
+            database.exec_driver_sql("SELECT pg_terminate_backend(pg_backend_pid())")
+
+    async with shop(MemoryLog()) as store:
+        await store.append("a", [Paid(1), Noted(0), Paid(2)])
+        assert await projected(view, store, engine) == [1, 2]
+    assert (len(attempts), await view.parked(engine)) == (2, [])
+    engine.dispose()
