@@ -9,7 +9,6 @@ from pathlib import Path
 from typing import Any
 
 import click
-import msgspec
 
 from moldau.cli.common.errors import CliError, Exit, usage_errors
 from moldau.cli.common.options import output_option
@@ -22,7 +21,7 @@ from moldau.cli.common.rest_options import (
     rest_target,
 )
 from moldau.client.connect_rest import ConnectClient, ConnectorStatus, ConnectRejected, ConnectUnreachable
-from moldau.core.base.documents import load_document
+from moldau.core.base.documents import load_struct
 from moldau.core.base.text import decode_text
 
 DEFAULT_URL = "http://localhost:8083"
@@ -252,7 +251,7 @@ def offsets(client: ConnectClient, name: str, file: str | None, reset: bool, yes
 def _offsets_in(file: str) -> list[dict[str, Any]]:
     """A list of offsets, or the REST API's response with one. Raises CliError."""
     with usage_errors(f"{file} is not valid JSON"):
-        found = load_document(msgspec.json.decode, decode_text(_content(file), file))
+        found = load_struct(decode_text(_content(file), file), object)
     found = found.get("offsets") if isinstance(found, dict) else found
     fields = {"partition", "offset"}
     if not (

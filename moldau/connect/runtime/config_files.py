@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from moldau.core.base.documents import load_document, load_toml
+from moldau.core.base.documents import load_struct, load_toml
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.properties import decode_properties, parse_properties
 from moldau.core.base.text import decode_text
@@ -64,7 +64,7 @@ def _parse(name: str, content: bytes) -> Iterator[dict[str, str]]:
             raise ConfigError(f"{name}: {error}") from None
         return
     try:
-        found = load_document(msgspec.json.decode, decode_text(content, name))
+        found = load_struct(decode_text(content, name), object)
     except ValueError as error:
         raise ConfigError(f"{name} is not valid JSON: {error}") from None
     for each in found if isinstance(found, list) else [found]:

@@ -10,10 +10,6 @@ import tomllib
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-import msgspec
-
-from moldau.core.base.decoding import prepared
-
 T = TypeVar("T")
 
 DEPTH_MAX = 50
@@ -32,15 +28,20 @@ def load_document(parse: Callable[[Any], T], text: bytes | str) -> T:
         document = parse(text)
     except RecursionError:
         raise ValueError(_TOO_DEEP) from None
-    except msgspec.DecodeError as error:  # not a ValueError in every release of msgspec
-        raise ValueError(str(error)) from None
     _check_limits(document, max(VALUES_MAX, len(text)))
     return document
 
 
 def load_struct(content: bytes | str, kind: type[T]) -> T:
     """Decode a JSON document as `kind`. Raise ValueError like `load_document`."""
-    return load_document(msgspec.json.Decoder(prepared(kind)).decode, content)
+    import msgspec  # commands that read only TOML must start quickly
+
+    from moldau.core.base.decoding import prepared
+
+    try:
+        return load_document(msgspec.json.Decoder(prepared(kind)).decode, content)
+    except msgspec.DecodeError as error:  # not a ValueError in every release of msgspec
+        raise ValueError(str(error)) from None
 
 
 def load_toml(text: str) -> dict[str, Any]:
