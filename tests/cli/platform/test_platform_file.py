@@ -137,6 +137,7 @@ def test_each_part_gets_the_addresses_of_the_others(ports):
         "connect": [addresses["connect"]],
         "program": [f"errors={addresses['streams.errors']}"],
         "projection": [],
+        "health-timeout": ["120.0"],
     }
     assert platform.specs["services.load"].environment == {
         "MOLDAU_CONNECT": platform.specs["connect"].url,

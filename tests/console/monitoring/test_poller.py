@@ -29,6 +29,6 @@ def test_every_login_in_use_is_polled_despite_errors_until_the_stop(monkeypatch:
     site = Site(targets, ConsoleOptions())
     for target in targets[:2]:
         site.sessions.anonymous_login(target)
-    poller.poll_until(stopped, site.sessions)
+    poller.poll_until(stopped, site)
     site.close()
     assert polled == ["a", "b", "a"]
