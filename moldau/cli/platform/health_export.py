@@ -19,6 +19,7 @@ PROBLEM = gauge(
     "1 for a blocked or degraded part. `text` has the reason, and on request the last error.",
     ("kind", "part", "text"),
 )
+DEAD_LETTERS = gauge("moldau_part_dead_letters", "Its dead letters that no group has read.", ("kind", "part"))
 
 _INTERVAL_S = 5.0
 _IDLE_FACTOR = 5  # on a large cluster, pause this many times as long as a sample took
@@ -60,6 +61,7 @@ class HealthExporter:
         metrics = Gauges()
         for metric, read in ((STATE, self._states), (SINCE, self._times), (PROBLEM, self._problems)):
             metrics.add(metric, read)
+        metrics.add(DEAD_LETTERS, lambda: (_sample(node, node.dead_letters) for node, _ in self._parts))
         try:
             host, port = split_address(listener if ":" in listener else f"127.0.0.1:{listener}")
             # Prometheus may use any name of this machine. On loopback, other names are an attempt at DNS rebinding.

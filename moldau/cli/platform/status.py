@@ -99,5 +99,6 @@ def _lines(report: Mapping[str, Any]) -> Iterator[str]:
 def _shown(row: Mapping[str, Any]) -> dict[str, Any]:
     """Return a row for the table, in which `running` means that no problem was measured."""
     shows_health = row["state"] in _REPLACED_STATES.get(row.get("health") or "", ())
+    shows_health |= row.get("health") == "unknown" and row["part"].startswith("groups.")  # it has no process that runs
     lag = row["lag"] if row["lag_is_exact"] else f"≤{row['lag']}"
     return {**row, "state": row["health"] if shows_health else row["state"], "lag": lag}

@@ -104,7 +104,8 @@ class HealthTracker:
         limit_ms = self._timeout_ms + (0 if node.is_waiting or node.state in DOWN_STATES else progress.hold_ms)
         if overdue := [wait for wait in history.waits.values() if now_ms - wait.since_ms >= limit_ms]:
             oldest = min(overdue, key=lambda wait: wait.since_ms)
-            return PartHealth(Health.BLOCKED, oldest.since_ms, oldest.waiting.description)
+            rebalance = "; its group is rebalancing" if node.state is NodeState.REBALANCING else ""
+            return PartHealth(Health.BLOCKED, oldest.since_ms, oldest.waiting.description + rebalance)
         if node.state in _IDLE_STATES:
             backlog = f", with a lag of {node.lag}" if node.lag else ""
             return PartHealth(Health.IDLE, now_ms, f"it {_IDLE_STATES[node.state]}{backlog}")

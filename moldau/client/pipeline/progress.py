@@ -11,7 +11,7 @@ from moldau.client.pipeline.model import NO_OFFSET, PartProgress, WaitingInput
 from moldau.client.pipeline.read_lag import LogExtents
 from moldau.client.pipeline.reports import ConnectorActivity
 
-REJECTS = "it rejects records"
+REJECTS = "it rejects or gives up records"
 
 
 def waiting_partitions(

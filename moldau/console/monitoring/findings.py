@@ -19,7 +19,7 @@ from moldau.client.diagnostics.connectivity import FULL_BYTES
 from moldau.client.diagnostics.remote_health import RemoteProblem
 from moldau.client.groups.in_flight import InFlight
 from moldau.client.groups.lag import GroupLag
-from moldau.client.pipeline.model import Health, PipelineNode
+from moldau.client.pipeline.model import Health, NodeKind, PipelineNode
 from moldau.console.monitoring.cluster_monitor import ClusterSnapshot, disk_name
 from moldau.console.monitoring.trends import TrendDirection, Trends
 from moldau.core.base.errors import ErrorCode, some_of
@@ -232,6 +232,11 @@ def health_findings(nodes: Iterable[PipelineNode]) -> Iterator[HealthFinding]:
         if node.problem:
             severity = Severity.PROBLEM if node.problem.state is Health.BLOCKED else Severity.WARNING
             yield HealthFinding(severity, f"{title} is {node.problem}", step, *page)
+        elif (
+            node.kind is NodeKind.GROUP and node.progress.unmeasured and any(wait.end for wait in node.progress.inputs)
+        ):
+            advice = "It has started at the end of its topics, or it hangs at its first record."
+            yield HealthFinding(Severity.NOTE, f"{title} has not committed an offset", advice, *page)
         if node.dead_letters:
             text = f"{title} has {_count(range(node.dead_letters), 'dead letter')}"
             yield HealthFinding(Severity.WARNING, text, "Retry them, or read them with a consumer group.", *page)

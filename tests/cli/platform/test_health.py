@@ -149,7 +149,7 @@ def test_stuck_parts_are_blocked_until_they_continue(tmp_path, monkeypatch, caps
 def test_a_change_is_logged_once_and_metrics_quote_errors_only_on_request(with_errors):
     notes, health = [], PartHealth(Health.BLOCKED, 7000, "it stands still")
     graph = PipelineGraph(
-        (PipelineNode(NodeKind.SINK, "db", errors=(PipelineError("ann@example.org"),), health=health),)
+        (PipelineNode(NodeKind.SINK, "db", errors=(PipelineError("ann@example.org"),), dead_letters=3, health=health),)
     )
     exporter = HealthExporter(notes.append, with_errors=with_errors)
     with exporter.serving("0", "--listen"):
@@ -158,6 +158,7 @@ def test_a_change_is_logged_once_and_metrics_quote_errors_only_on_request(with_e
         listening, warning = notes
         metrics = get(listening.split()[-1])
     assert "ann@example.org" in warning
+    assert 'moldau_part_dead_letters{kind="sink",part="db"} 3\n' in metrics
     assert ("ann@example.org" in metrics) == with_errors
     assert 'moldau_part_health_since_seconds{kind="sink",part="db"} 7\n' in metrics
 

@@ -173,3 +173,9 @@ def test_dead_letters_are_reported_without_any_counter_until_a_group_has_read_th
     workers = group({A: 1000}, [(A,)], kind="share", share_configs={DEAD_LETTER_TOPIC: "b"})
     graph = build_graph(sample(workers, group({B: read}, [], "retry"), b=516))
     assert [finding.text for finding in health_findings(graph.nodes) if finding.severity > Severity.NOTE] == texts
+
+
+@pytest.mark.parametrize("records", [0, 6])
+def test_a_group_without_offsets_is_mentioned_if_its_topic_has_records(records):
+    graph = build_graph(sample(group({}, [(A,)]), a=records))
+    assert len(list(health_findings(graph.nodes))) == bool(records)
