@@ -39,6 +39,7 @@ class _History:
 
     counters: dict[tuple[str, str], int]
     seen_ms: int = 0
+    has_run: bool = False
     waits: dict[str, _Wait] = field(default_factory=dict)
     rejection: tuple[str, int] | None = None
     health: PartHealth | None = None
@@ -72,6 +73,7 @@ class HealthTracker:
             if count > history.counters.get(counter, 0):
                 history.rejection = counter[0], now_ms
         history.counters.update(counters)
+        history.has_run |= node.state is NodeState.RUNNING
         history.waits = self._advance(history.waits, _waiting_inputs(node), now_ms)
         health = self._judge(node, history, now_ms)
         if history.health is not None and history.health.state is health.state:
@@ -127,6 +129,8 @@ class HealthTracker:
             return node.progress.set_aside
         if history.rejection is not None and history.rejection[1] > recent_ms:
             return history.rejection[0]
+        if node.state is NodeState.STARTING and not history.has_run:
+            return ""  # at a first start, parts wait for each other's topics
         if node.is_waiting or any(error.time_ms is not None and error.time_ms > recent_ms for error in node.errors):
             return "it reports errors"
         return ""

@@ -21,7 +21,7 @@ from moldau.client.model import (
 )
 from moldau.client.pipeline.builder import PipelineSample, build_graph
 from moldau.client.pipeline.health import HealthTracker
-from moldau.client.pipeline.model import NodeKind, NodeState, PipelineNode
+from moldau.client.pipeline.model import NodeKind, NodeState, PipelineError, PipelineNode
 from moldau.client.pipeline.parts import ConnectStatus, PartStatus
 from moldau.client.pipeline.read_lag import LogExtents
 from moldau.client.pipeline.reports import (
@@ -83,6 +83,7 @@ def changes(sample_at):
 
 
 OK, BLOCKED = {0: "ok"}, {0: "ok", TIMEOUT_S: "blocked"}
+WAITING = PipelineError("waiting", time_ms=99_000)
 SINK_GROUP = group({A: 5}, name="connect-c")
 SERVICE = PipelineNode(NodeKind.SERVICE, "services.mail", group="g")
 CASES = {
@@ -144,6 +145,11 @@ CASES = {
     "it is frozen": (lambda t: sample(group({A: 1000}), programs=program("timeout")), {0: "unknown", 10: "blocked"}),
     "ACLs hide its group": (lambda t: sample(programs=program(), shows_missing=False), {0: "unknown"}),
     "a projection's second store waits": (lambda t: projection([1000, 5], other_topics=["b"]), BLOCKED),
+    "it waits at its first start": (lambda t: projection([], errors=[WAITING]), {0: "unknown", 10: "blocked"}),
+    "it waits later": (
+        lambda t: projection([], errors=[WAITING]) if t else projection([1000]),
+        OK | {1: "degraded", 11: "blocked"},
+    ),
     "it has a parked event": (lambda t: projection([1000], parked=1), {0: "degraded"}),
     "it cannot read its checkpoint": (lambda t: projection([]), {0: "unknown", 10: "blocked"}),
 }
