@@ -10,6 +10,7 @@ import asyncio
 import logging
 from collections.abc import Iterable, Sequence
 
+from moldau.client.errors import Unreachable
 from moldau.client.events.async_topic import AsyncTopic
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.protocol.batch import RecordBatch, read_batches
@@ -48,7 +49,15 @@ class LossWatch:
                 if check is None or check.done():
                     check = self._checks[partition] = asyncio.create_task(self._check(partition))
                     check.add_done_callback(lambda done: done.cancelled() or done.exception())  # callers may have left
-                await asyncio.shield(check)
+                await asyncio.wait([check])  # shared: a caller that is cancelled must not cancel it
+                if check.cancelled():
+                    raise Unreachable(f"the log of {self._topic.name} was closed")
+                check.result()
+
+    def close(self) -> None:
+        """Cancel the running checks, which would otherwise connect the closed topic again."""
+        for check in self._checks.values():
+            check.cancel()
 
     async def _check(self, partition: int) -> None:
         interruptions, (offset, known) = self._topic.interruptions, self._newest.get(partition, (-1, 0))

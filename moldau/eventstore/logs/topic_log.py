@@ -348,4 +348,5 @@ class TopicLog:
             await self._writer.close()
         finally:
             self._streams.close()
+            self._losses.close()
             self._topic.close()
