@@ -8,6 +8,7 @@ import sqlite3
 import subprocess
 import sys
 from contextlib import closing
+from dataclasses import asdict
 from urllib.request import urlopen
 
 import pytest
@@ -15,6 +16,8 @@ import pytest
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
 from moldau.cli.platform.health_export import HealthExporter
+from moldau.cli.platform.status import _shown
+from moldau.cli.platform.status_report import PartSummary
 from moldau.client.pipeline.model import Health, NodeKind, PartHealth, PipelineError, PipelineGraph, PipelineNode
 from tests.support.apps.platform_project import BROKER, Project
 from tests.support.brokers.ports import free_port
@@ -175,3 +178,17 @@ def test_a_monitor_that_cannot_read_the_cluster_reports_itself():
         finally:
             monitor.terminate()
     assert monitor.returncode == Exit.OK
+
+
+@pytest.mark.parametrize(
+    ("part", "state", "health", "shown"),
+    [
+        ("groups.billing", "running", "unknown", "unknown"),
+        ("groups.billing", "empty", "idle", "idle"),
+        ("services.web", "running", "unknown", "running"),
+        ("projections.totals", "starting", "blocked", "blocked"),
+        ("connectors.copy", "failed", "blocked", "failed"),
+    ],
+)
+def test_the_table_shows_the_health_where_the_state_would_mislead(part, state, health, shown):
+    assert _shown(asdict(PartSummary(part, state, health=health)))["state"] == shown
