@@ -23,6 +23,7 @@ from tests.support.brokers.process import clean_environment
 from tests.support.brokers.threaded_broker import SMALL_INTERNAL_TOPICS
 from tests.support.cli.projects import MOLDAU, free_ports, running, wait_until_records_move
 from tests.support.cli.user_modules import in_project
+from tests.support.waiting import wait_until
 
 # The report on each sample input.
 RESULTS = {
@@ -124,5 +125,7 @@ def test_records_move_through_a_new_project(kind: str, tmp_path: Path) -> None:
     assert run(["init", kind, str(tmp_path)]) == Exit.OK
     with running([*MOLDAU, "up", *free_ports(tmp_path)], tmp_path, tmp_path / "data") as addresses:
         wait_until_records_move(addresses, NODES[kind])
+        if kind == "events":  # its first random commands may all be rejected withdrawals
+            wait_until(lambda: "customer-" in output_of(tmp_path, sys.executable, "report.py"))
     report = output_of(tmp_path, sys.executable, "report.py")
     assert len(report.splitlines()) > 1 + len(RESULTS[kind])

@@ -25,7 +25,7 @@ from moldau.console.forms.produce_form import send
 from moldau.serialization.schemas import parse
 from moldau.serialization.wire_format import prefix
 from moldau.worker.shutdown import ShutdownFlag
-from tests.support.apps.connect_cluster import committed_values
+from tests.support.apps.connect_cluster import committed_records
 from tests.support.apps.shop_processes import produce
 from tests.support.brokers.in_process import InProcessBroker
 from tests.support.brokers.ports import refusing_port
@@ -84,7 +84,7 @@ def test_a_process_runs_a_file_and_writes_its_view(tmp_path):
         produce(connection, "bids", ['{"price": 7}', '{"price": 5}'])
         options = ["--once", "-b", connection.bootstrap, "-X", "state.dir=state"]
         subprocess.run([*MOLDAU, "streams", "run", "shop.sql", *options], env=clean_environment(), check=True)
-        assert json.loads(committed_values(connection, "total")[-1]) == {"cents": 12}
+        assert json.loads(committed_records(connection, "total")[-1][1]) == {"cents": 12}
 
 
 @pytest.mark.slow
