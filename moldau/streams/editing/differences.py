@@ -60,8 +60,11 @@ class Severity(IntEnum):
 
 
 class Difference(NamedTuple):
+    """How a step or an output differs from the stored one. `loss` says what `--keep-state` would lose."""
+
     severity: Severity
     reason: str
+    loss: str = "its rows keep the results of the earlier code until they change"
 
 
 _REMOVED = "removed"  # in place of a fingerprint
