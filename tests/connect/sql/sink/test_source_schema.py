@@ -241,9 +241,9 @@ def test_a_session_that_its_url_switches_stays_switched(mariadb: Target) -> None
 
 
 def test_a_default_of_the_target_in_rows_that_are_older_than_its_column_is_reported(target, caplog):
-    target.sql("CREATE TABLE t (id int PRIMARY KEY, late int DEFAULT 1, plain int, own int DEFAULT 2)")
-    Copy(target).put(change({"id": 1}), change({"id": 2, "late": 5, "plain": 5}))
-    assert [name for name in ("late", "plain", "own") if f"older than the column {name}" in caplog.text] == ["late"]
+    target.sql("CREATE TABLE t (id int PRIMARY KEY, late int DEFAULT 1, plain int, sent int DEFAULT 2)")
+    Copy(target).put(change({"id": 1, "sent": 3}))  # no later run can tell that this row lacked the column
+    assert [name for name in ("late", "plain", "sent") if f"lack the column {name}" in caplog.text] == ["late"]
 
 
 def test_one_source_of_a_shared_table_changes_no_rows_of_the_others_unnoticed(target, caplog):
