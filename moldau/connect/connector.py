@@ -336,8 +336,6 @@ class SinkConnector(Connector, ABC):
     has_several_topics = False  # in its assignment, so that waiting for one would hold up the others
     report_retry: Callable[[str], None] = staticmethod(lambda _why: None)  # for an error that one call retries itself
     suspect_topics: Collection[str] = ()  # those that are tried again after a failure, while the others wait
-    # Called with a number of committed records that were not applied, so that the target is wrong, and the reason.
-    report_unapplied: Callable[[int, str], None] = staticmethod(lambda _count, _why: None)
     # Called with a stored offset that has another topic's id. It raises if this topic has the same records.
     require_new_topic: Callable[[TopicPartition, int], None] = staticmethod(lambda _place, _offset: None)
 

@@ -35,3 +35,7 @@ class FingerprintingSink(SinkConnector, ABC):
     @abstractmethod
     def mark_lost(self, offsets: Offsets) -> None:
         """Store LOST as the fingerprint of these offsets, until the user changes them."""
+
+    def differences(self) -> str:
+        """Describe where the target is known to differ from its source, if anywhere. Called even without records."""
+        return ""

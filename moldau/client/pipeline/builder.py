@@ -11,6 +11,7 @@ from typing import TypeVar
 from moldau.client.admin.metadata import ClusterState
 from moldau.client.connect_rest import ConnectorStatus, connector_topics, sink_group
 from moldau.client.consumer.record_counts import MeterKey, ReadOffset, RecordCount, total_count
+from moldau.client.groups.dead_letter_retry import PROGRESS_SUFFIX
 from moldau.client.groups.group_admin import SHARE
 from moldau.client.groups.group_configs import DEAD_LETTER_TOPIC
 from moldau.client.groups.in_flight import InFlight
@@ -273,7 +274,7 @@ class _GraphBuilder:
         claimed = {node.group for node in self._nodes}
         taken = {node.id for node in self._nodes}
         for name, group in self._sample.groups.items():
-            if name in claimed:
+            if name in claimed or name.endswith(PROGRESS_SUFFIX):
                 continue
             state = _GROUP_STATES.get(group.state, NodeState.REBALANCING)
             members = f"{len(group.members)} member{'' if len(group.members) == 1 else 's'}"

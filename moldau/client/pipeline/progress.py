@@ -69,7 +69,8 @@ def connector_progress(activity: ConnectorActivity) -> PartProgress:
     if unreadable:
         inputs.append(WaitingInput("unreadable", unreadable, work=activity.records))
     hold_ms = max((task.hold_ms for task in activity.tasks), default=0)
-    return PartProgress(tuple(inputs), {(REJECTS, ""): activity.skipped}, unreadable, hold_ms=hold_ms)
+    wrong = "its copy differs from the source" if any(task.has_differences for task in activity.tasks) else ""
+    return PartProgress(tuple(inputs), {(REJECTS, ""): activity.skipped}, unreadable or wrong, hold_ms=hold_ms)
 
 
 def parked_events(count: int) -> str:

@@ -33,11 +33,13 @@ class TaskProgress(msgspec.Struct, frozen=True, omit_defaults=True):
 
     `stalled_since_ms`: when a source last committed or found no input, unless that was just now. `has_unreadable`: a
     source skips input that it cannot read. `hold_ms`: how long the task may collect records before it commits them.
+    `has_differences`: a sink knows that its target differs from its source.
     """
 
     stalled_since_ms: int | None = None
     has_unreadable: bool = False
     hold_ms: int = 0
+    has_differences: bool = False
 
 
 class ConnectorActivity(msgspec.Struct, frozen=True):

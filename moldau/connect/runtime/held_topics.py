@@ -1,4 +1,4 @@
-"""A sink task that fails on one of its topics holds that topic back, and goes on with the others.
+"""A sink task that fails on one of its topics holds that topic back, and continues with the others.
 
 The task is `FAILED` meanwhile, and its errors name each such topic. The topic's records wait, and none is skipped. The
 task retries one held topic after each restart delay. Restart the task to retry all of them at once. With `--once`, the

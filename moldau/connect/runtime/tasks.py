@@ -102,12 +102,12 @@ class WorkerTask:
         self.restarts = 0
         self.progress_s = time.time()  # when a source last committed, or found no input
         self.unreadable_inputs: Sequence[str] = ()  # of a source
+        self.differences = ""  # where a sink knows its target to be wrong
         self.records = 0  # stored in topics, or in the target
         self.skipped = 0  # because of errors.tolerance
         self.recent_errors: deque[PipelineError] = deque(maxlen=RECENT_MAX)  # of skipped records
         self.fatal_error: PipelineError | None = None  # if a record caused it, it outlasts the task's restarts
         self.counts: Counter[str] = Counter()  # the connector's own
-        self.unapplied = 0  # the records that a sink has committed without their effect
         self.gauges: dict[str, float] = {}  # the same
         self.topics: set[str] = set()  # that it wrote to, or read from
         self.connector: Connector | None = None  # the current instance, for `interrupt`
@@ -207,11 +207,6 @@ class WorkerTask:
         if why != self._trace or self.fatal_error is None:
             self._trace, self.fatal_error = why, reported_error(why)
 
-    def report_unapplied(self, count: int, why: str) -> None:
-        """Count records that a sink could not apply, and show the reason among the task's errors."""
-        self.unapplied += count
-        self.recent_errors.append(reported_error(why))
-
     def hold_back(self, topics: Set[str], error: BaseException) -> bool:
         """Note that one of a sink's `topics` has ended its run. Return whether it should run again without a delay."""
         names = " or ".join(sorted(topics)[:RECENT_MAX])
@@ -220,7 +215,7 @@ class WorkerTask:
         failure = TopicFailure(error, reported, self.redacted(error, trace_of) if reported.fatal else why)
         if self.stopping.is_requested or not self.held.blame(topics, failure):
             return False
-        logger.warning("%s goes on with its other topics, and %s", self.name, why)
+        logger.warning("%s continues with its other topics, and %s", self.name, why)
         self.restarts += 1
         return True
 

@@ -80,23 +80,24 @@ class ConnectorView:
 
 
 def task_view(task: WorkerTask, worker_id: str = "") -> TaskView:
-    unreadable = [PipelineError(printable(text)) for text in task.unreadable_inputs[:RECENT_MAX]]
+    problems = [task.differences] if task.differences else task.unreadable_inputs[:RECENT_MAX]
+    lasting = [PipelineError(printable(text)) for text in problems]
     errors = [
         replace(error, message=task.redactor.without_known(error.message), origin=task.redactor(error.origin))
-        for error in [*task.current_errors, *unreadable, *reversed(task.recent_errors.copy())]
+        for error in [*task.current_errors, *lasting, *reversed(task.recent_errors.copy())]
     ]
     causes = task.connector.loss_events if isinstance(task.connector, SourceConnector) else {}
     losses = {event: count for event in causes if (count := task.counts[event])}
     errors += [PipelineError(f"{count} {causes[event]} ({event})") for event, count in losses.items()]
     state = task.state
     failure = type(task.failure).__name__ if state is TaskState.FAILED else ""
-    skipped = task.skipped + task.unapplied + sum(losses.values())
+    skipped = task.skipped + sum(losses.values())
     return TaskView(state, worker_id, task.trace, failure, task.records, skipped, errors, _progress(task))
 
 
 def _progress(task: WorkerTask) -> TaskProgress:
     if isinstance(task.connector, SinkConnector):
-        return TaskProgress(hold_ms=task.connector.commit_delay_ms)
+        return TaskProgress(hold_ms=task.connector.commit_delay_ms, has_differences=bool(task.differences))
     is_stalled = time.time() - task.progress_s > _STALLED_S
     return TaskProgress(int(task.progress_s * 1000) if is_stalled else None, bool(task.unreadable_inputs))
 

@@ -129,6 +129,11 @@ CASES = {
         lambda t: connector("sink", TaskProgress(hold_ms=20_000), SINK_GROUP, trace="waiting for the target"),
         {0: "degraded", 10: "blocked"},
     ),
+    "its copy is wrong until it is repaired": (
+        lambda t: connector("sink", TaskProgress(has_differences=t < 30), group({A: 1000}, name="connect-c")),
+        {0: "degraded", 30: "ok"},
+    ),
+    "the progress of a retry is no part": (lambda t: sample(group({A: 5}, [], "g-moldau-retry")), {}),
     "a source has no input": (lambda t: connector("source", TaskProgress()), OK),
     "a source hangs": (lambda t: connector("source", TaskProgress(7)), BLOCKED),
     "a source polls slowly": (lambda t: connector("source", TaskProgress(t // 8)), OK),

@@ -169,7 +169,7 @@ class SinkTask:
         self._sink = self._task.connector = sink
         self._delivery = SinkDelivery(sink, self._task, self._dead, self._target, self._tracer)
         sink.report_retry = self._delivery.calls.report_retry
-        sink.report_unapplied, sink.suspect_topics = self._task.report_unapplied, self._task.held.suspects
+        sink.suspect_topics = self._task.held.suspects
         try:
             topics, dead_letters = self._settings.topics, self._settings.dead_letters
             require_sink_rights(self._connection, self._config, group_of(self._config.name), topics, dead_letters)
@@ -408,6 +408,9 @@ class SinkTask:
         draining = is_ending or (self._task.is_draining and not is_retry)
         if (is_ending or time.monotonic() >= self._commit_due_s) and self._commit(draining=draining):
             self._commit_due_s = time.monotonic() + self._commit_s
+            if isinstance(self._sink, FingerprintingSink):
+                with self._delivery.calls:
+                    self._task.differences = self._sink.differences()
         if self._target.failures == failures:
             self._target.end()
 

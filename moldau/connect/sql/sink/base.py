@@ -72,20 +72,6 @@ _WARNINGS = {
         "message.key.columns, and upsert by that"
     ),
 }
-_UNAPPLIED = {  # the counters that show a wrong copy, each with a message for the table's name
-    "unmatched_rows": (
-        "the table %s has no key and lacks a row that its source has updated or deleted, so it differs from its "
-        "source. Send a snapshot signal to repair it. If this recurs, give the source table a primary key"
-    ),
-    "skipped_keyless_records": (
-        "the table %s gets no changes, because its source has lost its key. Give the source a primary key again. Or "
-        "drop the copy's primary key, restart this sink, and send a signal for a blocking snapshot"
-    ),
-    "unavailable_values": (
-        "the table %s lacks a large value of a row whose key changed. Give its source REPLICA IDENTITY FULL, and send "
-        "a snapshot signal"
-    ),
-}
 
 
 class _TrialEnded(Exception):
@@ -308,6 +294,9 @@ class BaseSqlSink(FingerprintingSink):
     def stored_fingerprints(self) -> Mapping[TopicPartition, str]:
         return self._offsets.fingerprints
 
+    def differences(self) -> str:
+        return self._writer.rows.wrong.describe()
+
     def mark_lost(self, offsets: Offsets) -> None:
         self._offsets.mark_lost(offsets)
 
@@ -453,10 +442,6 @@ class BaseSqlSink(FingerprintingSink):
             for (table, field), count in (+omitted).items():
                 self.counts["omitted_log_fields"] += count
                 warnings.warn(f"{self.name}: the table {table}", [field])
-        for (table, counter), count in (+self._writer.rows.unapplied).items():
-            self.counts[counter] += count
-            self.report_unapplied(count, _UNAPPLIED[counter] % (table,))
-            self._reminders.warn("%s: " + _UNAPPLIED[counter], self.name, table)
         for (table, column), count in self._writer.rows.rounded.items():
             self.counts["rounded_values"] += count
             if (table, column) not in self._rounded_columns:

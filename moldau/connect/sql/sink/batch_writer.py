@@ -5,9 +5,8 @@
 - A truncate deletes all earlier rows. That includes the rows of other source tables in the same target, with a warning.
   Debezium's truncates are in order with other events only if the topic has one partition.
 - With `pk.mode=record_key`, a table without a key is copied to a table without one. An update or a delete removes one
-  row with all values of `before`. If there is none, the sink warns. Outside of migrations, it also counts
-  `unmatched_rows` and is degraded.
-  `moldau.keyless.tables=skip` leaves the table out.
+  row with all values of `before`. If there is none, the sink counts `unmatched_rows`, and is degraded until the
+  table's next snapshot. `moldau.keyless.tables=skip` leaves the table out.
 - Heartbeats, schema changes, transaction records and logical messages are skipped.
 - With `pk.mode=none`, an update of a table without a key adds a row. The sink warns and counts `appended_updates`. With
   `truncate.enabled=true` the table is taken for a copy, and the task stops instead: give the source a key.
@@ -41,6 +40,7 @@ from moldau.connect.sql.sink.row_changes import change_of
 from moldau.connect.sql.sink.row_writer import OLD_ROW, RowWriter
 from moldau.connect.sql.sink.snapshots.gone_rows import GoneRows, is_captured
 from moldau.connect.sql.sink.tables import TargetTables, UnusableTable
+from moldau.connect.sql.sink.wrong_copies import WrongCopies
 from moldau.serialization.changes.snapshot_marks import AWAITS_SNAPSHOT, find_mark
 from moldau.serialization.retractions import has_retraction, is_retraction
 
@@ -53,7 +53,8 @@ class BatchWriter:
         self.counts: Counter[str] = Counter()  # of the last `write`
         self._options = options
         self._placeholder = Placeholder(options.placeholder)
-        self.rows = RowWriter(database, options, self.tables, may_round=may_round)
+        wrong = WrongCopies(database, connector, self.counts)
+        self.rows = RowWriter(database, options, self.tables, wrong, may_round=may_round)
         self._key_changes = KeyChanges(database, self.tables, self.rows, connector)
         self.gone = GoneRows(database, options, self.tables, self.rows, connector)
 
@@ -69,7 +70,6 @@ class BatchWriter:
             logs.kept_out,
             logs.unfit.moved,
             self.rows.rounded,
-            self.rows.unapplied,
         ):
             counts.clear()
         if isinstance(records, RowRecords) and not may_be_events(records.rows.fields):
@@ -99,8 +99,9 @@ class BatchWriter:
         if options.insert_mode == "insert":
             return records
         kept = [record for record in records if not _has_lost_key(record)]
-        if _has_lost_key(records[-1]):
-            self.rows.unapplied[name, "skipped_keyless_records"] += len(records) - len(kept)
+        last = max(filter(_has_lost_key, reversed(records)), key=attrgetter("timestamp"), default=None)
+        if last is not None and not self.gone.is_late(name, last):
+            self.rows.wrong.add(name, "skipped_keyless_records", last, len(records) - len(kept))
         else:  # the source already has its next key
             self.counts["skipped_keyless_records"] += len(records) - len(kept)
         return kept
@@ -246,7 +247,8 @@ class BatchWriter:
                 if lsn is not None and lsn not in paired:
                     write_pending()
                     found = self._key_changes.take(name, lsn, flat, unchanged)
-                    self.rows.unapplied[name, "unavailable_values"] += len(unchanged) - len(found)
+                    if missing := len(unchanged) - len(found):
+                        self.rows.wrong.add(name, "unavailable_values", record, missing)
                     flat = structs.replace(flat, value=flat.value | found)
             pending.append(flat)
         write_pending()

@@ -44,7 +44,7 @@ class ColumnMeanings:
                 )
                 if field in keys and self._options.insert_mode != "insert":
                     raise UnusableTable(
-                        f"{problem}, so changes would miss their rows. Set moldau.types.header=false to go on with "
+                        f"{problem}, so changes would miss their rows. Set moldau.types.header=false to continue with "
                         f"Base64. Or {READ_AGAIN}, and run: DELETE FROM {self._db.quote(table.name)};"
                     )
                 logger.warning("%s. To convert the older rows, %s", problem, READ_AGAIN)

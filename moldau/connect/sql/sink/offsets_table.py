@@ -27,7 +27,7 @@ with the topic `moldau:rounds`, which is no valid topic name.
 A sink that meets captured rows, or a constrained column such as `level` (see `own_columns`), notes its age in a row
 with the topic `moldau:new`: 1 if it had no offsets at its start, and otherwise 0.
 
-`table_writers` has further rows whose topics begin with `moldau:`.
+`table_writers` and `wrong_copies` have further rows whose topics begin with `moldau:`.
 """
 
 from __future__ import annotations

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import logging
-import math
-import time
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
@@ -52,9 +50,10 @@ from moldau.connect.sql.sink.statement_groups import RowChange
 from moldau.connect.sql.sink.tables import READ_AGAIN, TargetTables, Types
 from moldau.connect.sql.sink.text_keys import TextKeys
 from moldau.connect.sql.sink.untyped_values import UntypedValues
+from moldau.connect.sql.sink.wrong_copies import WrongCopies
 from moldau.connect.sql.values import ColumnKind, ValueChanged, column_type, in_zone
 from moldau.serialization.changes.headers import TEXTS_HEADER, TYPES_HEADER
-from moldau.serialization.changes.snapshot_marks import AWAITS_SNAPSHOT, find_mark
+from moldau.serialization.changes.snapshot_marks import find_mark
 from moldau.serialization.json_strings import JSON_STRINGS_HEADER
 
 logger = logging.getLogger("moldau.connect")
@@ -63,25 +62,25 @@ OLD_ROW = ("moldau.old.row", b"")  # the header of a record for `write_keyless` 
 
 _Rows = Sequence[tuple[Any, ...]]
 _CHUNK_ROWS = 500  # the database stores one chunk while the next is checked
-_MIGRATION_S = 60.0  # capture announces the snapshot for a new or retyped column only at its next poll of the catalog
 _WITHOUT_CASCADES = (None, "mysql", "mariadb")  # connectors whose logs lack the rows that a cascade changes
 
 
 class RowWriter:
     """Its methods run in the sink's transaction, and raise the database's `data_errors` for a bad record."""
 
-    def __init__(self, database: Database, options: SinkOptions, tables: TargetTables, *, may_round: bool) -> None:
+    def __init__(
+        self, database: Database, options: SinkOptions, tables: TargetTables, wrong: WrongCopies, *, may_round: bool
+    ) -> None:
         self.omitted: Counter[tuple[TableName, str]] = Counter()  # the values of log records without a column
         self.crowded_out: Counter[tuple[TableName, str]] = Counter()  # those for which no column can be added
         self.rounded: Counter[tuple[TableName, str]] = Counter()  # by table and column
-        self.unapplied: Counter[tuple[TableName, str]] = Counter()  # what leaves a copy wrong, by table and counter
+        self.wrong = wrong
         self.has_met_captured_rows = False
         self._may_round = may_round
         self._zero_date_columns: set[tuple[TableName, str]] = set()  # those that were warned of
         self._is_flattened = False  # whether the current records are captured rows with the types of a header
         self._is_from_mysql = False
         self._partial_keys: dict[TableName, list[str]] = {}  # the omitted fields that were warned of
-        self._keyless_columns: dict[TableName, tuple[str, float]] = {}  # each with the time of their last change
         self.logs = LogColumns(database, options, tables, may_round=may_round)
         self._db = database
         self._options = options
@@ -205,32 +204,19 @@ class RowWriter:
     def write_keyless(self, name: TableName, records: Sequence[SinkRecord]) -> None:
         """Insert captured rows that have no key, and delete those with the header `OLD_ROW`."""
         table, options = self._tables.get(name), replace(self._options, pk_mode="none")
-        if table is not None and name not in self._keyless_columns:
-            self._keyless_columns[name] = repr(table.columns), -math.inf
         records = self._added.with_defaults(name, table, self._untyped.checked(name, table, records, captured=True))
         self._write_changes(name, records, [change_of(options, record) for record in records], True)
 
-    def _was_just_altered(self, table: SqlTable) -> bool:
-        """Note the columns of a table without a key, and return whether they have changed recently."""
-        columns, now_s = repr(table.columns), time.monotonic()
-        if self._keyless_columns.setdefault(table.name, (columns, -math.inf))[0] != columns:
-            self._keyless_columns[table.name] = columns, now_s
-        return now_s - self._keyless_columns[table.name][1] < _MIGRATION_S
-
     def _apply_keyless(self, table: SqlTable, records: Sequence[SinkRecord], changes: Sequence[RowChange]) -> None:
-        is_migrating = self._was_just_altered(table)
-        pairs = ((record.headers, change.fields or {}) for record, change in zip(records, changes, strict=True))
-        for (headers, fields), run in groupby(pairs, lambda pair: (pair[0], tuple(pair[1]))):
-            columns, rows = self._columns(table, fields, [tuple(row.values()) for _, row in run])
+        pairs = ((record, change.fields or {}) for record, change in zip(records, changes, strict=True))
+        for (headers, fields), run in groupby(pairs, lambda pair: (pair[0].headers, tuple(pair[1]))):
+            of_run, values = zip(*run, strict=True)
+            columns, rows = self._columns(table, fields, [tuple(row.values()) for row in values])
             if OLD_ROW not in headers:
                 self._db.insert(table, columns, rows)
-            else:  # a stop for a missing row would also hold back the snapshot that repairs the copy
-                missing = sum(not self._db.delete_one(table, columns, row) for row in rows)
-                if not (is_migrating or AWAITS_SNAPSHOT in headers):
-                    self.unapplied[table.name, "unmatched_rows"] += missing
-                elif missing:
-                    message = "%s differs from its source after a migration. If no snapshot follows, %s"
-                    self._reminders.warn(message, table.name, READ_AGAIN)
+            elif missing := sum(not self._db.delete_one(table, columns, row) for row in rows):
+                # A stop would also hold back the snapshot that repairs the copy.
+                self.wrong.add(table.name, "unmatched_rows", of_run[-1], missing)
 
     def holds(self, name: TableName, record: SinkRecord) -> bool:
         """Return whether the row of a record's key is known to have exactly the record's values."""

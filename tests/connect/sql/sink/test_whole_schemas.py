@@ -4,15 +4,13 @@ from __future__ import annotations
 
 from contextlib import ExitStack
 from typing import Any
-from unittest.mock import Mock, patch
+from unittest.mock import patch
 
 import pytest
 from msgspec import structs
 
 from moldau.connect import Schema, SinkRecord
 from moldau.connect.cdc import schemas
-from moldau.connect.runtime.tasks import WorkerTask
-from moldau.connect.runtime.views import task_view
 from moldau.connect.sql.database import Database
 from moldau.connect.sql.sink.migrations.renamed_columns import RenamedColumns
 from moldau.connect.sql.sink.tables import TargetTables
@@ -42,9 +40,9 @@ def test_a_change_without_a_key_affects_one_of_the_equal_rows(target: Target, ca
     copy.put(keyless("u", row | {"n": 2}, row), keyless("d", row), SinkRecord("t", 0, 0, None, None))
     assert sorted(copy.rows("name, n")) == [("A%", 1), ("a%", 1), ("a%", 2)]
     assert copy.rows(table="other") == [(1,)]
-    assert "lacks a row" not in caplog.text
+    assert "a changed row is missing" not in caplog.text
     copy.put(keyless("d", row | {"n": 9}))
-    assert "t has no key and lacks a row" in caplog.text
+    assert "The copy of t is wrong: a changed row is missing" in caplog.text
 
 
 def test_a_table_without_a_key_is_read_again_and_gets_a_key(target: Target) -> None:
@@ -58,19 +56,48 @@ def test_a_table_without_a_key_is_read_again_and_gets_a_key(target: Target) -> N
     assert copy.rows("id, n") == [(7, 3)]
 
 
-def test_only_changes_that_leave_a_copy_wrong_count_as_skipped(sqlite: Target) -> None:
-    copy, task = Copy(sqlite), WorkerTask("c-0", Mock(), Mock())
-    lost = keyless("c", {"id": 1}, topic="keyed", headers=[AWAITS_SNAPSHOT])
-    copy.put(keyless("c", {"n": 1}), keyed := change({"id": 1}, topic="keyed"))
+def differences(copy: Copy) -> str:
+    """Return what a task reports after a restart, without any record."""
     with ExitStack() as stack:
         stack.callback((sink := copy.task()).stop)
-        sink.report_unapplied = task.report_unapplied
-        copy.send(sink, keyless("d", {"n": 2}, headers=[AWAITS_SNAPSHOT]), lost, keyed)
-        assert task_view(task).skipped == 0
-        copy.send(sink, keyless("d", {"n": 2}), lost)
-        copy.send(sink, keyless("d", {"n": 1, "added": 7}))
-    assert task_view(task).skipped == 2
-    assert [error.message.split()[2] for error in task_view(task).errors] == ["keyed", "t"]
+        return sink.differences()
+
+
+@pytest.mark.parametrize("deletes", ["true", "false"])
+def test_each_copy_whose_source_lost_its_key_is_reported_until_a_snapshot(target: Target, deletes: str) -> None:
+    copy = Copy(target, {"moldau.reread.deletes": deletes})
+    copy.put(*(change({"id": 1}, topic=topic) for topic in "tu"))
+    with ExitStack() as stack:
+        stack.callback((sink := copy.task()).stop)
+        assert sink.differences() == ""
+        copy.send(sink, *(keyless("c", {"id": 2}, topic=topic, headers=[AWAITS_SNAPSHOT]) for topic in "tu"))
+        assert "of t, u is wrong: the source has lost its key" in sink.differences() == differences(copy)
+        copy.put(change({"id": 2}, op="r", at=5, headers=[LAST]))  # by another task
+        assert "of u is wrong" in sink.differences()
+        sink.change_offsets(None)
+        assert sink.differences() == ""
+
+
+@pytest.mark.parametrize("step", [1, -1])
+@pytest.mark.parametrize(("lost_after", "is_wrong"), [(4, False), (5, True)])
+def test_only_a_later_snapshot_repairs_a_copy_whichever_partition_comes_first(sqlite, step, lost_after, is_wrong):
+    copy, mark = Copy(sqlite), SnapshotMark(lost_after, "t", SnapshotState.READ)
+    copy.put(change({"id": 1}))
+    records = keyless("c", {"id": 2}, headers=[mark.header]), change({"id": 1}, op="r", headers=[LAST])
+    with ExitStack() as stack:
+        stack.callback((sink := copy.task()).stop)
+        for partition, record in enumerate(records[::step]):
+            copy.send(sink, record, partition=partition)
+        assert bool(sink.differences()) == is_wrong
+
+
+def test_a_row_that_is_missing_after_a_migration_is_reported_until_a_snapshot(target: Target) -> None:
+    copy, mark = Copy(target), SnapshotMark(2, "t", SnapshotState.READ, carrier=True)
+    copy.put(keyless("c", {"n": 1}))
+    copy.put(keyless("d", {"n": 1, "added": 7}))
+    assert "of t is wrong: a changed row is missing" in differences(copy)
+    copy.put(keyless("t", {}, headers=[mark.header]))
+    assert differences(copy) == ""
 
 
 def test_a_copy_follows_a_source_that_lost_its_key_once_its_own_is_dropped(postgresql: Target) -> None:

@@ -4,7 +4,8 @@ If the rows lack the new key, the table is emptied first, with a warning. Change
 `moldau.reread` are skipped, because the snapshot has their rows. The task stops with the statements instead if foreign
 keys refer to the key, if the source is Debezium, or if the sink may not delete the rows.
 
-While the source has no key, the rows stay as they are. The sink is degraded, and counts `skipped_keyless_records`.
+While the source has no key, the rows stay as they are. The sink counts `skipped_keyless_records`, and is degraded until
+it has written a later snapshot of the table.
 
 Implementation:
 Gives a table the key that its captured records have now, or stops the sink with the statements for that.

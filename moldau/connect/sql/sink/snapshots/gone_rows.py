@@ -228,6 +228,11 @@ class GoneRows:
                 return False
         return True
 
+    def is_late(self, name: TableName, record: SinkRecord) -> bool:
+        """Return whether a record of this batch is older than a snapshot that has begun in another partition."""
+        followed = self._followed.get(Copy(name, record.origin.topic))
+        return bool(followed and followed.progress and followed.progress.precedes(record, find_mark(record.headers)))
+
     def write(self, name: TableName, records: Sequence[SinkRecord], write: Write, *, is_log: bool) -> None:
         """Pass a table's records to `write`, except those that must change nothing.
 
@@ -247,6 +252,11 @@ class GoneRows:
                 self._write_unfollowed(copy, of_copy, write, is_log=is_log)
             else:
                 self._follow(self._followed[copy], of_copy, write)
+            if copy in self._copies and not (copy in self._followed and self._followed[copy].noting):
+                # A copy that keeps its gone rows never gets to `_remove`.
+                for mark in (find_mark(headers) for headers, _ in groupby(of_copy, _HEADERS)):
+                    if mark is not None and mark.state is SnapshotState.LAST:
+                        self._rows.wrong.repaired(name, mark.id)
 
     def _write_unfollowed(self, copy: Copy, records: Sequence[SinkRecord], write: Write, *, is_log: bool) -> None:
         kept: list[SinkRecord] = []
@@ -438,10 +448,10 @@ class GoneRows:
         else:
             progress.phase = Phase.REMOVED
             count = 0 if table is None else self._delete(copy, table, progress.id, keys)
-            if count:
-                self.counts["removed_rows"] += count
-            why = "a snapshot of its source lacks them" if keys else "its source was emptied or sends all rows again"
-            message = f"deleted {count} rows of {copy.table}, because {why}"
+            self.counts["removed_rows"] += count
+            self._rows.wrong.repaired(copy.table, progress.id)
+            why = "that a snapshot of its source lacks" if keys else "because its source was emptied or is read again"
+            message = f"deleted {count} row{'' if count == 1 else 's'} of {copy.table} {why}"
             self._messages.append((logging.WARNING if count else logging.INFO, message))
 
     def _delete(self, copy: Copy, table: SqlTable, snapshot: int, keys: Sequence[str]) -> int:

@@ -1,0 +1,72 @@
+"""The copies that have missed a change. Each is wrong until a later snapshot of its source has been written.
+
+They are rows of `moldau_connect_offsets`, so they are committed with the batch, and outlast the task:
+
+    topic                       partition       next_offset
+    moldau:wrong CAUSE TABLE    the change's    the id of the last snapshot that began before the change, or 0
+
+With the partition in the key, the tasks that share a topic never insert the same row.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections import Counter
+
+import sqlalchemy as sa
+
+from moldau.connect.records import SinkRecord
+from moldau.connect.sql.database import Database, TableName
+from moldau.connect.sql.sink.offsets_table import OFFSETS
+from moldau.serialization.changes.snapshot_marks import find_mark
+
+logger = logging.getLogger("moldau.connect")
+
+_PREFIX = "moldau:wrong"
+_MESSAGES = {  # by cause, which is also the name of a counter
+    "skipped_keyless_records": "The copy of %s is wrong: the source has lost its key, so changes are skipped. Give it "
+    "a primary key again. Or drop the copy's key, restart this sink, and send a signal for a blocking snapshot.",
+    "unmatched_rows": "The copy of %s is wrong: a changed row is missing. If capture does not read the table again, "
+    "send a snapshot signal. If this recurs, give the source a primary key.",
+    "unavailable_values": "The copy of %s is wrong: it lacks a large value of a row whose key changed. Give the source "
+    "REPLICA IDENTITY FULL, and send a snapshot signal.",
+}
+
+
+class WrongCopies:
+    """One connector's wrong copies. `add` and `repaired` run in the sink's transaction."""
+
+    def __init__(self, database: Database, connector: str, counts: Counter[str]) -> None:
+        self._db, self._connector, self._counts = database, connector, counts
+        self._is_own = sa.and_(OFFSETS.c.connector == connector, OFFSETS.c.topic.startswith(_PREFIX))
+        self._may_exist = True
+
+    def add(self, table: TableName, cause: str, record: SinkRecord, count: int) -> None:
+        """Count changes that a table has missed, of which `record` is the last, and store that it is wrong."""
+        self._counts[cause] += count
+        self._may_exist, mark = True, find_mark(record.headers)
+        key = {"connector": self._connector, "topic": f"{_PREFIX} {cause} {table}", "partition": record.partition}
+        if self._db.connection.scalar(sa.select(OFFSETS.c.topic).filter_by(**key)) is None:
+            self._db.connection.execute(OFFSETS.insert().values(next_offset=0, **key))
+            logger.warning("%s: %s", self._connector, _MESSAGES[cause] % (table,))
+        if mark is not None:
+            self._db.connection.execute(OFFSETS.update().filter_by(**key).values(next_offset=mark.id))
+
+    def repaired(self, table: TableName, snapshot: int) -> None:
+        """Forget the changes that a table has missed before this snapshot began."""
+        is_of_table = OFFSETS.c.topic.in_([f"{_PREFIX} {cause} {table}" for cause in _MESSAGES])
+        is_repaired = sa.and_(self._is_own, is_of_table, OFFSETS.c.next_offset < snapshot)
+        # In MySQL, even a DELETE that finds nothing would lock a range of the table.
+        if self._db.connection.scalar(sa.select(OFFSETS.c.topic).where(is_repaired)):
+            self._db.connection.execute(OFFSETS.delete().where(is_repaired))
+
+    def describe(self) -> str:
+        """Name the wrong copies by cause. They are read again while there are any, as another task may repair them."""
+        tables: dict[str, list[str]] = {}
+        if self._may_exist:
+            with self._db.transaction():
+                for text in sorted(set(self._db.connection.scalars(sa.select(OFFSETS.c.topic).where(self._is_own)))):
+                    _, cause, table = text.split(" ", 2)
+                    tables.setdefault(cause, []).append(table)
+        self._may_exist = bool(tables)
+        return " ".join(message % ", ".join(tables[cause]) for cause, message in _MESSAGES.items() if cause in tables)
