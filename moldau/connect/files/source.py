@@ -12,6 +12,7 @@ from __future__ import annotations
 import errno
 import logging
 import os
+import re
 import time
 from collections import deque
 from collections.abc import Iterable, Sequence
@@ -77,6 +78,7 @@ _LONG_RECORD = (
     "record. Check the multiline settings or the quotes of CSV, or raise that limit. "
     "The counter long_records has further ones."
 )
+_FROM_WILDCARD = re.compile(r"/[^/]*[*?[{\\].*")
 _READ_ERRORS = frozenset(os.strerror(code) for code in errno.errorcode if code != errno.ENOENT)
 _SLASHES = (
     "%s: the slashes of multiline.start=%s match slashes in a line. If they are delimiters, as in Fluent Bit, remove "
@@ -149,7 +151,7 @@ class FileSource(FileSettings, SourceConnector):
         folders = [path for path in paths if os.path.isdir(path)]
         patterns = [path for path in paths if is_pattern(path) and not os.path.exists(path)]
         others = {*folders, *patterns}
-        named = [path for path in paths if path not in others]
+        named = self._named = [path for path in paths if path not in others]
         selection = FileSelection(named, folders, patterns, tuple(self._excluded_folders()), self._is_excluded)
         checksums = None if self.has_log_fields else self._checksums
         history = ReadHistory(stored.known, stored.closed, stored.ran_ms, checksums, self._births, self._modified_ms)
@@ -397,6 +399,9 @@ class FileSource(FileSettings, SourceConnector):
     @property
     def unreadable_inputs(self) -> list[str]:
         problems = []
+        places = [_FROM_WILDCARD.sub("/", path) for path in self._paths()]
+        if not any(map(self._is_present, places)):
+            problems.append(f"{', '.join(places)} was not found; correct `file`, or create it and restart the task")
         for path, reason in self.left_out.items():
             if reason in _READ_ERRORS and not (self._is_excluded and self._is_excluded(path)):
                 try:  # the follower keeps a reason after the file has become readable
@@ -405,6 +410,12 @@ class FileSource(FileSettings, SourceConnector):
                     if error.strerror in _READ_ERRORS:
                         problems.append(f"{printable(path)} is not read: {error.strerror}; fix that, or exclude it")
         return problems
+
+    def _is_present(self, path: str) -> bool:
+        """Return whether a configured path can give lines. A file that was there at the start may just be rotated."""
+        if path in self._named:  # it may also be a directory that was missing at the start, and so is never read
+            return os.path.isfile(path) or path not in self.left_out
+        return os.path.exists(path)
 
     def _warn_once(self, message: str, path: str, *details: object) -> None:
         if (message, path) not in self._warned:

@@ -112,6 +112,7 @@ class ParserSettings:
         doc="The only field that decides a line's severity. By default one with a usual name. Not for nginx, apache "
         "and syslog.",
     )
+    parser_year = Setting("parser.year", int, None, least=1970, doc="For times without a year. By default the latest.")
     timezone = Setting(
         "timezone", str, None, doc="For times without a zone, such as Europe/Prague. By default local time."
     )
@@ -145,7 +146,7 @@ class ParserSettings:
 
     def timestamp_parser(self, counts: Counter[str]) -> TimestampParser:
         """A parser of times in `timezone`."""
-        times = TimestampParser(None if self.timezone is None else ZoneInfo(self.timezone), _now_ms)
+        times = TimestampParser(None if self.timezone is None else ZoneInfo(self.timezone), _now_ms, self.parser_year)
         times.repeated_hours.counts = counts
         return times
 

@@ -6,7 +6,7 @@
 
 - A number is seconds, milliseconds, microseconds or nanoseconds since 1970. It may have a fraction and an exponent.
 - The ticks of .NET and of Windows (FILETIME) are read as UTC, for the years 2000 to 2099.
-- A time without a year gets the latest year that puts it at most a day in the future.
+- A time without a year gets `parser.year`, or else the latest year that puts it at most a day in the future.
 - A time without a zone is in `timezone`. An ambiguous zone name (`CST`, `IST`, `BST`) needs a `timezone` that uses it.
 """
 
@@ -66,9 +66,10 @@ _LEADING_EPOCH = re.compile(r"(?:type=\w+ msg=audit\()?(1\d{9}\.\d{3})")  # audi
 
 
 class TimestampParser:
-    """Parses timestamps. `now_ms` supplies the year for those without one."""
+    """Parses timestamps. Those without a year get `year`, or else one from `now_ms`."""
 
-    def __init__(self, zone: tzinfo | None, now_ms: Callable[[], int]) -> None:
+    def __init__(self, zone: tzinfo | None, now_ms: Callable[[], int], year: int | None = None) -> None:
+        self._given_year = None if year is None else str(year)
         self._zone = zone  # None: local time
         self._now_ms = now_ms
         self.repeated_hours = RepeatedHours()
@@ -116,6 +117,8 @@ class TimestampParser:
                 clock = f"{int(clock[:-3]) % 12 + (12 if half[0] in 'Pp' else 0)}{clock[-3:]}"
             if year is not None or not day[0].isalpha():
                 minute = self._minute(day, clock, zone, year)
+            elif self._given_year:
+                minute = self._minute(day, clock, zone, self._given_year)
             else:
                 minute = self._latest(day, clock, zone)
         except (ValueError, KeyError, OverflowError, OSError):

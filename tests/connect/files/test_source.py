@@ -276,6 +276,22 @@ def test_bytes_that_are_no_text_are_shown(tmp_path: Path) -> None:
     assert read(MemoryTopics(), file=f"{tmp_path}/a.log") == ["Gr\\xf6\\xdfe"]
 
 
+@pytest.mark.parametrize(("entries", "is_read"), [("{0}/logs", False), ("{0}/other,{0}/logs/*/a*.log", True)])
+def test_a_source_without_any_of_its_directories_reports_that(tmp_path: Path, entries: str, is_read: bool) -> None:
+    source = FileSource("c", {"file": entries.format(tmp_path), "topic": "t"})
+    MemoryTopics().run(source)
+    assert f"{tmp_path}/logs" in source.unreadable_inputs[0]
+    (tmp_path / "logs").mkdir()
+    assert (source.unreadable_inputs == []) == is_read
+
+
+def test_a_time_without_a_year_gets_the_configured_one(tmp_path: Path) -> None:
+    (tmp_path / "a.log").write_text("Feb 29 00:00:00 host app: old\n2021-01-01T00:00:00Z host app: new\n")
+    settings = {"file": f"{tmp_path}/a.log", "parser": "syslog", "parser.year": "2020", "timezone": "UTC"}
+    times = [value["timestamp"] for value in read(MemoryTopics(), **settings)]
+    assert times == [1_582_934_400_000, 1_609_459_200_000]
+
+
 def test_files_that_are_not_read_are_named(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     (tmp_path / "a.log").write_bytes(b"\0\1\2\n")
     assert read(MemoryTopics(), file=f"{tmp_path}/a.log,{tmp_path}/b.log") == []
