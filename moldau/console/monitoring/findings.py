@@ -30,6 +30,8 @@ DISK_LOW = 0.1  # of the disk
 DISK_SOON_S = 86_400.0
 DISK_TREND_S = 1800.0  # a window long enough that a replica copy of a few minutes is not a trend
 
+Names = Collection[str]
+
 
 class Severity(IntEnum):
     NOTE = 0
@@ -49,16 +51,16 @@ class HealthFinding:
 
 
 def findings(
-    seen: ClusterSnapshot, lags: Trends, disks: Trends, balancer: BalancerStatus | None = None
+    seen: ClusterSnapshot, lags: Trends, disks: Trends, balancer: BalancerStatus | None = None, blocked: Names = ()
 ) -> list[HealthFinding]:
-    """All findings, the most severe first."""
+    """Return all findings, the most severe first. The caller reports the `blocked` groups, so their lag is left out."""
     found = [
         *partition_findings(seen.state, copies_of(balancer)),
         *balancer_findings(balancer),
         *quorum_findings(seen.quorum),
         *disk_findings(seen.directories or (), disks),
         *remote_findings(seen.remote_problems),
-        *group_findings(seen.groups.values(), lags, seen.at_ms),
+        *group_findings(seen.groups.values(), lags, seen.at_ms, blocked),
         *dead_letter_findings(seen.in_flight),
         *(
             HealthFinding(
@@ -165,7 +167,7 @@ def remote_findings(problems: Iterable[RemoteProblem]) -> Iterator[HealthFinding
         )
 
 
-def group_findings(groups: Iterable[GroupLag], trends: Trends, now_ms: int) -> Iterator[HealthFinding]:
+def group_findings(groups: Iterable[GroupLag], trends: Trends, now_ms: int, blocked: Names) -> Iterator[HealthFinding]:
     """Groups that lose records or lag, and one note for all groups that have lag but no members."""
     unused = []
     for lag in groups:
@@ -185,6 +187,8 @@ def group_findings(groups: Iterable[GroupLag], trends: Trends, now_ms: int) -> I
             else:
                 step = "Start its consumers or connectors before it loses more, or delete the group if it is unused."
                 yield HealthFinding(Severity.WARNING, text, step, *page)
+        if name in blocked:
+            continue
         if not members:
             if lag.records and not lag.lost:
                 unused.append(name)

@@ -7,6 +7,7 @@ from starlette.responses import JSONResponse, Response
 from moldau.console.monitoring.cluster_monitor import latest_snapshot, monitor_of
 from moldau.console.monitoring.findings import (
     HealthFinding,
+    Names,
     Severity,
     connector_findings,
     findings,
@@ -32,13 +33,12 @@ def show(context: PageContext) -> Response:
     """Findings with their next steps; the groups that are furthest behind; the busiest topics."""
     found, age_s, problem = latest_snapshot(context.login)
     watch = monitor_of(context.login)
-    wrong = all_findings(context)
-    if not problem:
-        # A finding about a connector is more specific than the fact that it is degraded.
-        named = {finding.query.get("connector") for finding in wrong}
-        nodes = pipeline_graph(context).value.nodes
-        wrong += health_findings(node for node in nodes if node.name not in named or node.shown_state == "blocked")
-        wrong.sort(key=lambda finding: -finding.severity)
+    nodes = () if problem else pipeline_graph(context).value.nodes
+    wrong = all_findings(context, {node.group for node in nodes if node.group and node.shown_state == "blocked"})
+    # A finding about a connector is more specific than the fact that it is degraded.
+    named = {finding.query.get("connector") for finding in wrong}
+    wrong += health_findings(node for node in nodes if node.name not in named or node.shown_state == "blocked")
+    wrong.sort(key=lambda finding: -finding.severity)
     behind = [group_row(watch, found, lag) for lag in found.groups.values() if lag.records]
     behind.sort(key=lambda row: (row["members"] == 0, -(row["seconds"] or 0), -row["records"]))
     own_topics = [topic for topic in found.state.topics if topic.name not in found.internal]
@@ -59,14 +59,14 @@ def show(context: PageContext) -> Response:
     )
 
 
-def all_findings(context: PageContext) -> list[HealthFinding]:
+def all_findings(context: PageContext, blocked_groups: Names = ()) -> list[HealthFinding]:
     """The findings about the cluster, its connectors and its registry, the most severe first."""
     found, watch = latest_snapshot(context.login).value, monitor_of(context.login)
     connectors, _, connect_problem = cached_connectors(context)
     away = {
         page: why for page, why in (("connectors", connect_problem), ("schemas", _registry_problem(context))) if why
     }
-    of_cluster = findings(found, watch.groups, watch.disks, status_while_on(context))
+    of_cluster = findings(found, watch.groups, watch.disks, status_while_on(context), blocked_groups)
     wrong = [*of_cluster, *connector_findings(connectors), *service_findings(away)]
     return sorted(wrong, key=lambda each: -each.severity)
 

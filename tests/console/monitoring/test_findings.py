@@ -30,11 +30,12 @@ def found(
     quorum: QuorumInfo | None = None,
     lags: Trends | None = None,
     disks: Trends | None = None,
+    blocked: tuple[str, ...] = (),
 ) -> list[tuple[Severity, str]]:
     fine = state(PartitionInfo(0, 1, (1, 2), (1, 2)))
     by_name = {lag.group.name: lag for lag in groups}
     seen = ClusterSnapshot(int(NOW_S * 1000), cluster or fine, by_name, {}, directories, quorum, ())
-    every = findings(seen, lags or Trends(2), disks or Trends(1))
+    every = findings(seen, lags or Trends(2), disks or Trends(1), blocked=blocked)
     assert all(each.step.endswith(".") for each in every)
     return [(each.severity, each.text) for each in every]
 
@@ -99,6 +100,11 @@ def test_group_findings_depend_on_the_trend_of_the_lag() -> None:
     ]
     lost = found(groups=(group(age_s=5, start=400),))
     assert lost == [(Severity.PROBLEM, "Group g lost up to 300 records: they were deleted before they were read")]
+
+
+def test_the_lag_of_a_blocked_group_is_not_reported_again_but_its_loss_is() -> None:
+    assert found(groups=(group(),), blocked=("g",)) == found(groups=(group(members=0),), blocked=("g",)) == []
+    assert [severity for severity, _ in found(groups=(group(start=400),), blocked=("g",))] == [Severity.PROBLEM]
 
 
 def test_an_offset_after_the_log_end_is_a_warning() -> None:
