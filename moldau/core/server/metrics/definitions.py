@@ -242,7 +242,7 @@ SHARE_GROUPS = gauge(
     "kafka_server_group_coordinator_metrics_share_group_count", "Share groups, by their state.", ("state",)
 )
 SHARE_MEMBERS = gauge("moldau_sharegroup_members", "Members of the share group.", ("group",))
-SHARE_LAG = gauge("moldau_sharegroup_lag", "Offsets below the high watermark that the group has not finished.", _SHARE)
+SHARE_LAG = gauge("moldau_sharegroup_lag", "An upper bound of unfinished records; it can include markers.", _SHARE)
 SHARE_SESSIONS = gauge("kafka_server_sharesessioncache_sharesessionscount", "Open share sessions.")
 SHARE_SESSION_PARTITIONS = gauge("kafka_server_sharesessioncache_sharepartitionscount", "Partitions in share sessions.")
 SHARE_ACKNOWLEDGEMENTS = counter(

@@ -38,7 +38,7 @@ class StoreCheck:
                     self._store.delete_folder(self._folder)
                 if version is None or not is_in_use:
                     raise
-                log.warning("tiered storage goes on with its store, which fails a test: %s", error)
+                log.warning("tiered storage continues with its store, which fails a test: %s", error)
             self._has_passed = True
 
     def _test_creation(self, key: str) -> str:
