@@ -29,7 +29,8 @@ from moldau.streams.dsl.topology import JSON, REGISTRY_FORMATS
 from moldau.streams.dsl.values.row_formats import row_format
 from moldau.streams.dsl.values.schema import value_type
 from moldau.streams.dsl.windows import milliseconds
-from moldau.streams.editing.editor import OnEdit, ProgramEditor
+from moldau.streams.editing.decision import OnEdit
+from moldau.streams.editing.editor import ProgramEditor
 from moldau.streams.editing.manifest import Manifest
 from moldau.streams.editing.memory_storage import MemoryStorage, record_columns
 from moldau.streams.editing.replay import ReplayResources
@@ -164,6 +165,7 @@ class TestDriver:
         self._times: dict[tuple[str, int], str] = {}
         self._frontiers: dict[tuple[str, int], Frontiers] = {}
         self._unused_positions: dict[tuple[str, int], int] = {}  # in the topics of earlier versions
+        self._sent: set[tuple[tuple[str, int], int]] = set()  # the offsets that the test has written in outputs
         self._read: dict[str, int] = {}
         self._order: dict[str, list[DriverRecord]] = {}
         self._saved: dict[tuple[str, int], LoadedSnapshot] = {}
@@ -231,6 +233,9 @@ class TestDriver:
         data = value if value is None or isinstance(value, bytes) else self._encoded(topic, value)
         pairs: Headers = [*unpack_headers(pack_headers(headers.items() if isinstance(headers, Mapping) else headers))]
         self._write(topic, key.encode() if isinstance(key, str) else key, data, at, partition, pairs)
+        if (topic, 0) not in self._positions:
+            partition = self._order[topic][-1].partition
+            self._sent.add(((topic, partition), len(self._log(topic)[partition]) - 1))
 
     def advance(self, time: timedelta) -> None:
         """Process the pending records, and then move the clock forward.
@@ -382,10 +387,12 @@ class TestDriver:
         try:
             formats = self._new_formats()
             fetch = partial(_fetch, formats)
-            storage = MemoryStorage(self._partitions, self._log, self._write, fetch, offsets, self._routes, manifest)
+            storage = MemoryStorage(
+                self._partitions, self._log, self._write, fetch, offsets, self._routes, manifest, self._sent
+            )
             self._clock.now_ms = self.now_ms
             self._manifest = editor.prepare(
-                storage, mode, ReplayResources(formats, self._clock, self._memory.limit_bytes)
+                storage, mode, ReplayResources(formats, lambda: self._clock, self._memory.limit_bytes)
             )
         except BaseException:
             self._use(earlier)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from contextlib import closing
 from dataclasses import replace
 from threading import Event
 from typing import TYPE_CHECKING
@@ -48,7 +49,7 @@ def streams() -> None:
 )
 @click.option("--rebuild", is_flag=True, help="First compute the state and table outputs again that an edit affects.")
 @click.option("--rebuild-all", is_flag=True, help="Rebuild all steps, for a change that is not in the program's code.")
-@click.option("--keep-state", is_flag=True, help="Declare that an edit kept the meaning, and keep the stored state.")
+@click.option("--keep-state", is_flag=True, help="Keep the stored state after an edit. `diff` shows what that loses.")
 @click.option("--section", hidden=True, default="", help="The program's section, in `moldau up`.")
 @click.option("--watched", hidden=True, is_flag=True, help="It runs in `moldau up --watch`.")
 @listener_options
@@ -101,7 +102,7 @@ def run(
         require_streams_extra()
         plan = app.plan()
     from moldau.cli.common.readiness import notify_interrupted, notify_ready_when, notify_until_running
-    from moldau.streams.editing.editor import OnEdit
+    from moldau.streams.editing.decision import OnEdit
     from moldau.streams.runtime.edits.edit_guard import EditPolicy
     from moldau.streams.runtime.process import run as run_app
     from moldau.streams.runtime.process_pool import ProcessPool
@@ -159,7 +160,7 @@ def describe(program: str, output: str, connection: Connection) -> int:
 @click.argument("program")
 @deferred_connection_options
 def diff(program: str, connection: Connection) -> int:
-    """Show which stored state an edited program keeps, and what --rebuild computes again.
+    """Show whether an edited program starts, what --rebuild computes, and what --keep-state loses.
 
     It changes nothing, and may run while the earlier version does.
     """
@@ -168,21 +169,18 @@ def diff(program: str, connection: Connection) -> int:
     app, connection = load_connected(program, connection)
     require_streams_extra()
     from moldau.client.admin.admin_client import Admin
-    from moldau.streams.editing.editor import ProgramEditor
     from moldau.streams.editing.errors import with_commands
-    from moldau.streams.editing.report import edit_report
     from moldau.streams.runtime.config import split_settings
-    from moldau.streams.runtime.edits.cluster_storage import ClusterStorage
+    from moldau.streams.runtime.edits.edit_guard import EditGuard, EditPolicy
     from moldau.streams.runtime.output_topics import check_outputs
+    from moldau.streams.runtime.registry_gate import RegistryGate
     from moldau.worker.shutdown import ShutdownFlag
 
-    plan, (_, connection) = app.plan(), split_settings(connection)
-    cluster = Admin(connection)
+    plan, stopping, (options, client) = app.plan(), ShutdownFlag(), split_settings(connection)
+    cluster = Admin(client)
     check_outputs(cluster, plan)
-    storage = ClusterStorage(plan, connection, cluster, ShutdownFlag())
-    comparison = ProgramEditor(plan).compare(storage)
-    comparison.check_output_kinds()
-    report = edit_report(comparison, storage)
+    with closing(RegistryGate(plan, connection, stopping, options.registry_wait_ms / 1000)) as registry:
+        report = EditGuard(plan, client, options, stopping, registry, EditPolicy()).report(cluster)
     columns = ("step", "action", "reason")
     emit_rows("table", columns, [dict(zip(columns, row, strict=True)) for row in report.rows])
     for note in report.notes:

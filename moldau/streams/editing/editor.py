@@ -4,44 +4,27 @@ With `--rebuild`, that first start rebuilds everything.
 
 Implementation:
 
-Decides at each start whether a program may run on its stored state, and rebuilds that if it is asked to.
+Carries out the `Decision` of a start: rebuilds the state, stores the manifest, and logs what has changed.
 """
 
 from __future__ import annotations
 
 import logging
-from enum import Enum
 
 from msgspec.structs import replace
 
 from moldau.streams.dsl.plan import ExecutionPlan
+from moldau.streams.editing.decision import Decision, OnEdit
 from moldau.streams.editing.differences import DOWNGRADED, EDITED_STREAM, MIXED, RECREATED, Comparison, Severity
-from moldau.streams.editing.errors import HistoryMissing, OffsetsLost, ProgramChanged
-from moldau.streams.editing.fingerprints import program_manifest
+from moldau.streams.editing.errors import HistoryMissing, ProgramIsRunning
+from moldau.streams.editing.fingerprints import output_logic, program_manifest
 from moldau.streams.editing.manifest import Manifest, StoredStage
 from moldau.streams.editing.program_graph import ANY_TOPIC, ProgramGraph
-from moldau.streams.editing.rebuild import Rebuild
 from moldau.streams.editing.replay import ReplayResources
 from moldau.streams.editing.storage import ProgramStorage
+from moldau.streams.errors import TaskFailed
 
 logger = logging.getLogger("moldau.streams.progress")
-
-
-class OnEdit(Enum):
-    """What happens to state that an edit has affected."""
-
-    STOP = "stop"
-    KEEP_STATE = "keep-state"
-    REBUILD = "rebuild"
-    REBUILD_ALL = "rebuild-all"
-    WATCH = "watch"  # rebuild, but go on without that if the edit allows it and the history is gone
-
-    @classmethod
-    def of(cls, *, rebuild: bool, keep_state: bool) -> OnEdit:
-        """Raises ValueError for both."""
-        if rebuild and keep_state:
-            raise ValueError("rebuild and keep_state exclude each other")
-        return cls.REBUILD if rebuild else cls.KEEP_STATE if keep_state else cls.STOP
 
 
 class ProgramEditor:
@@ -50,32 +33,22 @@ class ProgramEditor:
     def __init__(self, plan: ExecutionPlan) -> None:
         self.graph = ProgramGraph(plan)
         self.manifest = program_manifest(self.graph)
+        self._logic = output_logic(self.graph)
 
     def compare(self, storage: ProgramStorage) -> Comparison:
         return Comparison(self.graph, self.manifest, storage)
 
     def prepare(self, storage: ProgramStorage, mode: OnEdit, resources: ReplayResources) -> Manifest:
         """Create the program's topics, and store and return its manifest. Raises StateMismatch and TaskFailed."""
-        comparison = first = self.compare(storage)
-        comparison.check_recreated_inputs()
-        if comparison.has_lost_offsets():
-            if mode is not OnEdit.KEEP_STATE:
-                raise OffsetsLost(self.graph.plan.app)
+        first, keeps = self.compare(storage), mode is OnEdit.KEEP_STATE
+        decision = Decision(first, storage, mode, resources)
+        if keeps and first.has_lost_offsets():
             _warn_of_repartitioned_records(self.graph.plan, storage)
-        if mode is not OnEdit.KEEP_STATE:
-            comparison.check_output_kinds()
-        for topic in comparison.interrupted_streams:
+        for topic in first.interrupted_streams:
             logger.warning("output %r: %s. For all rows, delete the topic and rebuild", topic, DOWNGRADED)
-        if (severity := _rebuilt_severity(comparison, mode)) is not None:
-            with storage.exclusive(lambda: _rebuilt_severity(self.compare(storage), mode) is not None):
-                self._rebuild(storage, mode, severity, resources)
-            comparison = self.compare(storage)
-        elif mode is OnEdit.REBUILD:
+        if mode is OnEdit.REBUILD and not first.at_least(Severity.UNKNOWN):
             logger.info("no step needs a rebuild")
-        keeps = mode is OnEdit.KEEP_STATE
-        if stopping := comparison.at_least(Severity.UNUSABLE if keeps else Severity.MEANING):
-            reasons = {name: each.reason for name, each in stopping.items()}
-            raise ProgramChanged(self.graph.plan.app, reasons, may_keep=not comparison.at_least(Severity.UNUSABLE))
+        comparison = self._rebuild(decision, storage, mode, resources)
         manifest = comparison.accepted(self.graph.stages, self.graph.sinks) if keeps else comparison.accepted()
         needs_manifest = comparison.found is not None or self.graph.stages or self.graph.plan.created_outputs
         if needs_manifest and manifest != comparison.found:
@@ -113,40 +86,36 @@ class ProgramEditor:
                 manifest.outputs[topic] = replace(manifest.outputs[topic], meaning="")
         storage.save(manifest)
 
-    def _rebuild(self, storage: ProgramStorage, mode: OnEdit, severity: Severity, resources: ReplayResources) -> None:
-        comparison = self.compare(storage)  # again, now that no process commits
-        if mode is OnEdit.REBUILD_ALL:
-            comparison.include_all()
-        wanted, required = comparison.at_least(severity), comparison.at_least(Severity.MEANING)
-        try:
-            if wanted:
-                Rebuild(comparison, storage, severity).run(resources)
-        except HistoryMissing as error:
-            if required == wanted or not (required or mode is OnEdit.WATCH):
-                raise
-            # Otherwise one old edit would block every later rebuild.
-            if required:
-                Rebuild(comparison, storage, Severity.MEANING).run(resources)
-            logger.warning("not rebuilt, because %s: %s", error.reason, ", ".join(sorted(wanted.keys() - required)))
-
-
-def _rebuilt_severity(comparison: Comparison, mode: OnEdit) -> Severity | None:
-    """From which severity on differences are rebuilt; None if nothing is."""
-    if mode is OnEdit.REBUILD_ALL or (mode is OnEdit.REBUILD and comparison.at_least(Severity.UNKNOWN)):
-        return Severity.UNKNOWN
-    # Only an edit is a reason to rebuild unasked: the state of an earlier release just gets its fingerprints.
-    if mode is OnEdit.WATCH and comparison.at_least(Severity.UNKNOWN if comparison.found else Severity.MEANING):
-        return Severity.UNKNOWN
-    return Severity.MEANING if comparison.needs_upgrade else None
+    def _rebuild(
+        self, decision: Decision, storage: ProgramStorage, mode: OnEdit, resources: ReplayResources
+    ) -> Comparison:
+        """Run the rebuild that was decided, if any. Return the comparison with which the program starts."""
+        while True:
+            if decision.omission:
+                logger.warning("%s", decision.omission)
+            if decision.rebuild is None:
+                return decision.comparison
+            try:
+                is_complete = decision.rebuild.run(lambda: self.compare(storage), self._logic)
+            except (HistoryMissing, ProgramIsRunning, TaskFailed) as error:
+                decision.rebuild_less(error)
+                continue
+            comparison = self.compare(storage)
+            if is_complete and mode is not OnEdit.KEEP_STATE:
+                mode = OnEdit.STOP
+            elif mode is OnEdit.REBUILD_ALL and comparison.stored.rebuilds != decision.comparison.stored.rebuilds:
+                mode = OnEdit.REBUILD  # another process was faster
+            decision = Decision(comparison, storage, mode, resources)
 
 
 def _log_changes(comparison: Comparison, *, keeps: bool) -> None:
-    for name, each in comparison.at_least(Severity.FORWARD).items():
+    for name, difference in comparison.at_least(Severity.FORWARD).items():
         if keeps:
-            logger.warning("%s: %s; it is accepted because of --keep-state", name, each.reason)
-        elif each not in (MIXED, RECREATED):
+            loss = f", so {difference.loss}" if difference.severity is Severity.MEANING else ""
+            logger.warning("%s: %s; it is accepted because of --keep-state%s", name, difference.reason, loss)
+        elif difference not in (MIXED, RECREATED):
             logger.warning(
-                "%s: %s. That applies from now on; --rebuild applies it to earlier records", name, each.reason
+                "%s: %s. That applies from now on; --rebuild applies it to earlier records", name, difference.reason
             )
     if any(each.severity is Severity.UNKNOWN for each in comparison.stages.values()):
         logger.warning(

@@ -10,36 +10,39 @@ from moldau.streams.errors import StateMismatch
 REBUILD = "moldau streams run PACKAGE:APP --rebuild"
 KEEP_STATE = "moldau streams run PACKAGE:APP --keep-state"
 RESET = "moldau streams reset PACKAGE:APP"
+RESET_ADVICE = (
+    f"`{RESET}` deletes all state, so the results then lack the expired records; a captured table can send its rows "
+    "again after a snapshot signal"
+)
 
 
 class ProgramChanged(StateMismatch):
-    """`reasons` are by step or output."""
+    """An edit stops the program. `reasons` are by step or output. `losses` is empty if the state cannot be kept."""
 
-    def __init__(self, app: str, reasons: Mapping[str, str], *, may_keep: bool) -> None:
-        names_by_reason: dict[str, list[str]] = {}
-        for name, reason in reasons.items():
-            names_by_reason.setdefault(reason, []).append(name)
-        text = "; ".join(f"{', '.join(names)}: {reason}" for reason, names in names_by_reason.items())
+    def __init__(self, app: str, reasons: Mapping[str, str], losses: str) -> None:
         # The rebuild comes first, because keeping the state after a real change leaves wrong results.
-        keep = f". Only if the change kept the meaning, or new steps may start empty, use `{KEEP_STATE}`" * may_keep
-        MoldauError.__init__(
-            self, f"the stored state of {app} does not fit the program: {text}. Compute it again with `{REBUILD}`{keep}"
-        )
+        keep = f". Or keep it with `{KEEP_STATE}`; then {losses}" if losses else ""
+        text = f"the stored state of {app} does not fit the program: {by_text(reasons)}"
+        MoldauError.__init__(self, f"{text}. Compute it again with `{REBUILD}`{keep}")
 
 
 class HistoryMissing(StateMismatch):
-    """A rebuild cannot give the right result."""
+    """A rebuild cannot give the right result. `losses` are those of keeping the state, if they are known."""
 
-    def __init__(self, reason: str) -> None:
+    def __init__(self, reason: str, losses: str = "", *, may_keep: bool = True) -> None:
         self.reason = reason
+        keep = f"`{KEEP_STATE}` keeps the state" + (f"; then {losses}" if losses else "")
+        if not may_keep:
+            keep = f"A changed step on a stream can start empty: give it a new name, and use `{KEEP_STATE}`"
         MoldauError.__init__(
             self,
-            f"cannot rebuild, because {reason}. Nothing was changed. To go on with the stored state, use "
-            f"`{KEEP_STATE}`; a step whose state has another layout then needs a new name, and starts empty. To delete "
-            f"all state and process what the topics still hold, use `{RESET}`. If an input is a captured table, then "
-            "have its connector send all rows again, with a snapshot signal. To compute only a new step or view from "
-            "what the topics still hold, give it a program or SQL file of its own",
+            f"cannot rebuild, because {reason}. Nothing was changed. {keep}. {RESET_ADVICE}. To compute only a new "
+            "step or view from the remaining records, give it a program or SQL file of its own",
         )
+
+
+class ProgramIsRunning(MoldauError):
+    """A rebuild has given up waiting for the program's processes."""
 
 
 class InputRecreated(StateMismatch):
@@ -68,6 +71,14 @@ class OffsetsLost(StateMismatch):
 
 class RebuildInterrupted(Exception):
     """A stop was requested."""
+
+
+def by_text(texts: Mapping[str, str]) -> str:
+    """Join texts that are given by step or output, so that each text appears once."""
+    names_by_text: dict[str, list[str]] = {}
+    for name, text in texts.items():
+        names_by_text.setdefault(text, []).append(name)
+    return "; ".join(f"{', '.join(names)}: {text}" for text, names in names_by_text.items())
 
 
 def with_commands(text: str, commands: Mapping[str, str]) -> str:

@@ -69,6 +69,11 @@ def program_manifest(graph: ProgramGraph) -> Manifest:
     return manifest
 
 
+def output_logic(graph: ProgramGraph) -> str:
+    """Return the fingerprint of all steps that lead to an output. The manifest leaves out most streams."""
+    return _digest(list(map(_Fingerprints(graph).logic, (sink for sinks in graph.sinks.values() for sink in sinks))))
+
+
 class _Fingerprints:
     def __init__(self, graph: ProgramGraph) -> None:
         self._graph = graph

@@ -24,8 +24,9 @@ from moldau.streams.dsl.topology import FilterNode, JoinNode, Step
 from moldau.streams.editing.differences import Comparison
 from moldau.streams.editing.errors import HistoryMissing
 from moldau.streams.editing.program_graph import topic_read_by
+from moldau.streams.editing.replay_store import ReplayPosition
 from moldau.streams.editing.scope import RebuildScope
-from moldau.streams.editing.storage import ProgramStorage, TaskProgress
+from moldau.streams.editing.storage import Chunk, ProgramStorage, TaskProgress
 from moldau.streams.engine.engine import Partition
 from moldau.streams.engine.frontiers import grouping_of
 
@@ -41,10 +42,26 @@ class History:
     streams: Ranges = field(default_factory=dict)
     gapless: set[str] = field(default_factory=set)
     grown: set[str] = field(default_factory=set)  # the topics of stored tables that may have gained partitions
+    expired: dict[tuple[Step, Partition], str] = field(default_factory=dict)  # what these streams lack
+
+    @property
+    def size(self) -> int:
+        return sum(len(offsets) for ranges in (self.tables, self.streams) for offsets in ranges.values())
+
+    def check_gaps(self, chunk: Chunk) -> None:
+        """Raise HistoryMissing if compaction has removed records of this chunk that the rebuild needs."""
+        topic, partition = chunk.place
+        if chunk.has_gap and topic in self.gapless:
+            raise HistoryMissing(f"compaction has removed records of {topic}-{partition} that the results include")
 
 
-def find_history(comparison: Comparison, scope: RebuildScope, storage: ProgramStorage) -> History:
-    """The replay ends at the committed offsets, where the steps that are kept stand. Raises HistoryMissing."""
+def find_history(
+    comparison: Comparison, scope: RebuildScope, storage: ProgramStorage, position: ReplayPosition
+) -> History:
+    """Return the offsets from `position` to the committed ones, where the kept steps stand.
+
+    Raises HistoryMissing, except for expired records of streams: the caller decides whether it needs those.
+    """
     graph, history, needed = scope.graph, History(), scope.needing_history()
     _reject_clocks(scope)
     lookups = graph.before(step for step in needed if isinstance(step.what, JoinNode | TableLookupNode))
@@ -60,15 +77,22 @@ def find_history(comparison: Comparison, scope: RebuildScope, storage: ProgramSt
             history.grown.add(topic)
         is_global = isinstance(step.what, JoinNode) and step.what.table.is_global
         ranges = history.global_tables if is_global else history.tables if is_table else history.streams
+        replayed = {} if is_global else position.tables if is_table else position.streams
         is_whole = is_global or _may_read_ahead(topic, comparison, scope)
         for number, held in enumerate(extent.partitions):
             progress = comparison.progress.get((topic, number), TaskProgress(0, "", {}))
             first = max([0 if is_table else progress.start, *known.starts[number : number + 1]])
+            first = replayed.get((topic, number), first)
             stop = held.stop if is_whole else progress.offset
             if stop > held.stop:
                 raise HistoryMissing(f"{topic}-{number} ends before offset {stop}, which the program has reached")
+            if stop < replayed.get((topic, number), 0):
+                raise HistoryMissing(f"the offset of {topic}-{number} went back during the rebuild")
             if is_needed and first < min(held.start, stop) and (is_gapless or not storage.is_only_compacted(topic)):
-                raise HistoryMissing(f"{topic}-{number} no longer holds the offsets {first} to {held.start - 1}")
+                reason = f"{topic}-{number} no longer holds the offsets {first} to {held.start - 1}"
+                if is_table or (topic, number) in replayed:
+                    raise HistoryMissing(reason)
+                history.expired[step, (topic, number)] = reason
             ranges[topic, number] = range(min(max(first, held.start), stop), stop)
     return history
 

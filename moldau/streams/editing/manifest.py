@@ -89,3 +89,7 @@ class Manifest(msgspec.Struct):
 
 def manifest_topic(app: str) -> str:
     return f"{app}-program-manifest"
+
+
+def checkpoint_topic(app: str) -> str:
+    return f"{app}-rebuild-checkpoint"

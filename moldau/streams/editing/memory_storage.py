@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
+from itertools import groupby
 from typing import Any
 
 from moldau.streams.columnar.records import RecordColumns, from_lists
 from moldau.streams.editing.manifest import Manifest
-from moldau.streams.editing.storage import Chunk, TaskProgress, TopicExtent
+from moldau.streams.editing.storage import Chunk, TaskProgress, TopicExtent, whole_topic
 from moldau.streams.engine.engine import Partition
 from moldau.streams.engine.error_handling import RecordWriter
 from moldau.streams.engine.topic_formats import SchemaIds
@@ -20,7 +21,10 @@ _CHUNKS = 2  # as on a cluster, a replay has several commits
 
 @dataclass
 class MemoryStorage:
-    """`log` gives a topic's records by partition. Every topic exists, and holds its whole history."""
+    """Has every topic, with its whole history.
+
+    `log` gives a topic's records by partition. `sent` has the offsets in outputs at which the test has written.
+    """
 
     partitions: int
     log: Callable[[str], list[list[Any]]]
@@ -29,6 +33,7 @@ class MemoryStorage:
     offsets: dict[Partition, TaskProgress]
     routes: set[str]
     stored: Manifest | None
+    sent: Collection[tuple[Partition, int]]
 
     def manifest(self) -> Manifest | None:
         return self.stored
@@ -64,6 +69,23 @@ class MemoryStorage:
                 end = min(start + size, offsets.stop)
                 yield Chunk((topic, partition), record_columns(self.log(topic)[partition][start:end], start), end)
 
+    def read_output(self, topic: str) -> Iterator[tuple[Chunk, bool]]:
+        for place, held in whole_topic(self, topic).items():
+            for is_sent, run in groupby(((place, offset) for offset in held), self.sent.__contains__):
+                offsets = [offset for _, offset in run]
+                yield from ((chunk, not is_sent) for chunk in self.read({place: range(offsets[0], offsets[-1] + 1)}))
+
+    def replace_records(self, topic: str, records: Iterable[tuple[bytes, bytes]]) -> None:
+        self.delete_topic(topic)
+        for key, value in records:
+            self.write(topic, key, value, None, 0)
+
+    def delete_topic(self, topic: str) -> None:
+        self.replace_topics([topic])
+
+    def is_running(self) -> bool:
+        return False
+
     def partition_counts(self, replaced: Collection[str]) -> dict[str, int]:  # noqa: ARG002
         return defaultdict(lambda: self.partitions)
 
@@ -72,6 +94,9 @@ class MemoryStorage:
 
     def require_rights(self, outputs: Collection[str], replaced: Collection[str]) -> None:
         """A test driver has no ACLs."""
+
+    def open_writer(self, topics: Collection[str]) -> None:
+        """A test driver has no transactions."""
 
     def replace_topics(self, topics: Collection[str]) -> None:
         for topic in topics:

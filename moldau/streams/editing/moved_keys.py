@@ -5,29 +5,22 @@ from __future__ import annotations
 from msgspec.msgpack import decode, encode
 
 from moldau.streams.columnar.records import RecordColumns
+from moldau.streams.editing.replay_store import MOVED, ReplayStore, topic_prefix
 from moldau.streams.editing.storage import Chunk
 from moldau.streams.engine.repeated_rows import repeated_kinds, without
-from moldau.streams.state.keyed_store import KeyedStore
-from moldau.streams.state.memory_budget import MemoryBudget
 
 
-class MovedKeys:
-    """Remembers the partition and the timestamp of each key's last record."""
-
-    def __init__(self, memory: MemoryBudget) -> None:
-        self._store = KeyedStore(memory, logged=False)
-
-    def current(self, chunk: Chunk) -> RecordColumns:
-        """The records that no later one from another partition has replaced already."""
-        (topic, partition), records = chunk.place, chunk.records
-        prefix, marks, outdated = topic.encode() + b"\0", repeated_kinds(records), []
-        for index, (key, time) in enumerate(zip(records.keys.to_list(), records.timestamps.tolist(), strict=True)):
-            if key is None:
-                continue
-            known = self._store.get(prefix + key)
-            other, other_time = (partition, time) if known is None else decode(known)
-            if other != partition and other_time > time and index not in marks:
-                outdated.append(index)
-            else:
-                self._store.put(prefix + key, encode((partition, time)))
-        return without(records, outdated)
+def current_records(chunk: Chunk, store: ReplayStore) -> RecordColumns:
+    """Return the records that no later one from another partition has replaced already."""
+    (topic, partition), records = chunk.place, chunk.records
+    prefix, marks, outdated = topic_prefix(MOVED, topic), repeated_kinds(records), []
+    for index, (key, time) in enumerate(zip(records.keys.to_list(), records.timestamps.tolist(), strict=True)):
+        if key is None:
+            continue
+        known = store.get(prefix + key)
+        other, other_time = (partition, time) if known is None else decode(known)
+        if other != partition and other_time > time and index not in marks:
+            outdated.append(index)
+        else:
+            store.put(prefix + key, encode((partition, time)))
+    return without(records, outdated)

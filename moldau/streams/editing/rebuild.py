@@ -1,163 +1,222 @@
-"""One process does a rebuild, within the memory budget. It needs `read` on the output topics.
+"""Computes the state of edited steps again, beside the old version if that runs.
 
-It waits `moldau.rebuild.wait.ms` for the other processes to stop. Those that start meanwhile wait, or stop with the
-reason. An interrupted rebuild starts over. Nothing has changed until the log says "storing the new state". After that,
-no version of the program starts without `--rebuild`.
+    replay up to the committed offsets -> wait until the old version has stopped -> replay the rest -> `Switch`
 
-Implementation:
-
-Computes the state of edited steps again, and corrects their outputs.
-
-    replay -> mark the manifest -> replace the topics -> write state and outputs -> manifest and offsets
-
-Until the mark, nothing has changed. From then on no version of the program starts until a rebuild has finished, and
-the next one finds what is still to be written by comparing the outputs again.
+Before the switch, it writes only checkpoints.
 """
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterable, Mapping
-from contextlib import closing
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager, suppress
+from hashlib import sha256
 
-from msgspec.structs import replace
+import msgspec
 
+from moldau import __version__
 from moldau.streams.dsl.table_lookups import TableLookupNode
-from moldau.streams.dsl.topology import REGISTRY_FORMATS
+from moldau.streams.dsl.topology import Step
+from moldau.streams.editing.checkpoints import CheckpointEnd, Checkpoints
 from moldau.streams.editing.differences import Comparison, Severity
 from moldau.streams.editing.due_results import closed_windows, due_since, inexact_results, is_settled
 from moldau.streams.editing.errors import HistoryMissing
-from moldau.streams.editing.history import find_history
-from moldau.streams.editing.manifest import StoredOutput, UnfinishedRebuild
-from moldau.streams.editing.program_graph import ANY_TOPIC
-from moldau.streams.editing.replay import Replay, ReplayResources
-from moldau.streams.editing.replay_results import ReplayResults, Write
+from moldau.streams.editing.expired_windows import incomplete_until, reached_time
+from moldau.streams.editing.history import History, find_history
+from moldau.streams.editing.program_graph import ANY_TOPIC, topic_read_by
+from moldau.streams.editing.replay import Replay, ReplayResources, first_time
+from moldau.streams.editing.replay_store import ReplayPosition, ReplayStore
 from moldau.streams.editing.scope import RebuildScope
 from moldau.streams.editing.storage import ProgramStorage
+from moldau.streams.editing.switch import Switch, filled_outputs
 from moldau.streams.engine.error_handling import BROKEN
-from moldau.streams.engine.recent_drops import describe_drops
+from moldau.streams.engine.missing_fields import MissingFields
+from moldau.streams.engine.recent_drops import RecentDrops, describe_drops
+from moldau.streams.engine.stream_time import FUTURE, UNKNOWN
+from moldau.streams.errors import TaskFailed, Unwritable
 
 logger = logging.getLogger("moldau.streams.progress")
 
+_CHECKPOINT_SHARE = 0.1  # of the time; each checkpoint copies the whole state
+
 
 class Rebuild:
-    """Covers the differences of at least `severity`."""
+    """Plans a rebuild of the differences of at least `severity`. Raises HistoryMissing if it is not possible."""
 
-    def __init__(self, comparison: Comparison, storage: ProgramStorage, severity: Severity) -> None:
-        self._comparison = comparison
-        self._storage = storage
-        self._is_settled = is_settled(comparison)
-        stages = [step for step, each in comparison.stages.items() if each.severity >= severity]
-        outputs = [topic for topic, each in comparison.outputs.items() if each.severity >= severity]
-        self.scope = RebuildScope(comparison.graph, stages, outputs, is_settled=self._is_settled)
+    def __init__(
+        self, comparison: Comparison, storage: ProgramStorage, severity: Severity, resources: ReplayResources
+    ) -> None:
+        self._comparison, self._storage, self._severity, self._resources = comparison, storage, severity, resources
+        self._checkpoints = Checkpoints(comparison.graph.plan.app, storage)
+        self._is_beside = storage.is_running()
+        self._is_settled = not self._is_beside and is_settled(comparison)
+        self._missing_fields, self._drops = MissingFields(), RecentDrops()
+        self._incomplete: dict[Step, int] = {}  # the time up to which each step's results lack expired records
+        saved, changed = self._checkpoints.latest, self._changed()
+        settled = self._is_settled and (saved is None or saved.is_settled)
         try:
-            find_history(comparison, self.scope, storage)
+            self._plan(RebuildScope(comparison.graph, *changed, is_settled=settled))
         except HistoryMissing:
             # Earlier versions are dispensable unless the results of earlier lookups are part of the new state.
-            current = RebuildScope(comparison.graph, stages, outputs, is_settled=self._is_settled, has_versions=False)
+            current = RebuildScope(comparison.graph, *changed, is_settled=settled, has_versions=False)
             is_exact = not any(isinstance(step.what, TableLookupNode) for step in current.needing_history())
-            if is_exact and current.seeds != self.scope.seeds:
-                self.scope = current
+            if not is_exact or current.seeds == self.scope.seeds:
+                raise
+            self._plan(current)
 
-    def run(self, resources: ReplayResources) -> None:
-        """The caller holds `ProgramStorage.exclusive`. Raises HistoryMissing and TaskFailed before any change."""
-        comparison, storage, scope = self._comparison, self._storage, self.scope
-        history = find_history(comparison, scope, storage)
-        storage.require_rights((scope.table_outputs | scope.stream_outputs) - {ANY_TOPIC}, scope.topics)
-        since = {each: due_since(each, comparison, storage, settled=self._is_settled) for each in scope.stream_outputs}
-        names = [step.label for step in scope.graph.stages if step in scope.replaced]
-        filled = scope.table_outputs | (scope.stream_outputs & comparison.unfilled_streams)
-        logger.info("rebuilding %s", ", ".join([*names, *(f"output {each}" for each in sorted(filled))]))
-        if not scope.has_versions:
-            logger.warning("a table's topic has lost its history, so older records look up the rows that it has now")
-        for topic in scope.outputs_read_again():
-            logger.warning(
-                "the program reads its own output %s, and a rebuild does not pass through a topic: the steps after it "
-                "keep the earlier results. Let them read the stream itself instead of the topic",
-                topic,
+    def losses(self) -> Iterator[str]:
+        """Yield how the results will differ from those of a program that always had the new code."""
+        if self.history.expired:
+            yield "the closed windows whose records have expired are not written, and queries show them incompletely"
+        if not self.scope.has_versions:
+            yield "a table's topic has lost its history, so older records look up the rows that it has now"
+        for topic in self.scope.outputs_read_again():
+            yield (
+                f"the program reads its own output {topic}, and a rebuild does not pass through a topic: the steps "
+                "after it keep the earlier results. Let them read the stream itself instead of the topic"
             )
-        with closing(Replay(scope, storage, resources, since)) as replay:
-            progress = replay.run(
-                history, comparison.progress, closed_windows(scope.stream_outputs, comparison, storage)
-            )
-            replay.engine.missing_fields.report(has_seen_all=True)
-            results = replay.results
-            if ANY_TOPIC in scope.table_outputs:
-                results.tables |= storage.routed_topics() - scope.graph.sinks.keys()
-            logger.info("rebuild: comparing the outputs")
-            results.compare(storage)
-            logger.info("rebuild: storing the new state")
-            self._mark(names, since)
-            storage.replace_topics(scope.topics)
-            self._write(results.state())
-            self._write_outputs(results)
-            manifest = comparison.accepted(scope.replaced, filled, progress)
-            storage.finish(replace(manifest, rebuilds=self._next_number), progress)
-            if drops := describe_drops(+replay.engine.dropped):
-                logger.warning("the rebuild dropped records, and wrote no dead letters for them: %s", drops)
-                for text in {each.message for each in replay.engine.recent_drops.errors() if each.reason == BROKEN}:
-                    logger.warning("%s", text)
-        logger.info("the rebuild is complete")
-
-    @property
-    def _next_number(self) -> int:
-        return self._comparison.stored.rebuilds + 1
-
-    def _mark(self, names: list[str], since: Mapping[str, int | None]) -> None:
-        stored = self._comparison.stored
-        earlier = stored.unfinished or UnfinishedRebuild([], [], {})
-        outputs = sorted({*earlier.outputs, *self.scope.table_outputs, *self.scope.stream_outputs})
-        unfinished = UnfinishedRebuild(sorted({*earlier.stages, *names}), outputs, {**earlier.since, **since})
-        retired = sorted({*stored.retired, *self.scope.topics} - stored.topics)  # so that a reset finds new topics
-        self._storage.save(replace(stored, unfinished=unfinished, retired=retired, rebuilds=self._next_number))
-
-    def _write_outputs(self, results: ReplayResults) -> None:
-        for topic in sorted(results.tables):
-            # Tombstones go first: an old and a new key, such as 21 and 21.0, may be the same row for a consumer.
-            gone = 0
-            if not (problem := self._why_not_deleted(topic, results)):
-                gone = self._write(results.gone_rows(topic))
-            elif others := sum(1 for _ in results.gone_rows(topic)):
-                logger.warning("%s keeps %d keys that its table does not have, because %s", topic, others, problem)
-            changed = self._write(results.changed_rows(topic))
-            logger.info("rebuild: correcting %s: rows %d, tombstones %d", topic, changed, gone)
-            partitions = self._storage.extent(topic).partitions
-            if gone and len(partitions) > 1 and results.has_new_keys(topic):
-                logger.warning(
-                    "%s has lost keys and gained others, and its partitions are read in any order. If a consumer takes "
-                    "an old and a new key for the same row, as a database does with 21 and 21.0, it may delete that "
-                    "row. In that case, write the table to a new topic",
-                    topic,
-                )
-            if any(each.start for each in partitions) and not self._storage.is_only_compacted(topic):
-                logger.warning(
-                    "retention has deleted records of %s. If one of those rows is gone now, it gets no tombstone and "
-                    "stays in the topic's copies, such as a SQL table. For a correct copy, write to a new topic with "
-                    "cleanup.policy=compact, rebuild, and copy that topic into an empty table",
-                    topic,
-                )
-        continued = self._comparison.stored.outputs.keys() - self._comparison.unfilled_streams
-        for topic in sorted(self.scope.stream_outputs & continued):
+        for topic in self._continued_streams():
             if problem := inexact_results(topic, self._comparison):
-                logger.warning("check the consumers of %s: %s", topic, problem)
-        for topic in sorted(results.streams):
-            logger.info("rebuild: %s gets %d results that were due", topic, self._write(results.due_results(topic)))
+                yield f"check the consumers of {topic}: {problem}"
 
-    def _why_not_deleted(self, topic: str, results: ReplayResults) -> str:
-        output = topic if topic in self.scope.graph.sinks else ANY_TOPIC
-        if self.scope.graph.stream_sinks(output):
-            return "streams write to it too"
-        formats = {getattr(sink.what, "key_format", None) for sink in self.scope.graph.table_sinks(output)}
-        if formats.intersection(REGISTRY_FORMATS) and results.has_other_key_schemas(topic):
-            return "they have another schema, so consumers may take them for current keys. Use a new topic"
-        known = self._comparison.stored.outputs
-        if known.get(topic, known.get(ANY_TOPIC, StoredOutput())).meaning is None:
-            return "this program has not written a table to it before"
-        return ""
+    def run(self, compare: Callable[[], Comparison], logic: str) -> bool:
+        """Rebuild and switch. Return False if the plan is out of date, as when another process was faster.
 
-    def _write(self, records: Iterable[Write]) -> int:
-        written = 0
-        for record in records:
-            self._storage.write(*record)
-            written += 1
-        return written
+        `logic` is its `output_logic`. Raises HistoryMissing, ProgramIsRunning and TaskFailed before any change.
+        """
+        storage, scope, manifest = self._storage, self.scope, self._comparison.found
+        outputs = (scope.table_outputs | scope.stream_outputs) - {ANY_TOPIC}
+        storage.require_rights(outputs, scope.topics)
+        names = [step.label for step in scope.graph.stages if step in scope.replaced]
+        names += [f"output {topic}" for topic in sorted(filled_outputs(self._comparison, scope))]
+        logger.info("rebuilding %s", ", ".join(names))
+        for loss in self.losses():
+            logger.warning("%s", loss)
+        self._identity = self._digest(logic)
+        with self._opened_store():
+            if self._is_beside:
+                with self._replayed(self._since()):
+                    self._save()
+            with storage.exclusive(lambda: storage.manifest() == manifest):
+                if not self._follow(compare()) or self._identity != self._digest(logic):
+                    return False
+                storage.open_writer([*outputs, *scope.topics])
+                self._switch()
+        logger.info("the rebuild is complete")
+        return True
+
+    def _changed(self) -> tuple[list[Step], list[str]]:
+        """Return the stages and the outputs that must be rebuilt."""
+        stages, outputs, least = self._comparison.stages, self._comparison.outputs, self._severity
+        return (
+            [step for step in stages if stages[step].severity >= least],
+            [topic for topic in outputs if outputs[topic].severity >= least],
+        )
+
+    def _continued_streams(self) -> list[str]:
+        return sorted(
+            self.scope.stream_outputs & self._comparison.stored.outputs.keys() - self._comparison.unfilled_streams
+        )
+
+    def _plan(self, scope: RebuildScope) -> None:
+        self.scope = scope
+        history = self.history = self._history(ReplayPosition())
+        compacted = set(filter(self._storage.is_only_compacted, history.gapless))
+        ranges = history.global_tables | history.tables | history.streams
+        for chunk in self._storage.read({place: ranges[place] for place in ranges if place[0] in compacted}):
+            history.check_gaps(chunk)
+
+    def _history(self, position: ReplayPosition) -> History:
+        """Return the rest of the history. Raise HistoryMissing if the state or a due result needs expired records."""
+        comparison, storage, scope, graph = self._comparison, self._storage, self.scope, self.scope.graph
+        history = find_history(comparison, scope, storage, position)
+        since = self._since() if history.expired else {}
+        due = {sink: since.get(topic) for topic in self._continued_streams() for sink in graph.stream_sinks(topic)}
+        for (source, place), reason in history.expired.items():
+            ranges, times = {place: history.streams[place]}, comparison.progress[place].times
+            start = max(0, first_time(source, ranges, times, scope, storage, self._resources))
+            merged = graph.before(graph.after([source]) & scope.running)
+            streams = {topic_read_by(step) for step in merged if not (graph.inputs[step] or step.is_table)}
+            for step, until in incomplete_until(source, start, reached_time(comparison, streams), scope):
+                if until >= (FUTURE if (first_due := due.get(step)) is None else first_due):
+                    raise HistoryMissing(reason)
+                self._incomplete[step] = max(until, self._incomplete.get(step, UNKNOWN))
+        return history
+
+    def _since(self) -> dict[str, int | None]:
+        """Return the stream time from which each stream output may lack results. A new one gets only complete ones."""
+        comparison, topics = self._comparison, self.scope.stream_outputs
+        since = {topic: due_since(topic, comparison, self._storage, settled=self._is_settled) for topic in topics}
+        for topic in topics.difference(self._continued_streams()):
+            for sink in self._incomplete.keys() & self.scope.graph.sinks[topic]:
+                since[topic] = max(since[topic] or 0, self._incomplete[sink] + 1)
+        return since
+
+    def _digest(self, logic: str) -> str:
+        """Return a digest of everything that must stay the same for the replay to continue."""
+        storage, scope, current = self._storage, self.scope, self._comparison.current
+        steps = [(step in scope.running, step in scope.replaced) for step in scope.graph.inputs]
+        topics = list(map(storage.topic_id, scope.graph.input_topics)), storage.partition_counts(scope.topics)
+        filled = sorted(filled_outputs(self._comparison, scope))
+        parts = [__version__, logic, current.stages, current.outputs, steps, topics, filled]
+        return sha256(msgspec.json.encode(parts, order="deterministic")).hexdigest()
+
+    def _follow(self, comparison: Comparison) -> bool:
+        """Continue with the comparison of the stopped program. Return whether the plan still fits it."""
+        if comparison.found != self._comparison.found or (self._comparison.progress and not comparison.progress):
+            return False
+        self._comparison, self._is_settled, scope = comparison, is_settled(comparison), self.scope
+        stages, outputs = self._changed()
+        is_covered = scope.replaced.issuperset(stages) and (scope.table_outputs | scope.stream_outputs).issuperset(
+            outputs
+        )
+        return is_covered and (self._is_settled or not scope.is_settled)
+
+    @contextmanager
+    def _opened_store(self) -> Iterator[None]:
+        checkpoints = self._checkpoints
+        with closing(ReplayStore(self._resources.memory(self.scope))) as self._store:
+            if checkpoints.latest is not None and checkpoints.latest.identity == self._identity:
+                with suppress(HistoryMissing):  # the topics no longer hold its offsets, so it starts over
+                    self._store.load(checkpoints.pages(), check=self._history)
+                    logger.info("rebuild: continuing from its checkpoint; to start over, delete %s", checkpoints.topic)
+            try:
+                yield
+            except (HistoryMissing, TaskFailed, Unwritable):
+                self._storage.delete_topic(checkpoints.topic)  # the fix may be one that no fingerprint shows
+                raise
+
+    @contextmanager
+    def _replayed(self, since: dict[str, int | None]) -> Iterator[Replay]:
+        """Run a round up to the committed offsets."""
+        history = self._history(self._store.position)
+        self._save_due_s = time.monotonic() + self._resources.checkpoint_s
+        with closing(
+            Replay(self.scope, self._storage, self._resources, since, self._store, self._save_if_due)
+        ) as replay:
+            replay.engine.missing_fields, replay.engine.recent_drops = self._missing_fields, self._drops
+            replay.run(history, self._comparison.progress)
+            yield replay
+
+    def _save_if_due(self) -> None:
+        if time.monotonic() >= self._save_due_s:
+            self._save()
+
+    def _save(self) -> None:
+        began_s = time.monotonic()
+        self._checkpoints.save(self._store.dump(), CheckpointEnd(self._identity, self.scope.is_settled))
+        self._save_due_s = began_s + max(self._resources.checkpoint_s, (time.monotonic() - began_s) / _CHECKPOINT_SHARE)
+
+    def _switch(self) -> None:
+        comparison, storage, since = self._comparison, self._storage, self._since()
+        with self._replayed(since) as replay:
+            progress = replay.finish(
+                comparison.progress, closed_windows(self.scope.stream_outputs, comparison, storage)
+            )
+        self._missing_fields.report(has_seen_all=True)
+        Switch(comparison, storage, self.scope).run(replay.results, progress, since)
+        if drops := describe_drops(+replay.engine.dropped):
+            logger.warning("the rebuild dropped records, and wrote no dead letters for them: %s", drops)
+            for text in {error.message for error in self._drops.errors() if error.reason == BROKEN}:
+                logger.warning("%s", text)

@@ -14,18 +14,18 @@ are counted in the log.
 
 Implementation:
 
-Computes the new state in this process. Nothing is written to the cluster, so a failure changes nothing.
+Computes the new state in this process. It writes only to its store, so a failure changes nothing.
 
 Tables are read before streams, so that no lookup waits. Internal topics are queues that are emptied after each chunk.
 """
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, replace
-from typing import Any
 
 from moldau.core.protocol.partitioner import partition_of
 from moldau.streams.columnar.records import RecordColumns, from_lists
@@ -34,15 +34,17 @@ from moldau.streams.dsl.stateless import RouteNode
 from moldau.streams.dsl.topology import Step
 from moldau.streams.editing.errors import HistoryMissing
 from moldau.streams.editing.history import History, Ranges
-from moldau.streams.editing.moved_keys import MovedKeys
+from moldau.streams.editing.moved_keys import current_records
 from moldau.streams.editing.program_graph import topics_of
 from moldau.streams.editing.replay_engine import ReplayEngine, StoredTable
 from moldau.streams.editing.replay_results import ReplayResults
+from moldau.streams.editing.replay_store import ReplayStore
 from moldau.streams.editing.scope import RebuildScope
+from moldau.streams.editing.seeded_rows import changed_rows
 from moldau.streams.editing.storage import Chunk, ProgramStorage, TaskProgress, whole_topic
 from moldau.streams.engine.engine import Partition
-from moldau.streams.engine.error_handling import Headers, OffsetCallback
-from moldau.streams.engine.stream_time import FUTURE, EngineClock
+from moldau.streams.engine.error_handling import Headers, OffsetCallback, RecordWriter
+from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, EngineClock
 from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.operators.processor import ProcessOperator
 from moldau.streams.operators.table_lookup import TableLookupOperator
@@ -58,14 +60,27 @@ class ReplayResources:
     """`report` gets the offsets that are replayed so far, and their total. It may raise RebuildInterrupted."""
 
     formats: TopicFormats
-    clock: EngineClock
+    clock: Callable[[], EngineClock]
     memory_bytes: int
     directory: str = ""
     report: Callable[[int, int], None] = lambda _done, _total: None
+    checkpoint_s: float = math.inf  # the least time between checkpoints
+
+    def memory(self, scope: RebuildScope) -> MemoryBudget:
+        """Return one share of the budget: for the engine, the `ReplayStore`, or the stored table that is being read."""
+        return MemoryBudget(self.memory_bytes // (3 if scope.seeds else 2), self.directory)
+
+    def engine(self, scope: RebuildScope, partitions: Mapping[str, int], write: RecordWriter) -> ReplayEngine:
+        clock = replace(self.clock(), once=True)
+        return ReplayEngine(scope.graph.plan, partitions, write, clock, formats=self.formats, memory=self.memory(scope))
 
 
 class Replay:
-    """`since`: for each stream output, the stream time from which its results are kept; None for none."""
+    """Runs one round of a rebuild: restores an engine from the store, as any restart does, and feeds it the history.
+
+    `since`: for each stream output, the stream time from which its results are kept; None for none.
+    `on_settled` is called whenever the store could be saved as a checkpoint.
+    """
 
     def __init__(
         self,
@@ -73,19 +88,25 @@ class Replay:
         storage: ProgramStorage,
         resources: ReplayResources,
         since: Mapping[str, int | None],
+        store: ReplayStore,
+        on_settled: Callable[[], None],
     ) -> None:
         self._scope, self._storage, self._resources = scope, storage, resources
+        self._store, self._position, self._on_settled = store, store.position, on_settled
         self._partitions = storage.partition_counts(scope.topics)
-        self.engine = self._new_engine(_first_times(scope, since))
-        self.results = ReplayResults(scope, self.engine.memory)
+        self._writers = {topic: _writing_steps(scope, topic) for topic in since}
+        self.engine = self._new_engine(_first_times(self._writers, since))
+        self.engine.dropped.update(self._position.dropped)
+        self.results = ReplayResults(scope, store)
+        self.results.forget_passed(since)
         plan, stages = scope.graph.plan, scope.graph.stages
         topics = {topic for step in scope.running.intersection(stages) for topic in topics_of(stages[step])}
-        self._queues: dict[Partition, list[tuple[Any, ...]]] = {
+        self._queues = self._position.queues = self._position.queues or {
             (topic, at): [] for topic in plan.inputs if topic in topics for at in range(self._partitions[topic])
         }
         self._queued_topics = {topic for topic, _ in self._queues}
         self._positions: Counter[Partition] = Counter()
-        self._operator_topics = {each.repartition for each in plan.operators.values()}
+        self._operator_topics = {operator.repartition for operator in plan.operators.values()}
         self._history = History()
         self._done = self._total = 0
 
@@ -93,31 +114,39 @@ class Replay:
         self.engine.clock.user_loop.cancel()
         self.engine.memory.close()
 
-    def run(
-        self, history: History, stored: Mapping[Partition, TaskProgress], closed: Mapping[str, int]
-    ) -> dict[Partition, TaskProgress]:
-        """Returns the offsets and metadata that belong to the new state. Raises TaskFailed and HistoryMissing.
-
-        `closed`: the time up to which each of these aggregations must have closed its windows.
-        """
+    def run(self, history: History, stored: Mapping[Partition, TaskProgress]) -> None:
+        """Process the history, which ends at the offsets in `stored`. Raises TaskFailed and HistoryMissing."""
         engine, self._history = self.engine, history
-        seeds = [self._scope.graph.stages[step] for step in self._scope.seeds]
-        logs = [(each, whole_topic(self._storage, each.changelog)) for each in seeds if not isinstance(each, JoinPlan)]
+        self._position.rounds += 1
+        seeds = [stage for step, stage in self._scope.graph.stages.items() if step in self._scope.seeds]
+        logs = [(seed, whole_topic(self._storage, seed.changelog)) for seed in seeds if not isinstance(seed, JoinPlan)]
         everything = [history.global_tables, history.tables, history.streams, *(ranges for _, ranges in logs)]
         self._total = sum(len(offsets) for ranges in everything for offsets in ranges.values())
-        sources = history.tables | history.streams
-        for topic, partition in [*sources, *self._queues]:
-            engine.open(topic, partition, "", dict.fromkeys(engine.logs(topic), Changelog()))
+        emptied = {place: stored[place].times for _, place in history.expired if not history.streams[place]}
+        times = emptied | self._position.times
+        for topic, partition in [*(history.tables | history.streams), *self._queues]:
+            states = {log: self._store.changelog(log, partition) for log in engine.logs(topic)}
+            engine.open(topic, partition, times.get((topic, partition), ""), states)
         self._replay_tables(history)
         for table, ranges in logs:
             self._replay_stored(table, ranges)
         self._replay_streams(history.streams, stored)
-        self._catch_up(closed)
-        if stuck := [topic for (topic, _), records in self._queues.items() if records]:
-            raise HistoryMissing(f"the records of {stuck[0]} wait for a table that does not catch up")
         for (name, _), task in engine.operators.items():
             if isinstance(task.operator, ProcessOperator) and any(task.operator.states.due(WALL_TIMERS, FUTURE, 1)):
                 raise HistoryMissing(f"{name} sets wall-clock timers, and no topic says which of them have fired")
+
+    def finish(
+        self, stored: Mapping[Partition, TaskProgress], closed: Mapping[str, int]
+    ) -> dict[Partition, TaskProgress]:
+        """End the last round, and return the offsets and metadata that belong to the new state.
+
+        `closed`: the time up to which each of these aggregations must have closed its windows.
+        """
+        engine, sources = self.engine, self._history.tables | self._history.streams
+        self._on_settled = lambda: None  # what follows is right only if the old version does not run again
+        self._catch_up(closed)
+        if stuck := [topic for (topic, _), records in self._queues.items() if records]:
+            raise HistoryMissing(f"the records of {stuck[0]} wait for a table that does not catch up")
         progress = {
             place: TaskProgress(0, engine.times(*place), engine.frontiers(*place))
             for place in self._queues
@@ -133,10 +162,7 @@ class Replay:
         return progress
 
     def _new_engine(self, since: Mapping[Step, int]) -> ReplayEngine:
-        resources = self._resources
-        memory = MemoryBudget(resources.memory_bytes // (2 if self._scope.seeds else 1), resources.directory)
-        plan, clock = self._scope.graph.plan, replace(resources.clock, once=True)
-        engine = ReplayEngine(plan, self._partitions, self._write, clock, formats=resources.formats, memory=memory)
+        engine = self._resources.engine(self._scope, self._partitions, self._write)
         engine.restrict(self._scope.running, since)
         return engine
 
@@ -147,13 +173,14 @@ class Replay:
             tables.feed_global(topic, partition, records)
             self._settle()
         tables.reached_global({place: offsets.stop for place, offsets in history.global_tables.items()})
-        moved = MovedKeys(self.engine.memory)
         for chunk in self._read(history.tables):
             topic = chunk.place[0]
-            records = moved.current(chunk) if topic in history.grown else chunk.records
+            records = current_records(chunk, self._store) if topic in history.grown else chunk.records
             if len(records) < len(chunk.records) and topic in history.gapless:
                 raise HistoryMissing(f"added partitions have moved the keys of {topic}, whose versions are looked up")
             self._feed(chunk.place, records, chunk.end)
+            if not self.engine.is_replayed(topic):
+                self._position.tables[chunk.place] = chunk.end
             self._settle()
         for place, offsets in history.tables.items():
             self._positions[place] = offsets.stop
@@ -165,7 +192,8 @@ class Replay:
         with closing(reading.memory):
             for place, offsets in changelog.items():
                 emit = self.engine.seeder(table, place[1])
-                for batch in reading.stored_rows(table, place[1], self._changelog(place, offsets)):
+                rows = reading.stored_rows(table, place[1], self._changelog(place, offsets))
+                for batch in changed_rows(table.step, place[1], rows, self._store):
                     emit(batch)
                     self._settle()
                 emit(None)
@@ -189,11 +217,12 @@ class Replay:
 
         self.engine.begin_streams()
         for place, offsets in ranges.items():
-            self._positions[place] = offsets.start
+            self._positions[place] = self._position.streams[place] = offsets.start
             if not offsets:
                 finish(place)
         for chunk in self._read(ranges):
             self._feed(chunk.place, chunk.records, chunk.end)
+            self._position.streams[chunk.place] = chunk.end
             if chunk.end == ranges[chunk.place].stop:
                 finish(chunk.place)
             self._settle()
@@ -215,9 +244,7 @@ class Replay:
     def _read(self, ranges: Ranges) -> Iterator[Chunk]:
         reached = {place: offsets.start for place, offsets in ranges.items()}
         for chunk in self._storage.read(ranges):
-            topic, partition = chunk.place
-            if chunk.has_gap and topic in self._history.gapless:
-                raise HistoryMissing(f"compaction has removed records of {topic}-{partition} that the results include")
+            self._history.check_gaps(chunk)
             yield chunk
             self._done += chunk.end - reached[chunk.place]
             reached[chunk.place] = chunk.end
@@ -235,9 +262,10 @@ class Replay:
         while has_fed or engine.has_more_work:
             engine.reached(self._positions)
             engine.commit(engine.clock.now_ms)
-            self.results.end_commit()
+            self._position.commits += 1
             engine.committed()
             engine.memory.enforce()
+            self._store.spill()
             engine.clock.user_loop.wait()
             self._resources.report(self._done, self._total)
             has_fed = False
@@ -247,6 +275,12 @@ class Replay:
                     keys, values, times, headers = map(list, zip(*records, strict=True))
                     offsets = range(self._positions[place], self._positions[place] + len(records))
                     self._feed(place, from_lists(keys, values, times, offsets, headers), offsets.stop)
+        position = self._position
+        position.times, position.dropped = engine.task_times(), dict(engine.dropped)
+        for topic, steps in self._writers.items():
+            newest = (engine.newest.get(step, UNKNOWN) for step in steps)
+            position.newest[topic] = max(position.newest.get(topic, UNKNOWN), *newest)
+        self._on_settled()
 
     def _has_tables(self, place: Partition) -> bool:
         """Only operators wait. Other joins have their tables at once, or do not run and never get them."""
@@ -272,12 +306,37 @@ class Replay:
         self.results.add(topic, key, value, time, partition, headers)
 
 
-def _first_times(scope: RebuildScope, since: Mapping[str, int | None]) -> dict[Step, int]:
-    """A route writes to its declared topics itself, so it takes the earliest of their times."""
+def first_time(
+    source: Step, ranges: Ranges, times: str, scope: RebuildScope, storage: ProgramStorage, resources: ReplayResources
+) -> int:
+    """Return the event time of a stream's first record in one partition. Without records, return that in `times`."""
+    (place,) = ranges
+    engine = resources.engine(scope, storage.partition_counts(scope.topics), lambda *_, **__: None)
+    engine.restrict({source}, {})
+    logs = dict.fromkeys(engine.logs(place[0]), Changelog())
+    with closing(engine.memory):
+        engine.open(*place, "", logs)
+        engine.begin_streams()
+        for chunk in storage.read(ranges):
+            storage.fetch_schemas(engine.schema_ids(*place, chunk.records))
+            for index in range(len(chunk.records)):
+                engine.feed(*place, chunk.records.slice(index, index + 1))
+                if (time := engine.stream_time(place, source)) != UNKNOWN:
+                    return time
+        engine.open(*place, times, logs)
+        return engine.stream_time(place, source)
+
+
+def _writing_steps(scope: RebuildScope, topic: str) -> list[Step]:
+    """Return the sinks of a stream output. A route writes to its declared topics itself, and stands for their sinks."""
+    pairs = ((scope.graph.inputs[sink][0], sink) for sink in scope.graph.stream_sinks(topic))
+    return [before if isinstance(before.what, RouteNode) else sink for before, sink in pairs]
+
+
+def _first_times(writers: Mapping[str, list[Step]], since: Mapping[str, int | None]) -> dict[Step, int]:
+    """Return the earliest time from which each writing step's results are kept."""
     times: dict[Step, int] = {}
     for topic, time in since.items():
-        for sink in scope.graph.stream_sinks(topic):
-            (before,) = scope.graph.inputs[sink]
-            step = before if isinstance(before.what, RouteNode) else sink
+        for step in writers[topic]:
             times[step] = min(times.get(step, FUTURE + 1), FUTURE + 1 if time is None else time)
     return times

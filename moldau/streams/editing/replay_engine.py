@@ -9,10 +9,18 @@ from itertools import islice
 import numpy as np
 import polars as pl
 
-from moldau.streams.columnar.batch import KEY, ORIGIN, ROW, STREAM_TIME, TIME, ColumnBatch, row_numbers
+from moldau.streams.columnar.batch import (
+    CHANGE,
+    KEY,
+    STREAM_TIME,
+    TIME,
+    ChangeKind,
+    ColumnBatch,
+)
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.plan import OperatorPlan, TablePlan
 from moldau.streams.dsl.topology import Step
+from moldau.streams.editing.seeded_rows import timeless_rows
 from moldau.streams.editing.storage import TaskProgress
 from moldau.streams.engine.engine import Logs, Partition, StreamEngine
 from moldau.streams.engine.error_handling import DroppedRecords, OriginalRecord
@@ -49,6 +57,7 @@ class ReplayEngine(StreamEngine):
     def restrict(self, running: set[Step], since: Mapping[Step, int]) -> None:
         """`since`: the stream time from which these steps get records."""
         self._running, self._since = running, since
+        self.newest: dict[Step, int] = {}  # for the same steps, the highest stream time of their records
         self._readers: dict[Partition, list[StreamReader]] = {}
 
     def begin_streams(self) -> None:
@@ -80,6 +89,16 @@ class ReplayEngine(StreamEngine):
         known = dict(enumerate(stored.split(",")))
         return ",".join(each.time.encode() or known.get(at, "") for at, each in enumerate(self._readers[place]))
 
+    def task_times(self) -> dict[Partition, str]:
+        """Return the `times` with which each task can be opened again."""
+        return {
+            place: self.source_times(place, "") if place in self._readers else self.times(*place)
+            for place in self._tasks
+        }
+
+    def stream_time(self, place: Partition, source: Step) -> int:
+        return next(reader.time.shown for reader in self._readers[place] if reader.flow.root is source)
+
     def stored_rows(self, table: StoredTable, partition: int, log: Changelog) -> Iterator[ColumnBatch]:
         """The rows of a table's partition. The engine must not commit meanwhile."""
         if isinstance(table, TablePlan):
@@ -96,10 +115,7 @@ class ReplayEngine(StreamEngine):
             pairs = task.operator.rows(0)
             while page := list(islice(pairs, _SEED_ROWS)):
                 keys, values = zip(*page, strict=True)
-                times = [pl.lit(0, pl.Int64).alias(name) for name in (TIME, STREAM_TIME)]  # for lookups: at any time
-                numbers = [row_numbers(name, len(page)) for name in (ROW, ORIGIN)]
-                frame = pl.Series(KEY, keys, pl.Binary).to_frame().with_columns(*times, *numbers)
-                yield ColumnBatch(frame, table.step.value, list(values))
+                yield timeless_rows(keys, values, table.step.value)
         del self.operators[table.what.name, partition]
 
     def seeder(self, table: StoredTable, partition: int) -> Callable[[ColumnBatch | None], None]:
@@ -113,8 +129,7 @@ class ReplayEngine(StreamEngine):
                 record = OriginalRecord(table.what.name, partition, None, None, None, None)
                 rejections = DroppedRecords(flow.policy, len(batch), lambda at: record._replace(key=keys[at]))
                 for relay in (each for each in flow.shuffles if each.is_relay):
-                    values = ValueSerde(batch.value).encode_column(batch.selected()).alias(VALUE)
-                    relay.add_rows(batch.frame.select(keys.alias(GROUP_KEY), values, TIME, STREAM_TIME))
+                    relay.add_rows(_relayed(batch))
                 flow.run(batch, rejections, unknown, unknown)
             flow.commit(TimeProgress(idle=batch is None), self.clock.now_ms)
 
@@ -124,7 +139,7 @@ class ReplayEngine(StreamEngine):
         task = super()._source(topic, partition, times, logs)
         readers = self._readers[topic, partition] = list(task.streams)
         for reader in readers:
-            reader.time = _ReplayedTime(reader.flow.policy.source, self.clock)
+            reader.time = _ReplayedTime(reader.flow.policy.source, self.clock, reader.time.encode())
         task.streams = self._replayed(readers, is_table=True)
         return task
 
@@ -139,4 +154,14 @@ class ReplayEngine(StreamEngine):
     def _admitted(self, step: Step, batch: ColumnBatch) -> ColumnBatch | None:
         if step in self._since:
             batch = batch.having(batch.frame.filter(pl.col(STREAM_TIME) >= self._since[step]))
+            self.newest[step] = int(batch.frame[STREAM_TIME].to_numpy().max(initial=self.newest.get(step, UNKNOWN)))
         return batch if step in self._running and len(batch) else None
+
+
+def _relayed(batch: ColumnBatch) -> pl.DataFrame:
+    """Return the records that a topic's table would have read for these changes."""
+    frame = batch.frame.with_columns(ValueSerde(batch.value).encode_column(batch.selected()).alias(VALUE))
+    if CHANGE in frame.columns:
+        frame = frame.filter(pl.col(CHANGE) != int(ChangeKind.UPDATE_BEFORE))
+        frame = frame.with_columns(pl.when(pl.col(CHANGE) > 0).then(VALUE))
+    return frame.select(pl.col(KEY).alias(GROUP_KEY), VALUE, TIME, STREAM_TIME)

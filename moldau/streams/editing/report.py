@@ -1,14 +1,17 @@
-"""What `moldau streams diff` shows."""
+"""Describes for `moldau streams diff` what each way to start an edited program would do."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import NamedTuple
 
+from moldau.streams.editing.decision import Decision, OnEdit, kept_losses
 from moldau.streams.editing.differences import EDITED_STREAM, Comparison, Severity
-from moldau.streams.editing.errors import KEEP_STATE, REBUILD, HistoryMissing
-from moldau.streams.editing.history import find_history
-from moldau.streams.editing.rebuild import Rebuild
+from moldau.streams.editing.errors import KEEP_STATE, REBUILD, RESET_ADVICE, HistoryMissing, ProgramChanged
+from moldau.streams.editing.replay import ReplayResources
+from moldau.streams.editing.scope import RebuildScope
 from moldau.streams.editing.storage import ProgramStorage
+from moldau.streams.errors import StateMismatch
 
 
 class EditReport(NamedTuple):
@@ -18,48 +21,62 @@ class EditReport(NamedTuple):
     notes: list[str]
 
 
-def edit_report(comparison: Comparison, storage: ProgramStorage) -> EditReport:
-    """Changes nothing."""
-    graph, scope, missing = comparison.graph, Rebuild(comparison, storage, Severity.UNKNOWN).scope, []
-    if 0 < len(comparison.at_least(Severity.MEANING)) < len(comparison.at_least(Severity.UNKNOWN)):
-        try:
-            find_history(comparison, scope, storage)
-        except HistoryMissing as error:
-            scope = Rebuild(comparison, storage, Severity.MEANING).scope
-            missing = [f"Only what stops the program is rebuilt, because {error.reason}."]
-    feeding = graph.before(comparison.stages)
-    rows = []
-    for step in graph.stages:
+def edit_report(comparison: Comparison, storage: ProgramStorage, resources: ReplayResources) -> EditReport:
+    """Take the decisions of a start, without acting on them. Raise ConfigError if an output topic does not fit."""
+    scope = RebuildScope(comparison.graph, (), (), is_settled=True)
+    try:
+        notes = [_plain_start(Decision(comparison, storage, OnEdit.STOP, resources))]
+    except (ProgramChanged, HistoryMissing):
+        notes = ["The program does not start without an option."]
+    except StateMismatch as error:  # no edit has caused it, and it names the options itself
+        return EditReport([], [f"The program does not start: {error}."])
+    advice = [f"It starts with `{KEEP_STATE}`. Then {losses}."] if (losses := kept_losses(comparison)) else []
+    try:
+        decision = Decision(comparison, storage, OnEdit.REBUILD, resources)
+    except HistoryMissing as error:
+        notes.append(f"A rebuild is not possible, because {error.reason}.")
+        advice += [f"{RESET_ADVICE}."] if comparison.at_least(Severity.MEANING) else []
+    else:
+        warnings = [decision.omission] if decision.omission else []
+        if (rebuild := decision.rebuild) is not None:
+            scope, warnings = rebuild.scope, [*warnings, *rebuild.losses()]
+            notes.append(f"A rebuild reads {rebuild.history.size:,} offsets of the input topics: {REBUILD}")
+        notes += [f"With --rebuild: {warning}." for warning in warnings]
+    return EditReport([*_step_rows(comparison, scope), *_output_rows(comparison, scope)], notes + advice)
+
+
+def _plain_start(decision: Decision) -> str:
+    if decision.rebuild is not None:
+        return "The program rebuilds the steps that this release adds, and then starts."
+    if decision.comparison.at_least(Severity.FORWARD):
+        return "Without a rebuild, the program starts, and changes apply from then on."
+    if decision.comparison.at_least(Severity.UNKNOWN):
+        return "Edits cannot be detected yet. Without a rebuild, the program starts and trusts its state."
+    return "The program starts as it is."
+
+
+def _step_rows(comparison: Comparison, scope: RebuildScope) -> Iterator[tuple[str, str, str]]:
+    feeding = comparison.graph.before(comparison.stages)
+    for step in comparison.graph.stages:
         if step in comparison.stages:
-            rows.append((step.label, "rebuild" if step in scope.replaced else "keep", comparison.stages[step].reason))
+            yield step.label, "rebuild" if step in scope.replaced else "changed", comparison.stages[step].reason
         elif step in scope.replaced:
             why = "a changed step needs its earlier results" if step in feeding else "it depends on a rebuilt step"
-            rows.append((step.label, "rebuild", why))
+            yield step.label, "rebuild", why
         elif step.label in comparison.stored.stages:
-            rows.append((step.label, "keep", "the rebuild starts from its rows" if step in scope.seeds else ""))
+            yield step.label, "keep", "the rebuild starts from its rows" if step in scope.seeds else ""
         else:
-            rows.append((step.label, "create", ""))
-    rows += [
-        (name, "unused", "it was removed") for name in comparison.stored.stages if name not in comparison.current.stages
-    ]
-    rows += [(f"output {topic}", "correct", "it gets the rows that differ") for topic in sorted(scope.table_outputs)]
-    rows += [(f"output {topic}", "keep", EDITED_STREAM) for topic in comparison.edited_streams]
-    for topic in sorted(scope.stream_outputs.difference(comparison.edited_streams)):
+            yield step.label, "create", ""
+    for name in sorted(comparison.stored.stages.keys() - comparison.current.stages):
+        yield name, "unused", "it was removed"
+
+
+def _output_rows(comparison: Comparison, scope: RebuildScope) -> Iterator[tuple[str, str, str]]:
+    rows = {topic: ("changed", difference.reason) for topic, difference in comparison.outputs.items()}
+    rows |= dict.fromkeys(scope.table_outputs, ("correct", "it gets the rows that differ"))
+    for topic in scope.stream_outputs:
         is_known = topic in comparison.stored.outputs and topic not in comparison.unfilled_streams
-        rows.append((f"output {topic}", *(("keep", "its results stay") if is_known else ("fill", "it is new"))))
-    rows += [(f"output {topic}", "unused", "it keeps its rows") for topic in comparison.removed_outputs]
-    if not comparison.at_least(Severity.UNKNOWN):
-        return EditReport(rows, ["The program starts as it is."])
-    notes = ["Without a rebuild, the program starts, and changes apply from then on."]
-    if not comparison.at_least(Severity.FORWARD):
-        notes = ["Edits cannot be detected yet. Without a rebuild, the program starts and trusts its state."]
-    elif comparison.at_least(Severity.UNUSABLE):
-        notes = ["The program does not start without a rebuild."]
-    elif comparison.at_least(Severity.MEANING):
-        notes = [f"The program does not start. If the change kept the meaning: {KEEP_STATE}"]
-    try:
-        history = find_history(comparison, scope, storage)
-    except HistoryMissing as error:
-        return EditReport(rows, [*notes, f"A rebuild is not possible, because {error.reason}."])
-    offsets = sum(len(each) for ranges in (history.tables, history.streams) for each in ranges.values())
-    return EditReport(rows, [*notes, *missing, f"A rebuild reads {offsets:,} offsets of the input topics: {REBUILD}"])
+        rows[topic] = ("keep", "its results stay") if is_known else ("fill", "it is new")
+    rows |= dict.fromkeys(comparison.edited_streams, ("keep", EDITED_STREAM))
+    rows |= dict.fromkeys(comparison.removed_outputs, ("unused", "it keeps its rows"))
+    return ((f"output {topic}", *row) for topic, row in sorted(rows.items()))

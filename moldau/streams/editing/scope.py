@@ -45,12 +45,13 @@ class RebuildScope:
         has_versions: bool = True,
     ) -> None:
         self.graph = graph
+        self.is_settled = is_settled
         self.has_versions = has_versions
         self.replaced = set(changed)
         self.table_outputs = set(filter(graph.table_sinks, outputs))
         self._changed_sinks = [sink for topic in outputs for sink in graph.stream_sinks(topic)]
         self._versioned: set[Step] = set()
-        while self._extend(is_settled=is_settled):
+        while self._extend():
             pass
 
     @property
@@ -72,7 +73,7 @@ class RebuildScope:
     def _table_sinks(self) -> list[Step]:
         return [sink for topic in self.table_outputs for sink in self.graph.table_sinks(topic)]
 
-    def _extend(self, *, is_settled: bool) -> bool:
+    def _extend(self) -> bool:
         graph, known = self.graph, (len(self.replaced), len(self._versioned))
         later = graph.after([*self.replaced, *self._changed_sinks])
         self.replaced |= later.intersection(graph.stages)
@@ -92,7 +93,7 @@ class RebuildScope:
         }
         topics = set(self.topics)
         for step, stage in graph.stages.items():
-            owes_nothing = is_settled and isinstance(step.what, JoinNode)
+            owes_nothing = self.is_settled and isinstance(step.what, JoinNode)
             if (step in self.running and not owes_nothing) or topics.intersection(topics_of(stage)):
                 self.replaced.add(step)
         return known != (len(self.replaced), len(self._versioned))

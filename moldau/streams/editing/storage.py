@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager
 from typing import NamedTuple, Protocol
 
@@ -68,6 +68,18 @@ class ProgramStorage(Protocol):
     def read(self, ranges: Mapping[Partition, range], *, transactional: bool = False) -> Iterator[Chunk]:
         """`transactional`: skip the records that no stream program can have written."""
 
+    def read_output(self, topic: str) -> Iterator[tuple[Chunk, bool]]:
+        """Yield the records of an output topic, and whether this program has written them."""
+
+    def replace_records(self, topic: str, records: Iterable[tuple[bytes, bytes]]) -> None:
+        """Append keys and values to a topic with one partition, and delete its earlier records. Log a failure."""
+
+    def delete_topic(self, topic: str) -> None:
+        """Delete a topic if it exists."""
+
+    def is_running(self) -> bool:
+        """Return whether a process of the program runs. A rebuild does not count."""
+
     def fetch_schemas(self, ids: SchemaIds) -> None: ...
 
     def partition_counts(self, replaced: Collection[str]) -> dict[str, int]:
@@ -78,6 +90,9 @@ class ProgramStorage(Protocol):
 
     def require_rights(self, outputs: Collection[str], replaced: Collection[str]) -> None:
         """Raise unless the outputs may be read and written, and the internal topics deleted and created."""
+
+    def open_writer(self, topics: Collection[str]) -> None:
+        """Prepare `write` for these topics, during `exclusive`. That aborts what a killed rebuild has left open."""
 
     def replace_topics(self, topics: Collection[str]) -> None:
         """Delete these internal topics, and create all that the program lacks."""

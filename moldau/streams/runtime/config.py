@@ -79,9 +79,15 @@ class StreamsConfig:
     )
     rebuild_wait_ms: int = option(
         "moldau.rebuild.wait.ms",
-        30_000,
+        600_000,
         at_least=0,
-        doc="How long a rebuild waits for the program's other processes to stop.",
+        doc="How long a rebuild that is ready to take over waits for the program's other processes to stop.",
+    )
+    rebuild_checkpoint_ms: int = option(
+        "moldau.rebuild.checkpoint.ms",
+        5_000,
+        at_least=0,
+        doc="The least time between the checkpoints from which a killed rebuild continues.",
     )
 
     @property

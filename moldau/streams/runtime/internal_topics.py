@@ -10,7 +10,7 @@ from confluent_kafka import KafkaException
 
 from moldau.client.admin.admin_client import Admin
 from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, TablePlan
-from moldau.streams.editing.manifest import manifest_topic
+from moldau.streams.editing.manifest import checkpoint_topic, manifest_topic
 from moldau.streams.errors import KeysMoved, MissingSourceTopic, NotCopartitioned, StateMismatch
 
 logger = logging.getLogger("moldau.streams")
@@ -130,7 +130,7 @@ def reset(cluster: Admin, plan: ExecutionPlan, earlier: Iterable[str] = ()) -> l
         if cluster.has_topic(topic):
             cluster.delete_topic(topic)
             deleted.append(topic)
-    for topic in (key_topic(plan.app), manifest_topic(plan.app)):
+    for topic in (key_topic(plan.app), checkpoint_topic(plan.app), manifest_topic(plan.app)):
         with suppress(KafkaException):  # a program need not have any permission on these
             if cluster.has_topic(topic):
                 cluster.delete_topic(topic)

@@ -218,7 +218,7 @@ class StreamWorker:
             timeout=self._timeout,
         )
         session.once, session.ends_itself = self._once, self.ends_itself
-        session.group.confirm_state = self.edits.confirm
+        session.group.confirm_state = partial(self.edits.joined, identity.transactional_id)
         if self.session is not None:
             session.inherit(self.session)
         self.session = session

@@ -15,7 +15,7 @@ from moldau.client.consumer.record_counts import RecordCount, RecordCounter
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import KafkaError
 from moldau.streams import App, col, count
-from moldau.streams.editing.editor import OnEdit
+from moldau.streams.editing.decision import OnEdit
 from moldau.streams.runtime.edits.edit_guard import EditPolicy
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag

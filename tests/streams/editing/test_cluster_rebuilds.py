@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import json
+import logging
 import shlex
 import subprocess
 import sys
-from dataclasses import dataclass
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, replace
 from datetime import timedelta
 
 import pytest
@@ -16,14 +18,17 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.streams import App, StateMismatch, TaskFailed, col, sum
-from moldau.streams.editing.editor import OnEdit
+from moldau.streams.editing.decision import OnEdit
+from moldau.streams.editing.errors import ProgramIsRunning
 from moldau.streams.runtime.edits.cluster_storage import ClusterStorage
 from moldau.streams.runtime.edits.edit_guard import EditPolicy
+from moldau.streams.runtime.edits.manifest_topic import ManifestTopic
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
 from tests.streams.brokers import small_broker
 from tests.streams.editing.test_edits import Account, large, totals
 from tests.support.scale import only_in_prove
+from tests.support.waiting import wait_until
 from tests.support.wire.topic_admin import make_topic
 
 pytestmark = pytest.mark.slow
@@ -99,6 +104,43 @@ def test_no_version_starts_after_an_interrupted_rebuild_until_one_finishes(clust
     cluster.put(e=("x", 1000))
     cluster.run(totals(100), OnEdit.REBUILD)
     assert cluster.output("n") == [*before, ("y", None), ("x", 1), ("x", 2)]
+
+
+def test_a_rebuild_runs_beside_the_old_version_and_takes_over_when_that_stops(cluster, caplog) -> None:
+    caplog.set_level(logging.INFO, "moldau.streams.progress")
+    impatient = replace(cluster.connection, settings={**cluster.connection.settings, "moldau.rebuild.wait.ms": "0"})
+    stopping = ShutdownFlag()
+    with ThreadPoolExecutor() as pool:
+        try:
+            old = pool.submit(StreamWorker(totals().plan(), cluster.connection, stopping).run)
+            wait_until(lambda: dict(cluster.output("n")) == {"x": 2, "y": 1, "z": 1})
+            with pytest.raises(ProgramIsRunning):
+                replace(cluster, connection=impatient).run(totals(100), OnEdit.REBUILD)
+            caplog.clear()
+            new = pool.submit(cluster.run, totals(100), OnEdit.REBUILD)
+            wait_until(lambda: "the rebuild waits" in caplog.text)
+            cluster.put(e=("x", 1000))
+            wait_until(lambda: dict(cluster.output("n")) == {"x": 3, "y": 1, "z": 1})
+        finally:
+            stopping.request()
+        old.result(), new.result()
+    assert cluster.output("n")[-3:] == [("x", 3), ("y", None), ("x", 2)]
+    assert "continuing from its checkpoint" in caplog.text
+
+
+@pytest.mark.parametrize("is_recorded", [True, False])
+def test_only_the_keys_of_the_programs_own_producers_are_deleted(cluster, is_recorded, monkeypatch) -> None:
+    monkeypatch.setattr(ManifestTopic, "listed_producers", lambda _: set())
+    cluster.run(totals())
+    cluster.admin.delete_topic("test-totals-changelog" if is_recorded else "test-program-manifest")
+    cluster.admin.delete_topic("test-totals-repartition")
+    producer = cluster.connection.producer({"transactional.id": "other"})
+    producer.init_transactions(30)
+    producer.begin_transaction()
+    producer.produce("out", '{"n": 7}', "other")
+    producer.commit_transaction(30)
+    cluster.run(totals(100), OnEdit.REBUILD)
+    assert dict(cluster.output("n")) == {"x": 1, "y": None, "z": 1, "other": 7}
 
 
 def test_records_on_their_way_get_their_results_once(cluster) -> None:

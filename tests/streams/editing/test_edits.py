@@ -20,7 +20,7 @@ from moldau.streams import (
     top,
     tumbling,
 )
-from moldau.streams.editing.editor import OnEdit
+from moldau.streams.editing.decision import OnEdit
 from moldau.streams.editing.memory_storage import MemoryStorage
 from moldau.streams.editing.storage import TopicExtent
 
@@ -369,7 +369,7 @@ def test_keys_with_an_earlier_schema_are_not_deleted(caplog) -> None:
 def test_a_tombstone_goes_to_each_partition_that_has_the_row() -> None:
     driver = started(large(0))
     for partition in range(3):
-        driver.put("out", {}, key="y", partition=partition)
+        driver._write("out", b"y", b"{}", partition=partition)
     driver.restart(large(100), rebuild=True)
     assert [each.partition for each in driver.read("out") if each.value is None] == [0, 1, 2]
 

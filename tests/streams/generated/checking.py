@@ -12,7 +12,7 @@ import duckdb
 from tests.streams.generated.operators import INSTANTS, STREAM_TOPICS, Keys, Relation
 from tests.streams.generated.programs import Program
 from tests.streams.generated.runners import Runner
-from tests.streams.generated.scenarios import END_MS, Check, Event, Record, Scenario
+from tests.streams.generated.scenarios import END_MS, Beside, Check, Event, Record, Scenario
 
 Row = tuple[Any, int, Any, Any]  # key, time, g, v
 
@@ -53,6 +53,8 @@ class Checker:
                     self._runner.apply(action)
                     if action in (Event.COMMIT, Event.IDLE, Event.PARTIAL_COMMIT):
                         self._read_outputs(is_drained=action is not Event.PARTIAL_COMMIT)
+                case Beside():
+                    self._runner.rebuild_beside(*action)
                 case Program():
                     self._rebuild(action)
                 case Check():

@@ -15,11 +15,12 @@ from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
 from moldau.client.config import Connection
 from moldau.streams import App, TestDriver
-from moldau.streams.editing.editor import OnEdit
+from moldau.streams.editing.decision import OnEdit
 from moldau.streams.errors import StateMismatch
 from moldau.streams.runtime.edits.edit_guard import EditPolicy
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
+from tests.streams.editing.interruptions import rebuild_beside
 from tests.streams.generated.operators import CAPTURED_TOPIC, STREAM_TOPICS, TABLE_TOPICS
 from tests.streams.generated.programs import Program
 from tests.streams.generated.scenarios import END_MS, START_MS, Event, Record, Scenario
@@ -128,6 +129,10 @@ class DriverRunner:
 
     def read(self, topic: str) -> list[Result]:
         return [_result(record.key, record.timestamp, record.value) for record in self._driver.read(topic)]
+
+    def rebuild_beside(self, program: Program, checkpoints: int | None) -> None:
+        with suppress(StateMismatch):  # `rebuild` reports it
+            rebuild_beside(self._driver, _load(program, self._directory), checkpoints)
 
     def close(self) -> None:
         self._driver.close()

@@ -39,7 +39,17 @@ class Event(Enum):
     IDLE = "be idle for a minute"
 
 
-Action = Record | Check | Event | Program  # a program replaces the running one, with a rebuild
+class Beside(NamedTuple):
+    """The next version starts its rebuild now. It is killed after some checkpoints, or when it waits."""
+
+    program: Program
+    checkpoints: int | None
+
+    def __repr__(self) -> str:
+        return f"rebuild the next version beside this one, with {self.checkpoints or 'all'} checkpoints"
+
+
+Action = Record | Check | Event | Beside | Program  # a program replaces the running one, with a rebuild
 
 
 @dataclass(frozen=True)
@@ -91,6 +101,8 @@ def random_scenario(seed: int, *, on_broker: bool = False) -> Scenario:
             if not on_broker:
                 commit = Event.PARTIAL_COMMIT if random.random() < 0.3 else Event.COMMIT
                 actions += [commit, *(event for event in events if random.random() < 0.3)]
+                if index + 1 < len(programs) and random.random() < 0.3:
+                    actions.append(Beside(programs[index + 1], random.choice([None, random.randint(1, 12)])))
         if on_broker and not index:
             actions.append(Event.COMMIT)
     partitions, spills, lag_seed = random.randint(1, 3), random.random() < 0.05, random.choice([None, seed])

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import logging
 import time
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
+from itertools import groupby
 
 import msgspec
 import numpy as np
@@ -12,23 +14,24 @@ from confluent_kafka import KafkaException, TopicPartition
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
-from moldau.client.consumer.bulk_reader import BulkReader
+from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition
 from moldau.client.diagnostics.permission_check import TOPIC, RequiredAcl, is_authorization_error, require_permissions
-from moldau.client.errors import ReadStalled
+from moldau.client.errors import ReadStalled, error_text
 from moldau.client.model import EARLIEST, LATEST
 from moldau.client.producer.batch_limit import batch_settings
+from moldau.core.protocol.batch import RecordBatch
 from moldau.streams.columnar.records import columns
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.editing.errors import REBUILD, RebuildInterrupted
 from moldau.streams.editing.manifest import Manifest
-from moldau.streams.editing.storage import Chunk, TaskProgress, TopicExtent
+from moldau.streams.editing.storage import Chunk, TaskProgress, TopicExtent, whole_topic
 from moldau.streams.engine.engine import Partition
 from moldau.streams.engine.error_handling import Headers
 from moldau.streams.engine.topic_formats import SchemaIds
-from moldau.streams.errors import Unwritable
+from moldau.streams.errors import Unwritable, WriteFailed
 from moldau.streams.runtime import offset_metadata
 from moldau.streams.runtime.edits.group_lock import GroupLock
-from moldau.streams.runtime.edits.manifest_topic import MANIFEST_KEY, ManifestTopic
+from moldau.streams.runtime.edits.manifest_topic import MANIFEST_KEY, ManifestTopic, append_records
 from moldau.streams.runtime.input_partitions import keyed_topics
 from moldau.streams.runtime.internal_topics import planned_partitions, prepare_topics, topic_ids
 from moldau.streams.runtime.rejected_records import RejectedRecords
@@ -37,6 +40,9 @@ from moldau.streams.runtime.transaction_timeout import TransactionTimeout
 from moldau.streams.runtime.transactional_writer import TransactionalWriter
 from moldau.worker.shutdown import ShutdownFlag
 
+logger = logging.getLogger("moldau.streams")
+
+_CHECKPOINTS = {"cleanup.policy": "delete", "segment.bytes": str(50 << 20)}  # retention deletes an abandoned one
 _CHUNK_RECORDS = 1 << 14
 _READ_S = 0.1
 _STALLED_S = 60.0
@@ -61,6 +67,8 @@ class ClusterStorage:
         self.manifests = ManifestTopic(plan.app, connection, cluster)
         self._lock = GroupLock(plan.app, next(iter(plan.sources)), connection, cluster, stopping, wait_s)
         self._is_exclusive = False
+        self._may_checkpoint = True
+        self._has_searched = False  # for producers that the manifest topic lacks
         self.replaced: Collection[str] = ()
         self._writer: TransactionalWriter | None = None
         self._uncommitted: list[tuple[str, bytes | None, bytes | None, int | None, int, Headers | None]] = []
@@ -108,6 +116,26 @@ class ClusterStorage:
         return any((each.name, each.value) == ("cleanup.policy", "compact") for each in configs)
 
     def read(self, ranges: Mapping[Partition, range], *, transactional: bool = False) -> Iterator[Chunk]:
+        for part in self._fetch(ranges):
+            batches = [batch for batch in part.batches if batch.is_transactional or not transactional]
+            yield _chunk(part._replace(batches=batches), ranges[part[:2]].stop)
+
+    def read_output(self, topic: str) -> Iterator[tuple[Chunk, bool]]:
+        for part in self._fetch(ranges := whole_topic(self, topic)):
+            for is_own, batches in groupby(part.batches, self._is_own):
+                yield _chunk(part._replace(batches=list(batches)), ranges[part[:2]].stop), is_own
+
+    def _is_own(self, batch: RecordBatch) -> bool:
+        """Return whether the program has written a batch. Producers from before 0.5 or a reset are not recorded."""
+        if batch.is_transactional and batch.producer_id not in self.manifests.producers and not self._has_searched:
+            self._has_searched, stored = True, self.manifest() or Manifest()
+            topics = self.existing({*stored.topics, *stored.retired, *self._plan.internal_topics})
+            parts = (part for topic in topics for part in self._fetch(whole_topic(self, topic)))
+            writers = {written.producer_id for part in parts for written in part.batches if written.is_transactional}
+            self.manifests.add_producers(writers | self.manifests.listed_producers())
+        return batch.producer_id in self.manifests.producers
+
+    def _fetch(self, ranges: Mapping[Partition, range]) -> Iterator[FetchedPartition]:
         ends = {place: offsets.stop for place, offsets in ranges.items() if offsets}
         with BulkReader(self._connection, max_bytes=4 << 20, partition_max_bytes=1 << 20, max_wait_ms=50) as reader:
             reader.finds_gaps = True
@@ -117,16 +145,28 @@ class ClusterStorage:
                 self.check_stop()
                 if time.monotonic() - read_s > _STALLED_S:
                     raise ReadStalled(f"the rebuild cannot read: {reader.problem or 'a transaction is open'}")
-                for part in (piece for each in reader.read(_READ_S) for piece in pieces(each, _CHUNK_RECORDS)):
-                    if part.position >= (end := ends[part[:2]]):
-                        continue
-                    batches = [batch for batch in part.batches if batch.is_transactional or not transactional]
-                    records = columns(part._replace(batches=batches))
-                    if part.next_position > end and len(records):
-                        records = records.slice(0, int(np.searchsorted(records.offsets, end)))
-                    has_gap = part.first_gap is not None and part.first_gap < end
-                    yield Chunk(part[:2], records, min(part.next_position, end), has_gap)
-                    read_s = time.monotonic()
+                for part in (piece for fetched in reader.read(_READ_S) for piece in pieces(fetched, _CHUNK_RECORDS)):
+                    if part.position < ends[part[:2]]:
+                        yield part
+                        read_s = time.monotonic()
+
+    def replace_records(self, topic: str, records: Iterable[tuple[bytes, bytes]]) -> None:
+        try:
+            if self._may_checkpoint:
+                first = append_records(self._connection, self._cluster, topic, records, _CHECKPOINTS)
+                self._cluster.delete_records({(topic, 0): first})
+        except (KafkaException, WriteFailed) as error:
+            self._may_checkpoint = False
+            logger.warning(
+                "the rebuild takes no more checkpoints, because it cannot write %s: %s", topic, error_text(error)
+            )
+
+    def delete_topic(self, topic: str) -> None:
+        if self.existing([topic]):
+            self._cluster.delete_topic(topic)
+
+    def is_running(self) -> bool:
+        return self._lock.has_processes()
 
     def fetch_schemas(self, ids: SchemaIds) -> None:
         while not self._admits(ids):
@@ -154,15 +194,16 @@ class ClusterStorage:
         rights = [RequiredAcl("read,write", TOPIC, topic) for topic in sorted(outputs)]
         rights += [RequiredAcl("create,delete", TOPIC, topic, f"{self._plan.app}-") for topic in replaced]
         require_permissions(self._connection, [self.manifests.right, *rights])
-        if self._writer is None:
-            # Now, because it aborts what a killed rebuild has left open in the outputs, which are read next.
-            app, refusals, timeout = self._plan.app, RejectedRecords(), TransactionTimeout(self._connection.settings)
-            refusals.use_batch_settings(batch_settings(self._cluster, [*outputs, *replaced]))
-            self._lock.check()
-            self._writer = TransactionalWriter(
-                app, self._connection, f"{app}-rebuild", refusals, timeout, None, is_repeatable=False
-            )
-            self._writer.open()
+
+    def open_writer(self, topics: Collection[str]) -> None:
+        app, refusals, timeout = self._plan.app, RejectedRecords(), TransactionTimeout(self._connection.settings)
+        refusals.use_batch_settings(batch_settings(self._cluster, list(topics)))
+        self._lock.check()
+        self._writer = TransactionalWriter(
+            app, self._connection, f"{app}-rebuild", refusals, timeout, None, is_repeatable=False
+        )
+        self._writer.open()
+        self.manifests.record_producer(f"{app}-rebuild")
 
     def replace_topics(self, topics: Collection[str]) -> None:
         self.replaced = topics
@@ -224,3 +265,11 @@ class ClusterStorage:
 
     def _committed(self, *, stable: bool = False) -> dict[Partition, tuple[int, str]]:
         return self._cluster.committed_with_metadata(self._plan.app, stable=stable or self._is_exclusive)
+
+
+def _chunk(part: FetchedPartition, end: int) -> Chunk:
+    """Return the fetched records before the offset `end`."""
+    records = columns(part)
+    if part.next_position > end and len(records):
+        records = records.slice(0, int(np.searchsorted(records.offsets, end)))
+    return Chunk(part[:2], records, min(part.next_position, end), part.first_gap is not None and part.first_gap < end)

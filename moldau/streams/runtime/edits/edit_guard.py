@@ -17,10 +17,12 @@ from moldau.client.config import Connection
 from moldau.client.pipeline.reports import RestoreProgress
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 from moldau.streams.dsl.plan import ExecutionPlan
-from moldau.streams.editing.editor import OnEdit, ProgramEditor
+from moldau.streams.editing.decision import OnEdit
+from moldau.streams.editing.editor import ProgramEditor
 from moldau.streams.editing.errors import KEEP_STATE, REBUILD, RebuildInterrupted, with_commands
 from moldau.streams.editing.program_graph import ANY_TOPIC
 from moldau.streams.editing.replay import ReplayResources
+from moldau.streams.editing.report import EditReport, edit_report
 from moldau.streams.engine.stream_time import EngineClock
 from moldau.streams.engine.user_loop import UserLoop
 from moldau.streams.errors import StateMismatch, WriteFailed
@@ -66,6 +68,7 @@ class EditGuard:
         self._editor = ProgramEditor(plan)
         self._mode = policy.mode
         self._rebuilds = 0
+        self._is_recorded = False  # the producer of the current session
         self._storage: ClusterStorage
         self.progress: RestoreProgress | None = None
         self.on_accepted: Callable[[], None] | None = None
@@ -78,18 +81,7 @@ class EditGuard:
 
     def prepare(self, cluster: Admin, user_loop: UserLoop, delayed: Event) -> bool:
         """Before each session. A replay sets `delayed`. Returns False after a stop request. Raises StateMismatch."""
-        options, formats = self._options, self._registry.formats
-        wait_s = options.rebuild_wait_ms / 1000
-        self._storage = ClusterStorage(
-            self._plan, self._connection, cluster, self._stopping, self._registry.admits, wait_s
-        )
-        formats.topic_exists = self._route_check()
-        clock = EngineClock(
-            time.time_ns() // 1_000_000,
-            user_loop=user_loop,
-            size_limit=SizeLimit.from_settings(self._connection.settings),
-        )
-        directory = options.directory(self._plan.app, tenant=self._connection.tenant)
+        resources = self._connect(cluster, user_loop)
         with closing(RestoreDisplay(verb="rebuilding")) as display:
 
             def report(done: int, total: int) -> None:
@@ -98,16 +90,16 @@ class EditGuard:
                 delayed.set()
                 display.show(self.progress)
 
-            resources = ReplayResources(formats, clock, options.memory_bytes, directory, report)
+            resources.report = report
             try:
                 self._rebuilds = self._editor.prepare(self._storage, self._mode, resources).rebuilds
             except RebuildInterrupted:
-                logger.warning("the rebuild was interrupted; the same command starts it again")
+                logger.warning("the rebuild was interrupted; the same command continues it")
                 return False
             finally:
                 self.progress = None
         for topic in self._storage.replaced:  # else the restore would warn about each of their snapshots
-            for path in Path(directory).glob(f"{topic}-*.snapshot"):
+            for path in Path(resources.directory).glob(f"{topic}-*.snapshot"):
                 with suppress(OSError):
                     path.unlink()
         self._mode = OnEdit.STOP  # a later session must not undo what a newer version has done
@@ -115,6 +107,18 @@ class EditGuard:
         if on_accepted is not None:
             on_accepted()
         return True
+
+    def report(self, cluster: Admin) -> EditReport:
+        """Describe what `prepare` would do in each mode."""
+        resources = self._connect(cluster, UserLoop())
+        return edit_report(self._editor.compare(self._storage), self._storage, resources)
+
+    def joined(self, transactional_id: str) -> None:
+        """Call `confirm` for new tasks, and record the session's producer if it writes a table."""
+        self.confirm()
+        if not self._is_recorded and any(map(self._editor.graph.table_sinks, self._editor.graph.sinks)):
+            self._storage.manifests.record_producer(transactional_id)
+            self._is_recorded = True
 
     def confirm(self) -> None:
         """After joining the group. Raises KafkaError, which restarts the session, if a rebuild came in between."""
@@ -134,6 +138,20 @@ class EditGuard:
             if (text := with_commands(str(error), self._policy.commands)) != str(error):
                 error.args = (text,)
             raise
+
+    def _connect(self, cluster: Admin, user_loop: UserLoop) -> ReplayResources:
+        options, connection, registry = self._options, self._connection, self._registry
+        wait_s, limit = options.rebuild_wait_ms / 1000, SizeLimit.from_settings(connection.settings)
+        self._storage = ClusterStorage(self._plan, connection, cluster, self._stopping, registry.admits, wait_s)
+        self._is_recorded = False
+        registry.formats.topic_exists = self._route_check()
+        return ReplayResources(
+            registry.formats,
+            lambda: EngineClock(time.time_ns() // 1_000_000, user_loop=user_loop, size_limit=limit),
+            options.memory_bytes,
+            options.directory(self._plan.app, tenant=connection.tenant),
+            checkpoint_s=options.rebuild_checkpoint_ms / 1000,
+        )
 
     def _route_check(self) -> Callable[[str], bool]:
         targets, graph = RouteTargets(self._connection), self._editor.graph

@@ -1,4 +1,4 @@
-"""Keeps a program's processes from running during a rebuild, by being the only member of their consumer group.
+"""Keeps a program's processes from running during a switch, by being the only member of their consumer group.
 
 The member uses an assignor that no process does, so the group rejects them until it has left. A killed rebuild's
 membership expires.
@@ -19,8 +19,8 @@ from confluent_kafka import Consumer, TopicPartition
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound
-from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
-from moldau.streams.editing.errors import RebuildInterrupted
+from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.streams.editing.errors import ProgramIsRunning, RebuildInterrupted
 from moldau.streams.runtime.assignors import STRATEGY
 from moldau.worker.shutdown import ShutdownFlag
 
@@ -30,10 +30,6 @@ _SESSION_TIMEOUT_MS = 9000
 _JOIN_S = 15.0
 _POLL_S = 0.05
 _CLIENT_ID = "moldau-rebuild"
-
-
-class ProgramIsRunning(MoldauError):
-    """A rebuild has given up waiting for the program's processes."""
 
 
 class GroupLock:
@@ -62,6 +58,10 @@ class GroupLock:
             self._stopping.wait(random.uniform(0, 2))  # another rebuild has joined at the same time
         yield
 
+    def has_processes(self) -> bool:
+        """Return whether the group has members that are no rebuilds."""
+        return any(client_id != _CLIENT_ID for client_id in self._members().values())
+
     def check(self) -> None:
         """Raise KafkaError if the membership has expired, as after a long pause."""
         if self._member not in self._members():
@@ -79,15 +79,17 @@ class GroupLock:
         while (members := self._members()) and not self._stopping.is_requested:
             if not has_logged:
                 has_logged = True
-                logger.warning("the rebuild waits until the other processes of %s have stopped", self._app)
+                logger.warning(
+                    "the rebuild waits until the other processes of %s have stopped, and then takes over", self._app
+                )
             if not is_needed():
                 return False
             if _CLIENT_ID in members.values():
                 began_s = time.monotonic()
             if time.monotonic() - began_s > self._wait_s:
                 raise ProgramIsRunning(
-                    f"cannot rebuild while {self._app} runs ({len(members)} processes). Nothing was changed: stop them "
-                    "and repeat this command, or increase moldau.rebuild.wait.ms"
+                    f"the rebuild cannot take over while {self._app} runs ({len(members)} processes). Nothing was "
+                    "changed: stop them and repeat this command to continue, or increase moldau.rebuild.wait.ms"
                 )
             self._stopping.wait(0.5)
         if self._stopping.is_requested:

@@ -2,22 +2,27 @@
 
 key  "manifest"       value  a `Manifest`, as JSON
 key  "route:TOPIC"    value  empty: a route without declared topics has chosen this one
+key  "producer:ID"    value  empty: the producer with this id belongs to the program
 """
 
 from __future__ import annotations
 
 import logging
+import re
+from collections.abc import Iterable
+from contextlib import suppress
 
 import msgspec
 from confluent_kafka import KafkaError, KafkaException
 
 from moldau.client.admin.admin_client import Admin
+from moldau.client.admin.transactions import transaction, transactions
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.client.diagnostics.permission_check import TOPIC, RequiredAcl, is_authorization_error, missing_permissions
 from moldau.client.errors import error_text
 from moldau.core.base.decoding import prepared
-from moldau.core.base.errors import ConfigError, ErrorCode
+from moldau.core.base.errors import ConfigError, ErrorCode, MoldauError
 from moldau.streams.editing.manifest import Manifest, manifest_topic
 from moldau.streams.errors import WriteFailed
 
@@ -25,6 +30,7 @@ logger = logging.getLogger("moldau.streams")
 
 MANIFEST_KEY = b"manifest"
 _ROUTE = b"route:"
+_PRODUCER = b"producer:"
 _TIMEOUT_S = 30.0
 
 
@@ -35,6 +41,8 @@ class ManifestTopic:
         self.name = manifest_topic(app)
         self.right = RequiredAcl("read,write,create", TOPIC, self.name, f"{app}-")
         self.routes: set[str] = set()  # as of the last `read`
+        self.producers: set[int] = set()
+        self._own_ids = re.compile(rf"{re.escape(app)}-(rebuild|[0-9a-f-]{{36}})")
         self._connection = connection
         self._cluster = cluster
         self._has_warned = False
@@ -50,33 +58,45 @@ class ManifestTopic:
                     manifest = record.value
                 elif record.key is not None and record.key.startswith(_ROUTE):
                     self.routes.add(record.key.removeprefix(_ROUTE).decode())
+                elif record.key is not None and record.key.startswith(_PRODUCER):
+                    self.producers.add(int(record.key.removeprefix(_PRODUCER)))
         try:
             return None if manifest is None else msgspec.json.decode(manifest, type=prepared(Manifest))
         except msgspec.DecodeError as error:
             raise ConfigError(f"topic {self.name} has no valid manifest ({error}): delete that topic") from None
 
     def save(self, manifest: Manifest, *, is_vital: bool) -> None:
-        self._put(MANIFEST_KEY, msgspec.json.encode(manifest), is_vital=is_vital)
+        self._put([(MANIFEST_KEY, msgspec.json.encode(manifest))], is_vital=is_vital)
 
     def add_route(self, topic: str) -> None:
         """Before the first record for it: a rebuild may have to delete the rows there."""
         if topic not in self.routes:
-            self._put(_ROUTE + topic.encode(), b"", is_vital=False)
+            self._put([(_ROUTE + topic.encode(), b"")], is_vital=False)
             self.routes.add(topic)
 
-    def _put(self, key: bytes, value: bytes, *, is_vital: bool) -> None:
+    def record_producer(self, transactional_id: str) -> None:
+        """Record a producer before its first write, so that a rebuild can tell its keys from other producers'."""
+        with suppress(MoldauError):  # as on Kafka 2; a rebuild then looks for the producer in the changelogs
+            self.add_producers({transaction(self._connection, transactional_id).producer_id})
+
+    def listed_producers(self) -> set[int]:
+        """Return the program's producers that the cluster still knows."""
+        with suppress(MoldauError):
+            return {
+                listed.producer_id
+                for listed in transactions(self._connection)
+                if self._own_ids.fullmatch(listed.transactional_id)
+            }
+        return set()
+
+    def add_producers(self, producer_ids: set[int]) -> None:
+        if new := producer_ids - self.producers:
+            self._put([(_PRODUCER + b"%d" % producer_id, b"") for producer_id in sorted(new)], is_vital=False)
+            self.producers |= new
+
+    def _put(self, records: list[tuple[bytes, bytes]], *, is_vital: bool) -> None:
         try:
-            if not self._cluster.has_topic(self.name):
-                self._cluster.create_unless_exists(self.name, 1, -1, {"cleanup.policy": "compact"})
-                self._cluster.new_topics([self.name])
-            errors: list[KafkaError | None] = []
-            producer = self._connection.producer({"acks": "all", "linger.ms": 0})
-            producer.list_topics(self.name, _TIMEOUT_S)  # else the record waits a second for the leader
-            producer.produce(self.name, value, key, 0, lambda error, _: errors.append(error))
-            if producer.flush(_TIMEOUT_S):
-                raise WriteFailed(f"{self.name}: the broker does not respond")
-            if errors[0] is not None:
-                raise KafkaException(errors[0])
+            append_records(self._connection, self._cluster, self.name, records, {"cleanup.policy": "compact"})
         except KafkaException as error:
             if is_vital or not (is_authorization_error(error) or error.args[0].code() == ErrorCode.POLICY_VIOLATION):
                 raise
@@ -84,3 +104,22 @@ class ManifestTopic:
                 self._has_warned = True
                 text = "edits of this program are not detected, because it cannot write topic %s: %s"
                 logger.warning(text, self.name, error_text(error))
+
+
+def append_records(
+    connection: Connection, cluster: Admin, topic: str, records: Iterable[tuple[bytes, bytes]], configs: dict[str, str]
+) -> int:
+    """Write keys and values to a topic with one partition, which is created if necessary. Return the first offset."""
+    if not cluster.has_topic(topic):
+        cluster.create_unless_exists(topic, 1, -1, configs)
+        cluster.new_topics([topic])
+    reports: list[tuple[KafkaError | None, int | None]] = []
+    producer = connection.producer({"acks": "all", "linger.ms": 0, "compression.type": "lz4"})
+    producer.list_topics(topic, _TIMEOUT_S)  # else the record waits a second for the leader
+    for key, value in records:
+        producer.produce(topic, value, key, 0, lambda error, message: reports.append((error, message.offset())))
+        if producer.flush(_TIMEOUT_S):
+            raise WriteFailed(f"{topic}: the broker does not respond")
+        if reports[-1][0] is not None:
+            raise KafkaException(reports[-1][0])
+    return reports[0][1] or 0

@@ -1,0 +1,81 @@
+"""Stores what a rebuild has computed so far in the topic `APP-rebuild-checkpoint`, so that it survives a kill.
+
+A checkpoint is a complete copy. Each key starts with its random id, because several processes may write at once:
+
+    id + "+"    a piece of a page
+    id + "."    the last piece of a page
+    id + "!"    a `CheckpointEnd`, as JSON
+
+A checkpoint that lacks a record is ignored. Only the release that has written the pages reads them.
+"""
+
+from __future__ import annotations
+
+import uuid
+from collections import Counter
+from collections.abc import Iterable, Iterator
+
+import msgspec
+
+from moldau.core.base.decoding import prepared
+from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.streams.editing.manifest import checkpoint_topic
+from moldau.streams.editing.storage import ProgramStorage, whole_topic
+
+_PIECE, _LAST_PIECE, _END = b"+", b".", b"!"
+_PIECE_BYTES = 1 << 18
+
+
+class CheckpointEnd(msgspec.Struct):
+    """Completes a checkpoint. `identity` is a digest of what is rebuilt, and `is_settled` is that of `RebuildScope`."""
+
+    identity: str
+    is_settled: bool
+    pieces: int = 0
+
+
+class Checkpoints:
+    """Reads and writes a program's checkpoints. `latest` is the last one that was complete when this was created."""
+
+    def __init__(self, app: str, storage: ProgramStorage) -> None:
+        self.topic, self._storage = checkpoint_topic(app), storage
+        self.latest: CheckpointEnd | None = None
+        self._latest_id = b""
+        pieces = Counter[bytes]()
+        for checkpoint_id, kind, value in self._records():
+            if kind != _END:
+                pieces[checkpoint_id] += 1
+            elif (end := msgspec.json.decode(value, type=prepared(CheckpointEnd))).pieces == pieces[checkpoint_id]:
+                self.latest, self._latest_id = end, checkpoint_id
+
+    def pages(self) -> Iterator[bytes]:
+        """Yield the pages of `latest`. Raise KafkaError, which repeats the start, if it was deleted meanwhile."""
+        page, count = [], 0
+        for checkpoint_id, kind, value in self._records():
+            if checkpoint_id == self._latest_id and kind != _END:
+                page.append(value)
+                count += 1
+                if kind == _LAST_PIECE:
+                    yield b"".join(page)
+                    page = []
+        if self.latest is None or count != self.latest.pieces:
+            raise KafkaError(ErrorCode.OFFSET_OUT_OF_RANGE, f"the checkpoint in {self.topic} was replaced")
+
+    def save(self, pages: Iterable[bytes], end: CheckpointEnd) -> None:
+        """Replace the stored checkpoint."""
+        self._storage.replace_records(self.topic, _records_of(uuid.uuid4().bytes, pages, end))
+
+    def _records(self) -> Iterator[tuple[bytes, bytes, bytes]]:
+        ranges = whole_topic(self._storage, self.topic) if self._storage.existing([self.topic]) else {}
+        for chunk in self._storage.read(ranges):
+            for key, value in zip(chunk.records.keys.fill_null(b""), chunk.records.values, strict=True):
+                yield key[:-1], key[-1:], value or b""
+
+
+def _records_of(checkpoint_id: bytes, pages: Iterable[bytes], end: CheckpointEnd) -> Iterator[tuple[bytes, bytes]]:
+    for page in pages:
+        for start in range(0, len(page), _PIECE_BYTES):
+            end.pieces += 1
+            stop = start + _PIECE_BYTES
+            yield checkpoint_id + (_PIECE if stop < len(page) else _LAST_PIECE), page[start:stop]
+    yield checkpoint_id + _END, msgspec.json.encode(end)

@@ -1,0 +1,53 @@
+"""Decides whether the expired records of a stream belong only to windows that have closed.
+
+The timestamps of expired records are unknown. But unless a partition's first remaining record was late, none of them
+had closed that record's windows. That bounds the windows that a replay computes incompletely.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from moldau.streams.dsl.final_results import FinalResultsNode
+from moldau.streams.dsl.materialized import RecentResultsNode
+from moldau.streams.dsl.topology import InputNode, Step
+from moldau.streams.dsl.windows import FixedWindow, Hopping, Sliding
+from moldau.streams.editing.differences import Comparison
+from moldau.streams.editing.scope import RebuildScope
+from moldau.streams.engine.frontiers import frontier_key, grouping_of
+from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, TimeProgress, combined_progress
+
+
+def incomplete_until(step: Step, time: int, closed: int, scope: RebuildScope) -> Iterator[tuple[Step, int]]:
+    """Yield `step` and each rebuilt step after it, with the time up to which its results lack expired records.
+
+    `time` is that of `step`, and `closed` the time that the program's windows have reached. FUTURE means that the
+    state would lack records too.
+    """
+    yield step, time
+    graph = scope.graph
+    for following in scope.running.intersection(
+        [step.what.operator] if isinstance(step.what, InputNode) else step.next
+    ):
+        group, until = grouping_of(following), time
+        if group is not None and isinstance(group.window, FixedWindow | Sliding):
+            until = _last_result(group.window, _last_result(group.window, time) + group.grace_ms)
+            is_complete = until + group.grace_ms < closed
+        else:
+            remembers = following in graph.stages and step in graph.remembered_inputs(following)
+            is_complete = not remembers or isinstance(following.what, FinalResultsNode | RecentResultsNode)
+        yield from incomplete_until(following, until, closed, scope) if is_complete else [(following, FUTURE)]
+
+
+def reached_time(comparison: Comparison, topics: set[str]) -> int:
+    """Return the time up to which these input topics had closed windows at the program's last commit."""
+    frontiers = (
+        task.frontiers.get(frontier_key("")) for place, task in comparison.progress.items() if place[0] in topics
+    )
+    times = [TimeProgress(UNKNOWN, frontier.time, frontier.idle) for frontier in frontiers if frontier is not None]
+    return combined_progress(times).closing if times else UNKNOWN
+
+
+def _last_result(window: FixedWindow | Sliding, time: int) -> int:
+    """Return an upper bound for the timestamp of the last window that includes a time."""
+    return time + window.size_ms if isinstance(window, Hopping | Sliding) else window.end(window.start(time)) - 1

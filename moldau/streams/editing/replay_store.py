@@ -1,0 +1,114 @@
+"""Holds everything that a replay needs to continue, within a memory budget.
+
+Each key starts with its kind and a topic:
+
+    "s" + partition + key        a changelog's last value
+    "d" + partition + key        a replayed row of a stored table, after the number of the round that last saw it
+    "m" + key                    the partition and the timestamp of a key's last record, for `moved_keys`
+
+`replay_results` has further kinds.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from itertools import chain
+from typing import Any
+
+import msgspec
+from msgspec.msgpack import decode, encode
+
+from moldau.core.base.decoding import prepared
+from moldau.streams.engine.engine import Partition
+from moldau.streams.state.changelog import Changelog
+from moldau.streams.state.keyed_store import KeyedStore, prefix_end, time_key
+from moldau.streams.state.memory_budget import MemoryBudget
+
+STATE, SEEDED, MOVED = b"s", b"d", b"m"
+
+_PAGE_BYTES = 1 << 20
+
+
+class ReplayPosition(msgspec.Struct):
+    """Says how far a replay has come.
+
+    Attributes:
+        tables: The next offsets of the partitions that are read as tables.
+        streams: The next offsets of the partitions that are read as streams.
+        times: The stream times of each task.
+        queues: The records that wait in internal topics.
+        outputs: The topics that have results, including those that routes have chosen.
+        newest: For each stream output, the highest stream time of its results.
+        dropped: The number of dropped records, by reason.
+        rounds: How often the replay was started or continued.
+        commits: The number of the engine's commits.
+        results: The number of results of streams.
+    """
+
+    tables: dict[Partition, int] = {}
+    streams: dict[Partition, int] = {}
+    times: dict[Partition, str] = {}
+    queues: dict[Partition, list[Any]] = {}
+    outputs: set[str] = set()
+    newest: dict[str, int] = {}
+    dropped: dict[str, int] = {}
+    rounds: int = 0
+    commits: int = 0
+    results: int = 0
+
+
+class ReplayStore(KeyedStore):
+    """A store with a memory budget of its own, because it outlives the engines that fill it."""
+
+    def __init__(self, memory: MemoryBudget) -> None:
+        super().__init__(memory, logged=False)
+        self._memory = memory
+        self.position = ReplayPosition()
+
+    def spill(self) -> None:
+        """Move the entries to disk if they exceed the budget."""
+        self._memory.committed()
+        self._memory.enforce()
+
+    def close(self) -> None:
+        self._memory.close()
+
+    def pages(self, prefix: bytes) -> Iterator[list[tuple[bytes, bytes]]]:
+        """Yield the entries that have this prefix, without it. The store may change and spill between pages."""
+        start = prefix
+        while True:
+            page, size = [], 0
+            for key, value in self.range(start, prefix_end(prefix)):
+                page.append((key[len(prefix) :], value))
+                if (size := size + len(key) + len(value)) >= _PAGE_BYTES:
+                    break
+            if not page:
+                return
+            start = prefix + page[-1][0] + b"\0"
+            yield page
+
+    def entries(self, kind: bytes, topic: str) -> Iterator[tuple[bytes, bytes]]:
+        return chain.from_iterable(self.pages(topic_prefix(kind, topic)))
+
+    def changelog(self, topic: str, partition: int) -> Changelog:
+        """Return the state that the replay has computed for a partition of a changelog."""
+        prefix = topic_prefix(STATE, topic) + time_key(partition)
+        return Changelog(lambda: self.pages(prefix), timed_batches=lambda: ((page, ()) for page in self.pages(prefix)))
+
+    def dump(self) -> Iterator[bytes]:
+        """Yield the pages of a checkpoint."""
+        yield encode(self.position)
+        yield from map(encode, self.pages(b""))
+
+    def load(self, pages: Iterator[bytes], check: Callable[[ReplayPosition], object]) -> None:
+        """Fill the empty store from the pages of a checkpoint, unless `check` raises for its position."""
+        check(position := decode(next(pages), type=prepared(ReplayPosition)))
+        self.position = position
+        for page in pages:
+            for key, value in decode(page):
+                self.put(key, value)
+            self.spill()
+
+
+def topic_prefix(kind: bytes, topic: str) -> bytes:
+    return kind + topic.encode() + b"\0"

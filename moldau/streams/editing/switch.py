@@ -1,0 +1,111 @@
+"""Replaces a stopped program's state by the rebuilt one, and corrects its outputs.
+
+    mark the manifest -> replace the topics -> write state and outputs -> manifest and offsets
+
+Until the mark, nothing has changed. From then on no version of the program starts until a rebuild has finished, and
+the next one finds what is still to be written by comparing the outputs again.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterable, Mapping
+
+from msgspec.structs import replace
+
+from moldau.streams.dsl.topology import REGISTRY_FORMATS
+from moldau.streams.editing.differences import Comparison, Progress
+from moldau.streams.editing.manifest import StoredOutput, UnfinishedRebuild, checkpoint_topic
+from moldau.streams.editing.program_graph import ANY_TOPIC
+from moldau.streams.editing.replay_results import ReplayResults, Write
+from moldau.streams.editing.scope import RebuildScope
+from moldau.streams.editing.storage import ProgramStorage
+
+logger = logging.getLogger("moldau.streams.progress")
+
+
+class Switch:
+    """Writes the results of a rebuild. Its caller holds `ProgramStorage.exclusive`."""
+
+    def __init__(self, comparison: Comparison, storage: ProgramStorage, scope: RebuildScope) -> None:
+        self._comparison, self._storage, self._scope = comparison, storage, scope
+
+    def run(self, results: ReplayResults, progress: Progress, since: Mapping[str, int | None]) -> None:
+        """Store the new state with its offsets, `progress`. `since` is that of the last `Replay`."""
+        comparison, storage, scope = self._comparison, self._storage, self._scope
+        logger.info("rebuild: comparing the outputs")
+        results.compare(storage)
+        logger.info("rebuild: storing the new state")
+        self._mark([step.label for step in scope.replaced], since)
+        storage.replace_topics(scope.topics)
+        self._write(results.state())
+        self._write_outputs(results)
+        storage.delete_topic(checkpoint_topic(scope.graph.plan.app))  # first, or a later rebuild could continue it
+        manifest = comparison.accepted(scope.replaced, filled_outputs(comparison, scope), progress)
+        storage.finish(replace(manifest, rebuilds=self._next_number), progress)
+
+    @property
+    def _next_number(self) -> int:
+        return self._comparison.stored.rebuilds + 1
+
+    def _mark(self, names: list[str], since: Mapping[str, int | None]) -> None:
+        stored = self._comparison.stored
+        earlier = stored.unfinished or UnfinishedRebuild([], [], {})
+        outputs = sorted({*earlier.outputs, *self._scope.table_outputs, *self._scope.stream_outputs})
+        unfinished = UnfinishedRebuild(sorted({*earlier.stages, *names}), outputs, {**earlier.since, **since})
+        retired = sorted({*stored.retired, *self._scope.topics} - stored.topics)  # so that a reset finds new topics
+        self._storage.save(replace(stored, unfinished=unfinished, retired=retired, rebuilds=self._next_number))
+
+    def _write_outputs(self, results: ReplayResults) -> None:
+        for topic in sorted(results.tables):
+            # Tombstones go first: an old and a new key, such as 21 and 21.0, may be the same row for a consumer.
+            gone = 0
+            if not (problem := self._why_not_deleted(topic, results)):
+                gone = self._write(results.gone_rows(topic))
+            elif others := sum(1 for _ in results.gone_rows(topic)):
+                logger.warning("%s keeps %d keys that its table does not have, because %s", topic, others, problem)
+            if others := sum(1 for _ in results.gone_rows(topic, own=False)):
+                logger.warning("%s keeps %d keys that other producers have written", topic, others)
+            changed = self._write(results.changed_rows(topic))
+            logger.info("rebuild: correcting %s: rows %d, tombstones %d", topic, changed, gone)
+            partitions = self._storage.extent(topic).partitions
+            if gone and len(partitions) > 1 and results.has_new_keys(topic):
+                logger.warning(
+                    "%s has lost keys and gained others, and its partitions are read in any order. If a consumer takes "
+                    "an old and a new key for the same row, as a database does with 21 and 21.0, it may delete that "
+                    "row. In that case, write the table to a new topic",
+                    topic,
+                )
+            if any(each.start for each in partitions) and not self._storage.is_only_compacted(topic):
+                logger.warning(
+                    "retention has deleted records of %s. If one of those rows is gone now, it gets no tombstone and "
+                    "stays in the topic's copies, such as a SQL table. For a correct copy, write to a new topic with "
+                    "cleanup.policy=compact, rebuild, and copy that topic into an empty table",
+                    topic,
+                )
+        for topic in sorted(results.streams):
+            logger.info("rebuild: %s gets %d results that were due", topic, self._write(results.due_results(topic)))
+
+    def _why_not_deleted(self, topic: str, results: ReplayResults) -> str:
+        output = topic if topic in self._scope.graph.sinks else ANY_TOPIC
+        if self._scope.graph.stream_sinks(output):
+            return "streams write to it too"
+        formats = {getattr(sink.what, "key_format", None) for sink in self._scope.graph.table_sinks(output)}
+        if formats.intersection(REGISTRY_FORMATS) and results.has_other_key_schemas(topic):
+            return "they have another schema, so consumers may take them for current keys. Use a new topic"
+        known = self._comparison.stored.outputs
+        if known.get(topic, known.get(ANY_TOPIC, StoredOutput())).meaning is None:
+            return "this program has not written a table to it before"
+        return ""
+
+    def _write(self, records: Iterable[Write]) -> int:
+        written = 0
+        for record in records:
+            self._storage.write(*record)
+            written += 1
+        return written
+
+
+def filled_outputs(comparison: Comparison, scope: RebuildScope) -> set[str]:
+    """Return the outputs that hold all results of the new version after the rebuild."""
+    return scope.table_outputs | (scope.stream_outputs & comparison.unfilled_streams)

@@ -1,0 +1,103 @@
+"""What can be rebuilt after records have expired, and what `diff` says about it."""
+
+from datetime import timedelta
+
+import pytest
+
+from moldau.streams import App, StateMismatch, TestDriver, count, hopping, session, sliding, sum, tumbling
+from moldau.streams.editing.editor import ProgramEditor
+from moldau.streams.editing.report import edit_report
+from tests.streams.editing.interruptions import expired
+from tests.streams.editing.test_edits import MINUTE, START, Account, large, started, totals, written
+
+pytestmark = pytest.mark.slow
+
+TWO_MINUTES = timedelta(minutes=2)
+
+
+def windowed(window, *, is_edited, has_total=False, output="out"):
+    app = App("test")
+    grouped = app.stream("in", value=Account).group_by("bank").window(window)
+    results = grouped.aggregate("windows", n=count(), **({"cents": sum("cents")} if is_edited else {}))
+    results.to(output)
+    if has_total:
+        results.group_all().aggregate("total", n=sum("n"))
+    return app
+
+
+def with_records(app, partitions=1):
+    driver = TestDriver(app, partitions=partitions, now_ms=START + 60 * MINUTE)
+    for minute in (0, 1, 10, 20, 30, 31):
+        driver.put("in", Account("x", minute), at=START + minute * MINUTE, partition=0 if minute else partitions - 1)
+    driver.advance(timedelta(seconds=10))
+    driver.read("out")
+    return driver
+
+
+@pytest.mark.parametrize(
+    ("window", "partitions"),
+    [(tumbling(TWO_MINUTES), 2), (hopping(TWO_MINUTES, timedelta(minutes=1)), 1), (sliding(TWO_MINUTES), 1)],
+)
+def test_windows_need_only_the_records_of_those_that_are_open(window, partitions):
+    unedited, driver = (with_records(windowed(window, is_edited=flag), partitions) for flag in (True, False))
+    with expired(START + MINUTE):
+        driver.restart(windowed(window, is_edited=True), rebuild=True)
+    for running in unedited, driver:
+        running.send("in", Account("x", 5), at=START + 32 * MINUTE)
+        running.advance(timedelta(hours=1))
+    assert written(driver, "cents") == written(unedited, "cents") != []
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "minute", "has_total"),
+    [
+        (tumbling(TWO_MINUTES), tumbling(TWO_MINUTES), 31, False),
+        (tumbling(TWO_MINUTES), tumbling(TWO_MINUTES), 40, False),
+        (tumbling(TWO_MINUTES), tumbling(timedelta(days=1)), 1, False),
+        (tumbling(TWO_MINUTES), tumbling(TWO_MINUTES), 1, True),
+        (session(timedelta(minutes=15)), session(timedelta(minutes=15)), 1, False),
+    ],
+)
+def test_state_that_includes_an_expired_record_is_not_rebuilt(before, after, minute, has_total):
+    driver = with_records(windowed(before, is_edited=False, has_total=has_total))
+    with expired(START + minute * MINUTE), pytest.raises(StateMismatch, match="no longer holds"):
+        driver.restart(windowed(after, is_edited=True, has_total=has_total), rebuild=True)
+
+
+def test_a_new_output_gets_no_window_that_lacks_records():
+    driver = with_records(windowed(tumbling(TWO_MINUTES), is_edited=False))
+    with expired(START + MINUTE):
+        driver.restart(windowed(tumbling(TWO_MINUTES), is_edited=True, output="new"), rebuild=True)
+    assert written(driver, "cents", "new") == [("x", 10), ("x", 20)]
+
+
+def test_code_that_has_run_starts_although_it_cannot_be_rebuilt(caplog):
+    driver = started(totals(), partitions=1)
+    driver.restart(totals(100))
+    with expired(START + 1):
+        driver.restart(totals(100), rebuild=True)
+    driver.send("in", Account("x", 500))
+    assert written(driver, "n") == [("x", 3)]
+    assert "not rebuilt, because in-0 no longer holds" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "phrases"),
+    [
+        (totals(), totals(), ["starts as it is"]),
+        (totals(), totals(100), ["the program starts", "A rebuild is not possible"]),
+        (large(0), large(100), ["does not start", "A rebuild reads 0 offsets", "--keep-state`. Then step 'large'"]),
+        (totals(), large(0), ["does not start", "A rebuild is not possible", "deletes all state"]),
+    ],
+)
+def test_the_diff_offers_only_options_that_work(before, after, phrases, monkeypatch):
+    driver, notes = started(before, partitions=1), []
+
+    def diff(editor, storage, _, resources):
+        notes.extend(edit_report(editor.compare(storage), storage, resources).notes)
+        raise StopIteration
+
+    monkeypatch.setattr(ProgramEditor, "prepare", diff)
+    with expired(START + 1), pytest.raises(StopIteration):
+        driver.restart(after)
+    assert all(phrase in note for phrase, note in zip(phrases, notes, strict=True)), notes
