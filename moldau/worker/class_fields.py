@@ -15,6 +15,7 @@ import msgspec
 
 # Immutable and without parts. Test for the exact type: a subclass may have attributes.
 ATOMS = frozenset({str, bytes, bool, int, float, Decimal, datetime, date, time, timedelta, UUID, type(None)})
+ROW_FORMAT = "__row_format__"  # the attribute in which a generated class of SQL rows has its format
 
 
 class Field(NamedTuple):
@@ -23,6 +24,10 @@ class Field(NamedTuple):
     name: str
     key: str | int | None
     annotation: Any
+
+
+def is_typed_dict(cls: Any) -> bool:
+    return isinstance(cls, type) and issubclass(cls, dict) and hasattr(cls, "__required_keys__")
 
 
 def is_pydantic(kind: Any) -> bool:

@@ -3,7 +3,7 @@
 import ast
 import gc
 
-from moldau.streams.editing.source_files import SourceFile
+from moldau.worker.fingerprints.source_files import SourceFile
 
 
 def test_a_program_is_parsed_although_each_collection_parses_too():

@@ -27,10 +27,10 @@ from moldau.streams.dsl.values.column_functions import ColumnFunctionExpr
 from moldau.streams.dsl.values.expressions import Expr, LiteralExpr, OperationExpr
 from moldau.streams.dsl.values.row_formats import row_format
 from moldau.streams.dsl.values.schema import FieldType, ValueType
-from moldau.streams.editing.code_fingerprints import function_fingerprint, type_fingerprint
 from moldau.streams.editing.manifest import Manifest, StoredOutput, StoredStage
 from moldau.streams.editing.program_graph import ProgramGraph, Stage, topics_of
 from moldau.streams.engine.frontiers import flow_name
+from moldau.worker.fingerprints.code_fingerprints import function_fingerprint, type_fingerprint
 
 # Fields of nodes that decide no result, or that follow from others.
 _IGNORED = frozenset(

@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Protocol
 
+from moldau.worker.class_fields import ROW_FORMAT
+
 if TYPE_CHECKING:
     import polars as pl
     from msgspec import inspect as mi
@@ -15,8 +17,6 @@ if TYPE_CHECKING:
     from moldau.serialization.changes.payloads import Payload, PayloadReader
     from moldau.serialization.schema_cache import CachedSchema
     from moldau.streams.columnar.records import RecordColumns
-
-ROW_FORMAT = "__row_format__"  # the attribute of the class
 
 
 class ValueDecoder(Protocol):

@@ -32,7 +32,8 @@ from moldau.serialization.structs import shapes
 from moldau.streams.dsl.values.expression_types import type_of
 from moldau.streams.dsl.values.field_types import FieldSchema, FieldType, FieldTypes, field_type
 from moldau.streams.dsl.values.row_formats import row_format
-from moldau.streams.dsl.values.value_classes import ValueField, constructor, fields_of_class, is_typed_dict
+from moldau.streams.dsl.values.value_classes import ValueField, constructor, fields_of_class
+from moldau.worker.class_fields import is_typed_dict
 
 __all__ = [
     "TEXT_FIELD",

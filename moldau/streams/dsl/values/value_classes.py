@@ -18,6 +18,7 @@ from typing import Annotated, Any, NamedTuple
 import msgspec
 
 from moldau.serialization.structs import shapes
+from moldau.worker.class_fields import is_typed_dict
 
 
 class ValueField(NamedTuple):
@@ -32,10 +33,6 @@ class ValueField(NamedTuple):
 def is_model(cls: Any) -> bool:
     pydantic = sys.modules.get("pydantic")
     return pydantic is not None and isinstance(cls, type) and issubclass(cls, pydantic.BaseModel)
-
-
-def is_typed_dict(cls: Any) -> bool:
-    return isinstance(cls, type) and issubclass(cls, dict) and hasattr(cls, "__required_keys__")
 
 
 @cache

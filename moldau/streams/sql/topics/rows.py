@@ -22,13 +22,14 @@ from moldau.serialization.json_strings import path_of
 from moldau.streams.columnar.keys import plain_key
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.dsl.topology import JSON
-from moldau.streams.dsl.values.row_formats import ROW_FORMAT, ValueDecoder
+from moldau.streams.dsl.values.row_formats import ValueDecoder
 from moldau.streams.sql.topics.field_check import FieldCheck
 from moldau.streams.sql.topics.json_batches import ColumnProjection, RowDecoder, is_plain
 from moldau.streams.sql.topics.options import TEXT
 from moldau.streams.sql.topics.value_readers import folded, is_json, read_fields, value_reader
 from moldau.streams.sql.topics.value_writers import Target, ValueWriter, json_paths, row_type, value_writer
 from moldau.streams.sql.values.types import INTEGERS, LISTS, field_type, members
+from moldau.worker.class_fields import ROW_FORMAT
 
 if TYPE_CHECKING:
     from moldau.serialization.schema_cache import CachedSchema

@@ -36,11 +36,12 @@ from pathlib import PurePath
 from types import CodeType, FunctionType, MethodType, ModuleType, SimpleNamespace
 from typing import Any
 
-from moldau.streams.editing.function_syntax import argument, code_text, function_text, initial_text
-from moldau.streams.editing.plain_values import arguments_of, is_clock_reading, plain_text
-from moldau.streams.editing.setup_code import SetupCode
-from moldau.streams.editing.source_files import Trait
-from moldau.streams.editing.type_structure import (
+from moldau.worker.class_fields import attribute_names, resolved
+from moldau.worker.fingerprints.function_syntax import argument, code_text, function_text, initial_text
+from moldau.worker.fingerprints.plain_values import arguments_of, is_clock_reading, plain_text
+from moldau.worker.fingerprints.setup_code import SetupCode
+from moldau.worker.fingerprints.source_files import Trait
+from moldau.worker.fingerprints.type_structure import (
     class_options,
     constraints,
     declared_fields,
@@ -48,8 +49,7 @@ from moldau.streams.editing.type_structure import (
     has_structure,
     is_hook,
 )
-from moldau.streams.editing.used_values import UNDEFINED, Holder, UsedValue, outer_value
-from moldau.worker.class_fields import attribute_names, resolved
+from moldau.worker.fingerprints.used_values import UNDEFINED, Holder, UsedValue, outer_value
 
 _NOT_LOGIC = "?"
 _SUBCLASSES = "__subclasses__"

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from moldau.streams.editing.code_fingerprints import function_fingerprint, type_fingerprint
+from moldau.worker.fingerprints.code_fingerprints import function_fingerprint, type_fingerprint
 
 IMPORTS = """\
 import collections, dataclasses, enum, functools, logging, math, operator, os, re, threading, time, uuid
@@ -260,7 +260,7 @@ def test_stored_fingerprints_stay_valid(load: Load, directory: str) -> None:
 def test_a_script_has_the_fingerprints_of_a_module(tmp_path: Path) -> None:
     ending = """
 import sys
-from moldau.streams.editing.code_fingerprints import function_fingerprint, type_fingerprint
+from moldau.worker.fingerprints.code_fingerprints import function_fingerprint, type_fingerprint
 print(function_fingerprint(f), type_fingerprint(T), "polars" in sys.modules)
 """
     script = tmp_path / "script.py"

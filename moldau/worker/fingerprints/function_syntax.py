@@ -13,7 +13,7 @@ from itertools import groupby
 from types import CodeType, FunctionType
 from typing import Any, Protocol
 
-from moldau.streams.editing.source_files import (
+from moldau.worker.fingerprints.source_files import (
     FunctionNode,
     SourceFile,
     Variable,
@@ -22,7 +22,7 @@ from moldau.streams.editing.source_files import (
     member_name,
     source_file,
 )
-from moldau.streams.editing.used_values import Holder, UsedValue, outer_value
+from moldau.worker.fingerprints.used_values import Holder, UsedValue, outer_value
 
 _OMITTED_FIELDS = {"annotation", "returns", "type_comment", "type_params", "ctx", "asname"}
 _LOG_METHODS = {"debug", "info", "warning", "error", "exception", "critical", "log"}

@@ -12,8 +12,8 @@ from collections.abc import Callable
 from types import FunctionType, ModuleType
 from typing import Any
 
-from moldau.streams.editing.source_files import CONSTRUCTORS, FunctionNode, SourceFile, Trait, last_name
-from moldau.streams.editing.used_values import Holder, UsedValue, file_of
+from moldau.worker.fingerprints.source_files import CONSTRUCTORS, FunctionNode, SourceFile, Trait, last_name
+from moldau.worker.fingerprints.used_values import Holder, UsedValue, file_of
 
 _CLASS_HOOKS = {"__init_subclass__", "__set_name__"}
 _PASSIVE_BASES = {"object", "ABC", "Generic", "Protocol", "Struct", "BaseModel", "BaseSettings", "dict", "list"}

@@ -10,9 +10,7 @@ from typing import Any
 
 import msgspec
 
-from moldau.streams.dsl.values.row_formats import row_format
-from moldau.streams.dsl.values.value_classes import is_typed_dict
-from moldau.worker.class_fields import Field, is_pydantic, resolved_fields
+from moldau.worker.class_fields import ROW_FORMAT, Field, is_pydantic, is_typed_dict, resolved_fields
 
 _HOOKS = (
     "__init__",
@@ -52,7 +50,7 @@ def has_structure(cls: type) -> bool:
 
 def field_options(cls: Any) -> dict[str, dict[str, Any]]:
     """The type, encoded name and default of each field, in the order of declaration."""
-    if row_format(cls) is not None:  # `class_options` has those that matter
+    if getattr(cls, ROW_FORMAT, None) is not None:  # `class_options` has those that matter
         return {}
     if issubclass(cls, Enum):
         return {name: {"value": member.value} for name, member in sorted(cls.__members__.items())}
@@ -69,7 +67,7 @@ def field_options(cls: Any) -> dict[str, dict[str, Any]]:
 
 
 def class_options(cls: Any) -> dict[str, Any]:
-    if (form := row_format(cls)) is not None:
+    if (form := getattr(cls, ROW_FORMAT, None)) is not None:
         return {"format": repr(form)}
     if issubclass(cls, msgspec.Struct):
         return {

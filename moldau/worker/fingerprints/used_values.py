@@ -9,7 +9,7 @@ from importlib.util import resolve_name
 from types import FunctionType, ModuleType
 from typing import Any
 
-from moldau.streams.editing.source_files import SourceFile, Variable, source_file
+from moldau.worker.fingerprints.source_files import SourceFile, Variable, source_file
 
 UNDEFINED = object()
 
