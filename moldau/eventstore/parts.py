@@ -46,8 +46,11 @@ class StoreParts:
         return stored, read_back
 
     async def reveal(self, events: Sequence[StoredEvent], subjects: set[str] | None = None) -> Sequence[StoredEvent]:
-        """As `FieldEncryption.reveal`."""
-        return events if self.privacy is None or not events else await self.privacy.reveal(events, subjects)
+        """Prepare events for decoding: decrypt them as `FieldEncryption.reveal` does, and look for renamed fields."""
+        if events:
+            events = events if self.privacy is None else await self.privacy.reveal(events, subjects)
+            self.codec.sample(events)
+        return events
 
     @property
     def generation(self) -> int:

@@ -25,6 +25,7 @@ from moldau.eventstore.events.upcasting import Upcast, Upcasters, UpcastFailed
 from moldau.eventstore.events.value_codecs import CodecFailed
 from moldau.eventstore.logs.log import EncodedEvent, StoredEvent
 from moldau.worker.class_fields import ATOMS
+from moldau.worker.renamed_fields import RenamedFields, sampling
 
 __all__ = ["EventCodec", "EventTypes", "MaskedUpcast", "Upcast", "check_depth", "is_encrypted", "place_of"]
 
@@ -32,6 +33,7 @@ __all__ = ["EventCodec", "EventTypes", "MaskedUpcast", "Upcast", "check_depth", 
 _UNREADABLE = (msgspec.MsgspecError, JsonMismatch, CodecFailed, UnicodeError, RecursionError)
 _ENCRYPTED = f'{{"{ENVELOPE}":'.encode()
 _ENCRYPTED_BYTES = len(_ENCRYPTED)
+_SAMPLED_EVENTS = 200  # at the beginning of a read
 _BUILT_IN: dict[str, type] = {FORGOTTEN_TYPE: Forgotten, DELETED_TYPE: Deleted}
 
 
@@ -76,6 +78,8 @@ class EventCodec:
         union: Any = Union[tuple(self._tagged) or (Forgotten,)]  # noqa: UP007 - built at run time
         self._one = msgspec.json.Decoder(described(union), dec_hook=decode_hook)
         self._many = msgspec.json.Decoder(list[union], dec_hook=decode_hook)
+        self._renamed = RenamedFields("moldau.eventstore", "give the type a new stored name and an upcaster")
+        self._samples = sampling(101)  # of reads
 
     def encode(self, event: Any) -> EncodedEvent:
         """Raises TypeError for an event of another store, InvalidEvent for one that could not be read back."""
@@ -173,11 +177,27 @@ class EventCodec:
             if name in self._named or name not in self.upcast:
                 return self._decode_current(name, data)
         except _UNREADABLE as error:
+            self._check_fields(stored)
             raise UnknownEvent(self._problem(stored, name, self._why(error))) from None
         try:
             return self._upcasters.convert(name, data, discreet=self.discreet)
         except UpcastFailed as error:
             raise UnknownEvent(f"{place_of(stored)}: {error}") from None
+
+    def sample(self, events: Sequence[StoredEvent]) -> None:
+        """Check the fields of the oldest event of each type, in some reads. A check in `decode` would slow it down."""
+        if next(self._samples):
+            for oldest in {event.type: event for event in reversed(events[:_SAMPLED_EVENTS])}.values():
+                self._check_fields(oldest)
+
+    def _check_fields(self, stored: StoredEvent) -> None:
+        """Warn if the event seems to have a renamed field. `decode` reports what is wrong with an unreadable one."""
+        name = stored.type or self.name_in(stored.data)
+        with contextlib.suppress(*_UNREADABLE):
+            kind = None if is_encrypted(stored.data) else self.class_of(name)
+            if kind and isinstance(fields := msgspec.json.decode(stored.data), dict):
+                fields.pop(self._tag_field, None)
+                self._renamed.check(kind, fields.get(WRAPPED, fields), f"the event {name!r} in {place_of(stored)}")
 
     def _decode_current(self, name: str, data: bytes) -> Any:
         event = self._named.get(name, self._one).decode(data)

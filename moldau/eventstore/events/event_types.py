@@ -10,6 +10,9 @@ Names that start with `moldau.` are reserved. A subclass of an event type needs 
 A store can mix structs, dataclasses and pydantic models. You can replace a class with one of another kind that has the
 same stored fields. But pydantic encodes `bytes` and long durations differently, and a field called `type` changes the
 stored form. Those cases need a new name and an upcaster.
+
+An event that lacks a field of its class and has an unknown one gives a warning that names both. A process checks one
+event of each type in its first 100 reads, and then in about one read of 100. It can miss a few such events among many.
 """
 
 from __future__ import annotations
