@@ -19,6 +19,7 @@ from moldau.streams.engine.key_forms import SAMPLE_KEYS, key_forms
 from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.operators.joined_rows import RetractionMarker
+from moldau.worker.renamed_fields import sampling
 
 _DECODED_BYTES = 4 << 20  # of encoded values
 
@@ -36,6 +37,7 @@ class StreamTableJoin:
         self._is_nested = plan.what.table.value.is_nested
         self._decoded: dict[bytes, Any] = {}
         self._decoded_bytes = 0
+        self._formats, self._samples = formats, sampling(997)
 
     def matched(self, batch: ColumnBatch, rejections: DroppedRecords) -> list[ColumnBatch]:
         """The records joined with the table's values. A null key matches nothing."""
@@ -81,6 +83,8 @@ class StreamTableJoin:
 
     def _decode(self, data: bytes) -> Any:
         """Raises Broken."""
+        if next(self._samples):
+            self._formats.check_fields(self._what.table, self._what.table.value, data)
         (value,) = self._format.decode([data])
         if not self._is_nested:  # else joined records would share what a function may change
             if self._decoded_bytes > _DECODED_BYTES:

@@ -81,6 +81,7 @@ from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.errors import StateMismatch
 from moldau.streams.operators.operator import TOPIC
 from moldau.streams.state.formats.internal_formats import NO_KEY, RepartitionFormat, SourceTimes, decode_join_record
+from moldau.worker.renamed_fields import sampling
 
 logger = logging.getLogger("moldau.streams")
 
@@ -221,6 +222,7 @@ class StreamReader:
         self._table_rows = TableRows(*place)
         self._needs_source_columns = reads_source_columns(flow.root)
         self._warned = warned  # topics whose timestamps look like seconds
+        self._samples = sampling(17)  # of batches
 
     def feed(self, records: RecordColumns) -> None:
         if not isinstance(self._converter, TableChanges) and (kinds := repeated_kinds(records)):
@@ -241,6 +243,9 @@ class StreamReader:
 
     def _run(self, records: RecordColumns, original: Callable[[int], OriginalRecord]) -> None:
         rejections = DroppedRecords(self.flow.policy, len(records), original)
+        if next(self._samples):
+            for data in records.values_at([0, len(records) - 1]):
+                self.flow.formats.check_fields(self.flow.policy.source, self.flow.root.value, data)
         batch = self._projected(records) or self._decoded(records) or self._one_by_one(records, rejections)
         if batch is not None:
             if (headers := output_headers(records, self.flow.policy, self.flow.root.value)) is not None:

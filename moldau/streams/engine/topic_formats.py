@@ -25,6 +25,7 @@ delay a record, but never interrupt it or make it fail.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from functools import partial
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any
@@ -58,6 +59,7 @@ from moldau.streams.engine.key_codecs import (
     key_encoder,
 )
 from moldau.streams.engine.sources.schema_headers import with_schema_prefixes
+from moldau.worker.renamed_fields import RenamedFields
 
 if TYPE_CHECKING:
     from moldau.serialization.structs.registry import StructRegistry
@@ -73,6 +75,7 @@ class TopicFormats:
 
     def __init__(self, plan: ExecutionPlan, registry: StructRegistry | None = None) -> None:
         self._registry = registry
+        self._renamed = RenamedFields("moldau.streams", "declare both names in the class, each with a default")
         self.internal_topics = frozenset(plan.internal_topics)
         self.topic_exists: Callable[[str], bool] = lambda _: True  # for routes; a worker asks the cluster
         self._sinks = {step.what: step.value for step in plan.steps if isinstance(step.what, SinkNode)}
@@ -187,6 +190,13 @@ class TopicFormats:
         if form in REGISTRY_FORMATS:
             return partial(registry_payload, self.registry.of_topic(topic), reader=rows.schema if rows else None)
         return json_payload if form == JSON else msgpack_payload
+
+    def check_fields(self, source: SourceNode | TableSource, value: ValueType, data: bytes | None) -> None:
+        """Warn if a source's value seems to have a renamed field. Change events have a check of their own."""
+        if data and not source.changes and row_format(value.type) is None:
+            with suppress(Exception):  # the decoder reports an unreadable value, whatever its format raises
+                fields, _ = self.payload_reader(source.topic, source.format)(data)
+                self._renamed.check(value.type, fields, f"a record of {source.topic}")
 
     def row_decoder(self, source: SourceNode | TableSource, value: ValueType) -> ValueDecoder:
         """Reads the values of a source after `engine.sources` has converted them."""
