@@ -41,6 +41,8 @@ _view_options = option_group(
 @click.argument("store", metavar="MODULE:STORE...", nargs=-1, required=True)
 @click.option("--once", is_flag=True, help="Exit when the view has caught up; with code 1 if it has parked events.")
 @click.option("--rebuild", is_flag=True, help="Empty the view's tables and start from the first event.")
+@click.option("--keep-state", is_flag=True, help="Accept the view as it is after an edit, and end the warning.")
+@click.option("--watched", hidden=True, is_flag=True, help="It runs in `moldau up --watch`.")
 @click.option("--revert", is_flag=True, help="Build this superseded version again and switch back to it.")
 @click.option("--skip-deleted", is_flag=True, help="Continue if events were deleted before the view read them.")
 @click.option("--http", metavar="HOST:PORT", help="Serve the projection's status and metrics at this address.")

@@ -1,7 +1,7 @@
 """A projection creates its own tables for checkpoints in the view's database.
 
-Checkpoints are in `moldau_projections` and `moldau_projection_versions`. The checks for restores, skipped types and
-deletions use `moldau_projection_lineage`, and parking uses `moldau_projection_parked`. A projection needs `SELECT`,
+Checkpoints are in `moldau_projections` and `moldau_projection_versions`. The checks for edits, restores, skipped types
+and deletions use `moldau_projection_lineage`, and parking uses `moldau_projection_parked`. A projection needs `SELECT`,
 `INSERT`, `UPDATE` and `DELETE` on these tables. Without rights on the last two, it warns, checks only within one run,
 and rejects parking and several stores. With those two features, `wait_for` needs `SELECT` on both tables.
 
@@ -85,6 +85,10 @@ PARKED = Table(
 
 class CheckpointConflict(StoreError):
     """Another process runs the same view and advanced the checkpoint first. Nothing was changed."""
+
+
+class ViewOutdated(StoreError):
+    """The view does not fit the current code, and a rebuild would repair that."""
 
 
 Checkpoint = tuple[str, Position]  # with its `topic`

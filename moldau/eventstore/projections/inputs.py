@@ -11,8 +11,10 @@ one of the stores stops. Removing a store needs a rebuild or a new version.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Mapping
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing
+
+from sqlalchemy import Table
 
 from moldau.core.protocol.event_records import DELETED_TYPE
 from moldau.eventstore.errors import UnknownEvent
@@ -22,6 +24,7 @@ from moldau.eventstore.feed import EventFeed
 from moldau.eventstore.logs.log import StoredEvent
 from moldau.eventstore.positions import Position
 from moldau.eventstore.projections.chunks import Chunk
+from moldau.eventstore.projections.edits import ViewCode
 from moldau.eventstore.projections.handlers import Handlers
 from moldau.eventstore.reading.partition_reader import PartitionReader
 from moldau.eventstore.records import Batch, Recorded
@@ -31,10 +34,11 @@ from moldau.eventstore.store import Store
 class Input:
     """One store. `start` and `end` are the view's position and the topic's end when reading last began."""
 
-    def __init__(self, store: Store, handlers: Handlers, *, skip_deleted: bool) -> None:
+    def __init__(self, store: Store, tables: Sequence[Table], handlers: Handlers, *, skip_deleted: bool) -> None:
         self.store, self.codec, self._handlers = store, store.parts.codec, handlers
         self._skip_deleted = skip_deleted
         self._names = {**self.codec.names, Forgotten: FORGOTTEN_TYPE, Deleted: DELETED_TYPE}
+        self.code = ViewCode(tables, handlers, self.codec, self._names)
         self.start = self.end = Position(())
 
     def handles(self, kind: type | None) -> bool:
@@ -64,6 +68,11 @@ class Input:
                 chunks.append(Chunk.of(await anext(batches)))
                 position = chunks[-1].position
         return chunks
+
+    async def is_trimmed(self) -> bool:
+        """Return whether the oldest events of a partition were deleted."""
+        log = self.store.parts.log
+        return any([(await log.fetch(partition, 0)).start_offset for partition in range(log.partitions)])
 
     def reader(self, partition: int, offset: int) -> PartitionReader:
         return PartitionReader(self.store.parts, self.store.parts.log, partition, offset, None)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 
 from sqlalchemy import Connection
@@ -28,6 +28,7 @@ class Intake:
     inputs: Mapping[str, Input]
     parked: ParkedRows
     max_parked: int
+    skips: Collection[str]
 
     @property
     def is_private(self) -> bool:
@@ -65,6 +66,7 @@ class Intake:
         for (name, kind), offset in first.items():
             if input.handles(kind):
                 source.note_applied(name, input.name_of(kind), stored.partition, last[name, kind])
+                input.code.note_applied(source, name, input.name_of(kind))
             else:
                 source.note_skipped(name, input.name_of(kind), stored.partition, offset)
         return taken
@@ -86,6 +88,30 @@ class Intake:
             raise StoreError(
                 f"the stream {marker.stream!r} of {source.topic} was deleted, and the view {self.view} may contain its "
                 f"events. Add a handler with `on(Deleted)` that removes them, or {HOW_TO_REBUILD}"
+            )
+
+    def require_live_types(self, live: Lineage, built: Lineage | None) -> None:
+        """Raise StoreError if a new version skips a type that the live one has applied, unless `skips` names it.
+
+        `built` is None if the new version replaces the live one in place, before it has read any event.
+        """
+        lost = set()
+        for topic_id in live.sources.keys() & self.inputs.keys():
+            for name, types in live.sources[topic_id].applied.items():
+                if built is None:
+                    is_lost = not self.inputs[topic_id].may_handle(name)
+                else:
+                    # An upcaster may drop events on purpose, or split off a new type that needs no handler.
+                    new = built.sources[topic_id]
+                    skipped = {decoded for decoded, offsets in new.skipped.get(name, {}).items() if offsets}
+                    is_lost = bool(skipped & types.keys() if name in new.applied else skipped - {DROPPED})
+                if is_lost and name not in (*self.skips, DELETED_TYPE, FORGOTTEN_TYPE):
+                    lost.add(name)
+        if lost:
+            raise StoreError(
+                f"the new version of the view {self.view} skips the types {sorted(lost)}, which the live version has "
+                "applied, so the live version stays. Add their handlers, or an upcaster for a renamed type. If the "
+                f"view no longer needs them, pass skips={sorted({*self.skips, *lost})} to its Projection"
             )
 
     def _park(self, chunk: Chunk, connection: Connection, lineage: Lineage, error: str) -> list[Record]:

@@ -1,4 +1,4 @@
-"""What a version of a view was derived from: its stores, their histories, and the types that it applied and skipped.
+"""What a version of a view was derived from: its code, its stores, and the types that it applied and skipped.
 
 It is stored as JSON in `moldau_projection_lineage`, in the transaction that moves the checkpoint.
 """
@@ -43,6 +43,7 @@ class Source(msgspec.Struct, omit_defaults=True):
         unrecorded: The offset before which an earlier release of Moldau may have read events, which records no types.
         undelivered: The offset from which no `Deleted` was passed to a handler.
         recent: For each partition, an offset and the joined `id_checksum` of each of the last offsets before it.
+        code: The fingerprints of the tables, handlers and upcasters that have built the view; see `edits.py`.
     """
 
     topic: str
@@ -54,6 +55,7 @@ class Source(msgspec.Struct, omit_defaults=True):
     unrecorded: Offsets = {}
     undelivered: Offsets = {}
     recent: dict[int, tuple[int, str]] = {}
+    code: dict[str, str] = {}
 
     @classmethod
     def unread(cls, topic: str, end: Position) -> Source:

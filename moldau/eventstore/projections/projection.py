@@ -46,7 +46,10 @@ class Projection:
         tables: The SQLAlchemy tables that the projection owns. Its first run creates them, and replaces empty
             tables of the same names with a warning. It stops if one would lose its row-level security.
         version: A number that you increase when the tables or handlers change. On PostgreSQL and SQLite, the new
-            version is then built beside the live one, and replaces it when it has caught up.
+            version is then built beside the live one, and replaces it when it has caught up. An edit without
+            a higher version is reported in the log and the status.
+        skips: The stored names of event types that the previous version has applied, and that this one may skip.
+            Without that, a version that skips such a type does not go live.
         max_parked: Above 0, an event on which a handler fails is parked, and the view continues with the other streams.
             The run ends if more events than this would be parked, or wait for a parked event of their stream.
         max_pipelined: Has no effect. It is accepted for programs of version 0.4.
@@ -76,6 +79,7 @@ class Projection:
         tables: Sequence[Table],
         *,
         version: int = 1,
+        skips: Sequence[str] = (),
         max_parked: int = 0,
         max_pipelined: int = 1000,
         max_pipelined_bytes: int = 4 << 20,
@@ -89,6 +93,7 @@ class Projection:
         self.name = name
         self.tables = tuple(tables)
         self.version = version
+        self.skips = (skips,) if isinstance(skips, str) else tuple(skips)
         self.max_parked = max_parked
         self._handlers = Handlers(name)
 
@@ -150,6 +155,8 @@ class Projection:
         revert: bool = False,
         progress: Callable[[Progress], None] | None = None,
         skip_deleted: bool = False,
+        keep_state: bool = False,
+        watched: bool = False,
         status: ProjectionStatus | None = None,
     ) -> None:
         """Apply the store's events to the view, until the task is cancelled.
@@ -167,6 +174,8 @@ class Projection:
             revert: Whether to build this version again and switch back to it, after a newer one has replaced it.
             progress: A synchronous function that is called with a `Progress` after each transaction.
             skip_deleted: Whether to log a warning and continue if events after the checkpoint were deleted.
+            keep_state: Whether to accept the view as it is after an edit, which ends the warning about that edit.
+            watched: Whether to rebuild the view in place if it was edited, as `moldau up --watch` does.
             status: The status that `moldau eventstore project` serves over HTTP. Other callers omit it.
 
         Raises:
@@ -174,7 +183,8 @@ class Projection:
             EventsDeleted: Events after the checkpoint were deleted, and `skip_deleted` is false.
             EventsLost: The view was built from events that no longer exist, and must be rebuilt.
             StoreError: The view does not fit the topic or the database, has skipped events that now have a handler,
-                needs a handler for `Deleted`, or has reached `max_parked`; or SQLAlchemy is not installed.
+                needs a handler for `Deleted`, has reached `max_parked`, or skips a type that the live version has
+                applied; or SQLAlchemy is not installed.
             ValueError: The list of stores is empty, or has a topic twice.
         """
         _require_sqlalchemy()
@@ -193,15 +203,19 @@ class Projection:
         for source in stores:
             source.parts.require_open()
             self._warn_if_it_cannot_forget(source)
-        inputs = {source.identity: Input(source, self._handlers, skip_deleted=skip_deleted) for source in stores}
+        inputs = {
+            source.identity: Input(source, self.tables, self._handlers, skip_deleted=skip_deleted) for source in stores
+        }
         if not stores or len(inputs) < len(stores):
             raise ValueError(f"projection {self.name}: pass at least one store, and each topic only once")
-        intake = Intake(self.name, inputs, self._parked_rows(), self.max_parked)
-        view = ViewDatabase(self.name, self.tables, apply, database, self.version)
+        intake = Intake(self.name, inputs, self._parked_rows(), self.max_parked, self.skips)
+        view = ViewDatabase(self.name, self.tables, apply, database, self.version, intake.require_live_types)
         bridge = bridge_for(view.database.engine, self.name)
         try:
             self._warn_of_unused_handlers([kind for input in intake.inputs.values() for kind in input.codec.names])
-            await ProjectionRunner(self.name, intake, view, bridge, once, rebuild, revert, progress, status).run()
+            await ProjectionRunner(
+                self.name, intake, view, bridge, once, rebuild, revert, progress, status, keep_state, watched
+            ).run()
         finally:
             try:
                 await bridge.call(view.close)

@@ -15,6 +15,8 @@ upper bound, with `is_lag_exact` false, if the checkpoint has moved since, or if
 or many megabytes. With several stores, `topic` is the first and `other_topics` has the rest. `position` then lists
 their partitions in that order, and the counts are totals.
 
+`errors` also has the warning about an edit without a new version, which does not change `state` or the health.
+
 An error that ends the process is kept in `MOLDAU_STATUS_DIR`. For a store with `keys`, only the type and place of a
 handler's error are reported.
 """
@@ -69,6 +71,7 @@ class ProjectionStatus:
         self._first_partitions: dict[str, int] = {}  # by topic, as an index into positions
         self._rate: float | None = None
         self._retried: PipelineError | None = None
+        self.edits = ""  # the warning that other code has built the view
         self._outages: dict[str, PipelineError | None] = {}
         self.last_failure = LastFailure(0, ProjectionReport)  # replaced once the port is known
 
@@ -122,7 +125,7 @@ class ProjectionStatus:
             rate=self._rate,
             events=self._events,
             parked=self._parked,
-            errors=[retried] if retried else [],
+            errors=([retried] if retried else []) + ([PipelineError(self.edits)] if self.edits else []),
         )
 
     def routes(self) -> list[RestRoute]:

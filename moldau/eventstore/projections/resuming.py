@@ -3,8 +3,8 @@
 A view records the types that it skips, even those that the store does not know. A later release may handle such a type,
 directly or through an upcaster. It goes back and applies the skipped events if no event of that partition was applied
 or parked since the first of them. Otherwise it stops, and asks for a rebuild or a higher `version`. This also holds
-while both releases run. To avoid the rebuild, deploy the projection before the writers. Other changes to handlers or
-upcasters are not detected.
+while both releases run. To avoid the rebuild, deploy the projection before the writers. An unfinished build starts
+again by itself.
 
 A view without a `Deleted` handler stops at a deletion if it may have applied events of that stream. Add the handler, or
 rebuild the view. Streams with only other types, and streams that were deleted before the build began, do not stop it. A
@@ -20,12 +20,11 @@ import logging
 from collections.abc import Mapping
 
 from moldau.core.protocol.event_records import DELETED_TYPE
-from moldau.eventstore.errors import StoreError
 from moldau.eventstore.events.deleted import Deleted
 from moldau.eventstore.feed import EventFeed
 from moldau.eventstore.logs.log import StoredEvent
 from moldau.eventstore.positions import Position, newer
-from moldau.eventstore.projections.checkpoints import HOW_TO_REBUILD
+from moldau.eventstore.projections.checkpoints import HOW_TO_REBUILD, ViewOutdated
 from moldau.eventstore.projections.inputs import Input
 from moldau.eventstore.projections.intake import Intake
 from moldau.eventstore.projections.lineage import DROPPED, UNKNOWN, Source
@@ -89,7 +88,7 @@ class Resumer:
                 continue
             place = f"offset {offset} of {source.topic}-{partition}"
             if offset < source.settled.get(partition, 0):
-                raise StoreError(
+                raise ViewOutdated(
                     f"the view {self._intake.view} lacks events of type {name!r}, the first at {place}: a release that "
                     f"did not handle them has skipped them. Stop that release, and {HOW_TO_REBUILD}"
                 )

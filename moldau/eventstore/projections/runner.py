@@ -32,7 +32,7 @@ from moldau.eventstore.feed import EventFeed
 from moldau.eventstore.logs.outages import is_outage
 from moldau.eventstore.positions import Position
 from moldau.eventstore.projections.bridges import Bridge
-from moldau.eventstore.projections.checkpoints import CheckpointConflict, lost_events
+from moldau.eventstore.projections.checkpoints import HOW_TO_REBUILD, CheckpointConflict, ViewOutdated, lost_events
 from moldau.eventstore.projections.chunks import Chunk
 from moldau.eventstore.projections.database import DatabaseUnavailable
 from moldau.eventstore.projections.handlers import FAILED_EVENT
@@ -74,9 +74,14 @@ class ProjectionRunner:
     revert: bool
     progress: Callable[[Progress], None] | None
     status: ProjectionStatus | None
+    keep_state: bool
+    watched: bool
 
     def __post_init__(self) -> None:
         self._inputs = self.intake.inputs
+        # Only a start accepts an edit or rebuilds by itself, or two releases could undo each other's work forever.
+        self._is_starting = True
+        self._reported_edits = ""
         self._resumers = {topic_id: Resumer(self.intake, input) for topic_id, input in self._inputs.items()}
 
     async def run(self) -> None:
@@ -100,6 +105,11 @@ class ProjectionRunner:
             except CheckpointConflict as error:
                 log.info("%s: resuming from the stored checkpoint", error)
                 self.rebuild = False
+            except ViewOutdated as error:
+                if not (self._is_starting and (self.view.building or await self._rebuilds_edits())):
+                    raise
+                log.warning("%s: rebuilding it from the first event", str(error).partition(": ")[0])
+                self.rebuild, self._is_starting = True, False
             except MoldauError as error:
                 if not self.view.opened or not (isinstance(error, DatabaseUnavailable) or is_outage(error)):
                     raise
@@ -114,11 +124,16 @@ class ProjectionRunner:
         for topic_id, input in self._inputs.items():
             input.end = await EventFeed(input.store.parts).end()
             unread.sources[topic_id] = Source.unread(input.store.topic, input.end)
+            input.code.adopt(unread.sources[topic_id])
         parks = self.intake.max_parked > 0
         await self.bridge.call(partial(view.open, unread, rebuild=self.rebuild, revert=self.revert, parks=parks))
         self.rebuild = self.revert = False
         try:
+            if self._is_starting:
+                await self.bridge.call(view.require_columns)
             await self._resume(unread)
+            await self._report_edits()
+            self._is_starting = False
             await self._follow(backoff)
         except EventsLost as error:
             await self.bridge.call(view.mark_lost)
@@ -135,6 +150,8 @@ class ProjectionRunner:
         view, late = self.view, list[Recorded]()
         sources = unread.sources | view.lineage.copy().sources
         for topic_id, source in sources.items():
+            if not source.code or (self.keep_state and self._is_starting):
+                self._inputs[topic_id].code.adopt(source)
             checkpoint = view.position(topic_id) if topic_id in view.lineage.sources else source.position
             self._inputs[topic_id].store.parts.begin(checkpoint)  # the number of partitions may have changed
             late += await self._resumers[topic_id].resume(source, checkpoint, is_recorded=bool(view.stores_lineage))
@@ -145,6 +162,28 @@ class ProjectionRunner:
 
         if sources != view.lineage.sources:
             await self.bridge.call(partial(view.advance, change))
+
+    async def _report_edits(self) -> None:
+        """Warn if other code has built the view. Raise ViewOutdated instead if this run rebuilds it."""
+        sources, warning = self.view.lineage.sources, ""
+        if edits := {edit for topic_id, input in self._inputs.items() for edit in input.code.edits(sources[topic_id])}:
+            warning = (
+                f"the view {self.name} was edited without a new version ({', '.join(sorted(edits))}): it keeps the "
+                f"results of the old code until you {HOW_TO_REBUILD}. If those results are right, start it once with "
+                "--keep-state, keep_state=True, or `keep-state = true` in its section"
+            )
+            if self._is_starting and await self._rebuilds_edits():
+                raise ViewOutdated(warning)
+            if warning != self._reported_edits:
+                log.warning("%s", warning)
+        self._reported_edits = warning
+        if self.status is not None:
+            self.status.edits = warning
+
+    async def _rebuilds_edits(self) -> bool:
+        """Return whether an outdated view is rebuilt without a request, which must not lose deleted events' results."""
+        is_wanted = self.watched and not self.keep_state
+        return is_wanted and not any([await input.is_trimmed() for input in self._inputs.values()])
 
     async def _follow(self, backoff: Backoff) -> None:
         """Apply events until a build has caught up, or with `once` until the current end."""

@@ -5,6 +5,8 @@
   view are not redirected, so a build repeats them. All tables of the view must be in one schema.
 - The switch locks the old version, and applies the events that the new version still lacks. Readers never see an empty,
   missing or older view.
+- A higher version does not replace the live one if it skips a type of event that the live one has applied. Name such
+  types in `skips`. Events that an upcaster drops, and the events of a removed store, do not count.
 - The old version's processes raise `Superseded` within about a second, and again after a restart.
 - Indexes, triggers and policies that were added by hand are dropped with the old tables.
 - `revert` builds the old version again. Old tables are not kept, because they would keep the data of forgotten

@@ -23,6 +23,7 @@ from moldau.eventstore.projections.checkpoints import (
     Checkpoint,
     CheckpointConflict,
     Live,
+    ViewOutdated,
     lost_events,
     position_text,
     read_live,
@@ -33,7 +34,7 @@ from moldau.eventstore.projections.handlers import FAILED_EVENT
 from moldau.eventstore.projections.lineage import EXTENDED, Lineage, Source
 from moldau.eventstore.projections.lineage_row import LineageRow
 from moldau.eventstore.projections.postgresql_tables import RowSecurityMissing, require_same_types, with_row_security
-from moldau.eventstore.projections.staging import by_metadata, require_unused
+from moldau.eventstore.projections.staging import by_metadata, missing_columns, require_unused
 from moldau.eventstore.projections.transaction_guard import TransactionEnded, guarding
 from moldau.eventstore.projections.versions import Version
 from moldau.eventstore.records import Recorded
@@ -51,6 +52,7 @@ class ViewDatabase:
     """One version of a view. After `open` it is either live or `building`.
 
     `lineage` is as of the last commit. It is kept only in memory unless `stores_lineage`, which needs a further table.
+    `check_upgrade` may raise to keep a lower version live. It gets that version's lineage, and the build's if any.
     """
 
     def __init__(
@@ -60,8 +62,9 @@ class ViewDatabase:
         apply: Apply,
         database: str | Engine | AsyncEngine,
         version: int = 1,
+        check_upgrade: Callable[[Lineage, Lineage | None], None] = lambda _live, _built: None,
     ) -> None:
-        self._name, self._tables, self._apply = name, tables, apply
+        self._name, self._tables, self._apply, self._check_upgrade = name, tables, apply, check_upgrade
         self.database = Database(database)
         self._version = Version(name, version, tables)
         self._row = PROJECTIONS.c.name == name
@@ -147,6 +150,7 @@ class ViewDatabase:
             if live.topic == EXTENDED and (theirs := LineageRow(self._name, live.version).read(connection)):
                 ahead = {topic_id: source.position for topic_id, source in theirs.sources.items()}
             lineage, checkpoint = self._change(connection, catch_up(ahead))
+            self._require_replaceable(connection, live.version, lineage)
             self._version.replace(connection, live.version)
             connection.execute(self._update.values(self._columns(checkpoint)))
             if self.stores_lineage:
@@ -154,6 +158,17 @@ class ViewDatabase:
                     if number == live.version or number < self._version.number:
                         LineageRow(self._name, number).delete(connection)
         self.lineage, self._checkpoint, self.building = lineage, checkpoint, False
+
+    def require_columns(self) -> None:
+        """Raise ViewOutdated if the database lacks a declared table or column. Raises CheckpointConflict too."""
+        with self.database.transaction() as connection:
+            self._move_checkpoint(connection, self._checkpoint, self._checkpoint)
+            with self._version.redirected(connection) if self.building else nullcontext():
+                if missing := [name for table in self._tables for name in missing_columns(connection, table)]:
+                    raise ViewOutdated(
+                        f"the view {self._name} declares {', '.join(missing)}, which its database lacks: "
+                        f"{HOW_TO_REBUILD}"
+                    )
 
     def mark_lost(self) -> None:
         """Stop this version until it is rebuilt. Raises CheckpointConflict, because that may have happened already."""
@@ -191,6 +206,7 @@ class ViewDatabase:
             live = self._locked_live(connection, is_mine=False)
             self._version.require_allowed(connection, live.version, revert=revert)
             if rebuild and not self._version.can_build(connection):
+                self._require_replaceable(connection, live.version, None)
                 return False
             if not rebuild and (checkpoint := self._version.build_checkpoint(connection)) is not None:
                 self._resume(connection, checkpoint, unread)
@@ -199,6 +215,11 @@ class ViewDatabase:
                 self._reset(connection, unread)
         self.building = True
         return True
+
+    def _require_replaceable(self, connection: Connection, live: int, built: Lineage | None) -> None:
+        is_checked = self.stores_lineage and live < self._version.number  # a revert is meant to lose newer types
+        if is_checked and (theirs := LineageRow(self._name, live).read(connection)):
+            self._check_upgrade(theirs, built)
 
     def _resume(self, connection: Connection, checkpoint: Checkpoint, unread: Lineage) -> None:
         topic, position = checkpoint
@@ -298,7 +319,7 @@ class ViewDatabase:
                 )
                 if is_needed:
                     raise StoreError(problem) from None
-                log.warning("%s. Until then, it can miss a restore, skipped events and deletions between runs", problem)
+                log.warning("%s. Until then, it can miss edits, restores, skipped events and deletions", problem)
                 return False
         return True
 

@@ -6,6 +6,7 @@ import asyncio
 import json
 import sqlite3
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -239,3 +240,24 @@ def test_a_stream_is_deleted(broker: str, capsys: pytest.CaptureFixture[str]) ->
     assert "'a' was deleted" in command("read", "a")
     assert "'a' was deleted" in command(*append)
     assert [row["type"] for row in json.loads(command("read", "--output", "json"))] == ["moldau.deleted"]
+
+
+def test_a_watched_view_is_rebuilt_after_an_edit_unless_events_are_gone(
+    broker: str, capsys: pytest.CaptureFixture[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for factor in 1, 2, 3:
+        edited = SHOP.replace("payments", "fees").replace("+ recorded", f"+ {factor} * recorded")
+        (tmp_path / f"fees_{factor}.py").write_text(edited)
+    monkeypatch.chdir(tmp_path)
+
+    def total(factor: int) -> int:
+        view = [f"fees_{factor}:view", f"fees_{factor}:store", "--database", "sqlite:///view.db"]
+        said(capsys, 0, "project", *view, "--once", "--watched", "-b", broker)
+        with closing(sqlite3.connect("view.db")) as database:
+            return database.execute("SELECT sum(amount) FROM sums").fetchone()[0]
+
+    said(capsys, 0, "create", "fees", "-b", broker)
+    said(capsys, 0, "append", "fees", "ann", '{"type": "paid", "amount": 7}', "--expected", "0", "-b", broker)
+    assert (total(1), total(2)) == (7, 14)
+    delete_records(connection_to(int(broker.rpartition(":")[2])), {("fees", 0): 1})
+    assert total(3) == 14

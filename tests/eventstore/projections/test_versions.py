@@ -220,7 +220,8 @@ def test_tables_come_and_go_with_versions(engine: Engine) -> None:
             with pytest.raises(RuntimeError, match="enough"):
                 await ledger(version).run(store, engine, progress=interrupt_at(8))
         assert [await ledger(5).discard_build(engine) for _ in range(2)] == [True, False]
-        await Projection("balances", BALANCES.tables, version=4).run(store, engine, once=True)
+        unfilled = Projection("balances", BALANCES.tables, version=4, skips=["account-opened", "deposited"])
+        await unfilled.run(store, engine, once=True)
         for version in (3, 5):
             with pytest.raises(Superseded):
                 await ledger(version).run(store, engine)

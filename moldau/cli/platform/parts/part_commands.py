@@ -272,7 +272,7 @@ def _projection(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
     from moldau.cli.services.user_objects import find_object
 
     names = [spec.values["projection"], spec.values["store"]]
-    wiring = {"http": [spec.listener], **_login_flag(spec)}
+    wiring = {"http": [spec.listener], "watched": [str(spec.watch).lower()], **_login_flag(spec)}
     flags, settings = _flags(spec, project, wiring, taken=["projection", "store"], arguments=names)
     _check_client_settings(spec, settings)
     _require("eventstore", "sqlalchemy")

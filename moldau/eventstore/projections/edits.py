@@ -1,0 +1,83 @@
+"""A view records fingerprints of the code that has built it, and compares them at each start.
+
+They cover the columns of its tables, and the handler and upcaster of each type of event that it has applied. A
+function counts with your own helpers and constants, as in a stream program. Library objects do not count, such as a SQL
+statement that is created outside the function.
+
+After an edit without a higher `version`, the view continues, and warns in its log and its status. The warning returns
+at each start, until you rebuild the view or accept the edit with `keep_state`. `moldau up --watch` rebuilds the view in
+place, unless its topic has lost its oldest events. A view stops if its database lacks a declared column.
+
+A view that an earlier release of Moldau has advanced has no fingerprints. It takes those of the code that runs next.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Mapping, Sequence
+
+from sqlalchemy import Table
+
+from moldau.eventstore.events.codec import EventCodec
+from moldau.eventstore.projections.handlers import Handlers
+from moldau.eventstore.projections.lineage import Source
+from moldau.worker.fingerprints.code_fingerprints import function_fingerprint
+
+_MIXED = "mixed"  # in place of a fingerprint: different code has applied events
+_DIGITS = 12  # each transaction writes all fingerprints
+
+
+class ViewCode:
+    """Holds the fingerprints of a view's code for one store. They are computed before any handler changes a value.
+
+    Their keys are stored, and appear in messages: `table NAME`, `handler of TYPE` and `upcaster of TYPE`.
+    """
+
+    def __init__(
+        self, tables: Sequence[Table], handlers: Handlers, codec: EventCodec, names: Mapping[type, str]
+    ) -> None:
+        self.tables = {f"table {table.name}": _table_fingerprint(table) for table in tables}
+        self._current = self.tables | {f"upcaster of {name}": _fingerprint(f) for name, f in codec.upcast.items()}
+        for kind, name in names.items():
+            if handler := handlers.of(kind):
+                self._current[f"handler of {name}"] = _fingerprint(handler.function, kind)
+
+    def note_applied(self, source: Source, name: str, decoded: str) -> None:
+        """Record that this code has applied an event. Undoing an edit later does not undo its results."""
+        for key, fingerprint in self._applying(name, decoded).items():
+            if source.code.setdefault(key, fingerprint) != fingerprint:
+                source.code[key] = _MIXED
+
+    def adopt(self, source: Source) -> None:
+        """Record this code as the code that has built the view."""
+        source.code = dict(self.tables)
+        for name, types in source.applied.items():
+            for decoded in types:
+                source.code |= self._applying(name, decoded)
+
+    def edits(self, source: Source) -> set[str]:
+        """Return the keys of the parts that differ from the code that has built the view."""
+        return {key for key in source.code | self.tables if source.code.get(key) != self._current.get(key, "")}
+
+    def _applying(self, name: str, decoded: str) -> dict[str, str]:
+        keys = [f"handler of {decoded}", *([f"upcaster of {name}"] if name != decoded else [])]
+        return {key: self._current.get(key, "") for key in keys}
+
+
+def _fingerprint(code: object, *takes: type) -> str:
+    try:
+        return function_fingerprint(code, takes)[:_DIGITS]
+    except Exception as error:  # noqa: BLE001 - it inspects the user's objects, and a view can run without it
+        name = getattr(code, "__name__", type(code).__name__)
+        logging.getLogger("moldau.eventstore").warning("edits of %s cannot be detected: %s", name, type(error).__name__)
+        return ""
+
+
+def _table_fingerprint(table: Table) -> str:
+    """Hash what decides the values of the columns. The DDL is not used, because it changes with SQLAlchemy."""
+    columns = {}
+    for column in table.columns:
+        sizes = [getattr(column.type, size, None) for size in ("length", "precision", "scale")]
+        default = getattr(column.default or column.server_default, "arg", None)
+        columns[str(column.name)] = [type(column.type).__name__, sizes, default, column.primary_key, column.nullable]
+    return _fingerprint(columns)
