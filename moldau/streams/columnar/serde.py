@@ -20,6 +20,7 @@ import numpy as np
 import polars as pl
 
 from moldau.core.base.decoding import described
+from moldau.serialization.structs.shapes import SCHEMA_DEFAULTS
 from moldau.serialization.wire_format import BY_ID, ID_BYTES
 from moldau.streams.columnar.model_hooks import read_external, read_internal, write_external, write_internal
 from moldau.streams.columnar.records import Numbers, RecordColumns
@@ -41,6 +42,8 @@ _NO_END = np.isin(np.arange(256), list(b"{[,: \t\r\n"))
 # JSON has no numbers for these floats. They are written as the strings that Jackson and Protobuf's JSON use.
 _NOT_FINITE = re.compile(rb'"(NaN|-?Infinity)"')
 _NOT_FINITE_MSGPACK = re.compile(rb"\xcb[\x7f\xff][\xf0-\xff]")
+
+_decode_fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 _ENCODERS: dict[Any, tuple[Callable[[Any], bytes], Callable[[Any], bytes]]] = {
     hook: (msgspec.json.Encoder(enc_hook=hook).encode, msgspec.msgpack.Encoder(enc_hook=hook).encode)
@@ -73,6 +76,11 @@ class ValueSerde:
         self._is_text = value.type is str
         self._samples_left = _POST_INIT_SAMPLES if not is_external and hasattr(value.type, "__post_init__") else 0
         self._searches_left = _FRACTION_SAMPLES if is_external and value.type is dict else 0
+        # A generated class only states its defaults. Rows that were stored before it gained a field need them.
+        stated = value.fields if not is_external and hasattr(value.type, SCHEMA_DEFAULTS) else ()
+        self._defaults = {
+            field.encode_name: field.default for field in stated if field.default is not msgspec.NODEFAULT
+        }
 
     def decode_batch(self, records: RecordColumns) -> list[Any] | None:
         lines = records.lines if self._plain is None and len(records) else None
@@ -155,6 +163,8 @@ class ValueSerde:
         try:
             return self._json.decode(value)
         except msgspec.ValidationError:
+            if self._defaults and self._defaults.keys() - (stored := _decode_fields(value)).keys():
+                return self._decode(msgspec.json.encode(_decode_fields(self.encode(self._defaults)) | stored))
             if not _NOT_FINITE.search(value):
                 raise
             return self._lax.decode(value)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from moldau.streams.dsl.async_steps import Lifespan
@@ -72,6 +72,7 @@ class InputPlan:
     step: Step
     what: InputNode
     source: str
+    stored_label: str  # the label of `step`, which a rename does not change
     tracked_topics: dict[str, bool] = field(default_factory=dict)
 
     @property
@@ -107,6 +108,8 @@ class ExecutionPlan:
         # at different speeds, so a shared partition would not be ordered by time.
         self.ordered_outputs: list[str] = []
         self.faust_changelogs: dict[str, FaustChangelog] = {}  # by topic
+        self.stored_names: Mapping[str, str] = {}  # by the names of steps; see `use_stored_names`
+        self._roots = list(roots)
         self.sources: dict[str, list[Step]] = {}
         self.tables: dict[str, TablePlan] = {}
         self.joins: dict[str, JoinPlan] = {}
@@ -121,7 +124,23 @@ class ExecutionPlan:
         for root in roots:
             assert isinstance(root.what, SourceNode)
             self.sources.setdefault(root.what.topic, []).append(root)
-        for root in roots:
+        self._add_stages()
+
+    def use_stored_names(self, names: Mapping[str, str]) -> None:
+        """Name the topics of some steps after other names, so that a renamed step keeps its state."""
+        if names != self.stored_names:
+            self.stored_names, self.tables, self.joins, self.operators = names, {}, {}, {}
+            self._add_stages()
+
+    def stored_name(self, name: str) -> str:
+        """Return the name under which a step stores its state."""
+        return self.stored_names.get(name, name)
+
+    def _topic(self, name: str, kind: str) -> str:
+        return f"{self.app}-{self.stored_name(name)}-{kind}"
+
+    def _add_stages(self) -> None:
+        for root in self._roots:
             assert isinstance(root.what, SourceNode)
             self._add(root, root, root.what.topic, by_key=root.what.partitioned_by_key)
         for stage in self.stages:
@@ -229,14 +248,14 @@ class ExecutionPlan:
         for following in step.next:
             what = following.what
             if isinstance(what, AggregationNode):
-                repartition = f"{self.app}-{what.name}-repartition" if what.group.needs_repartition else ""
-                changelog = f"{self.app}-{what.name}-changelog"
+                repartition = self._topic(what.name, "repartition") if what.group.needs_repartition else ""
+                changelog = self._topic(what.name, "changelog")
                 self.tables[what.name] = TablePlan(root, following, what, source, repartition, changelog)
                 self._add(following, following, repartition or source, by_key=False)
                 continue
             if isinstance(what, InputNode):
                 operator = self._operator(what.operator)
-                operator.inputs[what.index] = InputPlan(root, following, what, source)
+                operator.inputs[what.index] = InputPlan(root, following, what, source, self.stored_name(step.label))
                 if what.index == 0:
                     self._add(operator.step, operator.step, operator.repartition, by_key=False)
                 continue
@@ -261,10 +280,8 @@ class ExecutionPlan:
     def _operator(self, step: Step) -> OperatorPlan:
         what = step.what
         assert isinstance(what, OperatorNode)
-        prefix = f"{self.app}-{what.name}"
-        return self.operators.setdefault(
-            what.name, OperatorPlan(step, what, f"{prefix}-repartition", f"{prefix}-changelog", {})
-        )
+        topics = self._topic(what.name, "repartition"), self._topic(what.name, "changelog")
+        return self.operators.setdefault(what.name, OperatorPlan(step, what, *topics, {}))
 
     def _join(self, step: Step, what: JoinNode, root: Step, source: str, *, by_key: bool) -> JoinPlan:
         topic = what.table.topic
@@ -277,8 +294,8 @@ class ExecutionPlan:
         # A join that is added to a program shares the first one's copy, which has the rows that were read already.
         first = self._join_nodes.get(f"{topic}-join", what)
         owner = first if copied and not what.is_named and first.table.has_same_rows(what.table) else what
-        repartition = "" if stays and owner is what else f"{self.app}-{what.name}-repartition"
-        table = f"{self.app}-{owner.name}-table" if copied else topic
+        repartition = "" if stays and owner is what else self._topic(what.name, "repartition")
+        table = self._topic(owner.name, "table") if copied else topic
         return JoinPlan(root, step, what, source, repartition, table, copied)
 
     def describe(self) -> str:

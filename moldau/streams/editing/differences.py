@@ -2,7 +2,9 @@
 
 | Change | Without an option | With `--keep-state` |
 |---|---|---|
-| comments, Python names, `peek`, logging, error handling, limits | starts | starts |
+| comments, names of steps and in Python, `peek`, logging, error handling, limits | starts | starts |
+| a class gains or loses a field that no step uses | starts | starts |
+| a step uses a field that stored rows or waiting records lack | stops | gives them its default |
 | a function, type or stateless step on a stream; `grace`; the length of `ttl` | warns | warns |
 | a step, function or type after a table or other updated results | stops | continues |
 | a SQL query with state, or anything that it reads | stops | continues |
@@ -16,7 +18,7 @@
 | a new output for a table | stops | writes only later changes |
 | a new SQL view without state, or a stream's new output with `create=True` | stops | writes only later results |
 | the query or the steps of such an output | warns | warns |
-| a new or renamed stateful step on a stream that was already read | stops | starts the step empty |
+| a new stateful step on a stream that was already read | stops | starts the step empty |
 | a new stateful step after a table | stops | stops |
 | other aggregates, groups, windows or join keys; `emit="record"` | stops | stops |
 | such an output becomes a table, or the reverse, and has records | stops until it is deleted | continues |
@@ -37,14 +39,19 @@ from msgspec.msgpack import decode
 from msgspec.structs import replace
 
 from moldau.core.base.errors import ConfigError
+from moldau.streams.dsl.merging import DeduplicationNode
 from moldau.streams.dsl.plan import JoinPlan
+from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.row_metadata import EVERYTHING, stored_metadata
 from moldau.streams.dsl.row_versions import RowVersionsNode, VersionsNode
 from moldau.streams.dsl.sinks import OutputKeysNode
-from moldau.streams.dsl.topology import Step
+from moldau.streams.dsl.topology import SourceNode, Step
 from moldau.streams.editing.errors import InputRecreated
+from moldau.streams.editing.field_use import ANY_FIELD
+from moldau.streams.editing.fingerprints import ProgramFingerprints, program_manifest
 from moldau.streams.editing.manifest import FINGERPRINT_VERSION, Manifest, StoredInput, StoredOutput, StoredStage
 from moldau.streams.editing.program_graph import ANY_TOPIC, ProgramGraph, Stage, state_topic, topic_read_by, topics_of
+from moldau.streams.editing.renames import renamed_stages, stored_names, with_new_names
 from moldau.streams.editing.storage import ProgramStorage, TaskProgress, whole_topic
 from moldau.streams.engine.frontiers import frontier_key
 from moldau.streams.state.formats.shuffle_format import ShuffleChunk
@@ -76,22 +83,33 @@ EDITED_STREAM = (
 )
 DOWNGRADED = "it lacks the records that an earlier release has read meanwhile"
 _UNKNOWN = Difference(Severity.UNKNOWN, "it has no fingerprint yet")
-_UNFINISHED = Difference(Severity.UNUSABLE, "its rebuild has not finished")
+_NOT_KEPT = "its state cannot be kept"
+_UNFINISHED = Difference(Severity.UNUSABLE, "its rebuild has not finished", _NOT_KEPT)
+_DROPPED = "the waiting records are dropped"
 
 
 class Comparison:
-    """`stages` and `outputs` have the differences. `stored` is made up for a program that has no manifest yet."""
+    """Compares a program with its stored state, after binding its plan to the stored names of its steps.
 
-    def __init__(self, graph: ProgramGraph, current: Manifest, storage: ProgramStorage) -> None:
-        self.graph = graph
-        self.current = current
+    `stages` and `outputs` have the differences. `found` is the manifest in the storage. `stored` is that manifest with
+    the new names of the steps in `renamed`, which has their old names; it is made up for a program without a manifest.
+    """
+
+    def __init__(self, prints: ProgramFingerprints, storage: ProgramStorage) -> None:
+        self._fields = prints.fields
         self._storage = storage
         # In this order, because another process that starts creates its topics and the manifest before it commits.
         self.progress = storage.progress()
         self.found = storage.manifest()
+        prints.graph.plan.use_stored_names(stored_names(prints, self.found or Manifest(), storage))
+        graph = self.graph = ProgramGraph(prints.graph.plan)
+        current = self.current = program_manifest(graph, prints)
         self._existing = storage.existing(current.topics)
         self._consumed = {topic for (topic, _), each in self.progress.items() if each.offset > each.start}
+        self.renamed = renamed_stages(self.found or Manifest(), current)
         self.stored = self._known()
+        self._ignore_unused_fields()
+        self._lacking = {step: self._lacking_fields(stage) for step, stage in graph.stages.items()}
         known = [(topic, each.id) for topic, each in self.stored.inputs.items() if topic in graph.input_topics]
         self._recreated = {topic for topic, known_id in known if known_id != storage.topic_id(topic)}
         if self._recreated and not self._has_state():
@@ -105,7 +123,7 @@ class Comparison:
             for (topic, partition), offset in self._legacy_offsets(self.progress).items()
             if accepted is not None and accepted.get(f"{topic}-{partition}") != offset
         }
-        self.stages = {step: found for step, stage in graph.stages.items() if (found := self._of_stage(stage))}
+        self.stages = {step: found for step, stage in graph.stages.items() if (found := self._of_step(stage))}
         self.outputs = {topic: found for topic in graph.sinks if (found := self._of_output(topic))}
 
     def at_least(self, severity: Severity) -> dict[str, Difference]:
@@ -117,12 +135,15 @@ class Comparison:
     def accepted(
         self, cleared: Iterable[Step] = (), filled: Collection[str] = (), replayed: Progress | None = None
     ) -> Manifest:
-        """The manifest with which the program goes on. The steps `cleared` and the outputs `filled` count as exact.
+        """Return the manifest with which the program goes on. The steps `cleared` and outputs `filled` count as exact.
 
-        `replayed`: the offsets that a rebuild commits with it.
+        `replayed`: the offsets that a rebuild commits with it. Without them, the steps `cleared` have kept their state.
         """
-        stages = dict(self.current.stages)
-        for step in self.stages.keys() - set(cleared):
+        stages, lacking, cleared = dict(self.current.stages), dict(self._lacking), set(cleared)
+        for step in filter(lacking.get, cleared):
+            kept = lacking[step] if replayed is None else {}
+            lacking[step] = kept | dict.fromkeys(kept.keys() & self._fields.needed_by(step), True)
+        for step in self.stages.keys() - cleared:
             if self.stages[step].severity is Severity.FORWARD:
                 stages[step.label] = replace(stages[step.label], is_mixed=True)
         retired = sorted({*self.stored.retired, *self.stored.topics} - self.current.topics)
@@ -143,11 +164,13 @@ class Comparison:
             legacy_offsets=legacy_offsets if self.graph.plan.sql_stages or self.graph.created_streams else None,
             declared=self.current.declared,
             skipping=sorted({*self.stored.skipping, *self.current.skipping}),
+            names=self.current.names,
+            lacking={step.label: fields for step, fields in lacking.items() if fields},
         )
 
     def include_all(self) -> None:
         """For changes that no fingerprint shows."""
-        asked = Difference(Severity.UNUSABLE, "everything is rebuilt")
+        asked = Difference(Severity.UNUSABLE, "everything is rebuilt", _NOT_KEPT)
         self.stages = dict.fromkeys(self.graph.stages, asked)
 
     @property
@@ -250,7 +273,8 @@ class Comparison:
         return StoredInput(extent.id, [] if topic in self._consumed else [each.start for each in extent.partitions])
 
     def _known(self) -> Manifest:
-        found = self.found
+        """Return what is known about the stored state, under the current names of its steps."""
+        found = self.found and with_new_names(self.found, self.renamed)
         if found is not None and not (self.progress or found.unfinished or self._storage.existing(found.topics)):
             return Manifest(retired=found.retired)  # its topics and offsets were deleted by hand
         if found is not None and (found.version == FINGERPRINT_VERSION or found.unfinished):
@@ -266,7 +290,68 @@ class Comparison:
                 del outputs[topic]
         return replace(found or Manifest(), stages=stages, outputs=outputs)
 
+    def _ignore_unused_fields(self) -> None:
+        """Give `stored` the current fingerprints where only unused fields have changed."""
+        graph, stored = self.graph, self.stored
+        for step in (step for step in graph.stages if step.label in stored.stages):
+            old, new = stored.stages[step.label], self.current.stages[step.label]
+            rows = zip(old.rows, new.rows, strict=False)
+            is_retyped = any(was[path] != now[path] for was, now in rows for path in was.keys() & now.keys())
+            if old.used[0] == new.used[0] and old.columns == new.columns and not is_retyped:
+                is_same = old.used == new.used and not self._skips_records([step])
+                stored.stages[step.label] = replace(old, meaning=new.meaning, logic=(new if is_same else old).logic)
+        for topic, output in self.current.outputs.items():
+            earlier = stored.outputs.get(topic, StoredOutput())
+            if earlier.used == output.used and earlier.meaning != "":
+                logic = (earlier if self._skips_records(graph.sinks[topic]) else output).logic
+                stored.outputs[topic] = replace(earlier, meaning=output.meaning, logic=logic)
+
+    def _skips_records(self, ends: list[Step]) -> bool:
+        """Return whether a source skips unreadable records. The type of any field then decides which ones count."""
+        return any(isinstance(step.what, SourceNode) and step.what.tolerant for step in self.graph.before(ends))
+
+    def _lacking_fields(self, stage: Stage) -> dict[str, bool]:
+        """Return the fields that a stage's stored rows or waiting records may lack, as in `Manifest.lacking`."""
+        step = stage.step
+        old, new = self.stored.stages.get(step.label), self.current.stages[step.label]
+        if old is None or not self._has_read([step]):
+            return {}
+        if not old.rows and any(new.rows) and step.is_table and old.meaning not in ("", new.meaning):
+            return {ANY_FIELD: True}  # an earlier release has not recorded the fields
+        rows = zip(old.rows, new.rows, strict=False)
+        gained = {path: False for was, now in rows if was.keys() - {ANY_FIELD} for path in now if path not in was}
+        declared = {ANY_FIELD}.union(*new.rows)
+        earlier = self.stored.lacking.get(step.label, {})
+        lacking = {path: earlier[path] for path in earlier if path in declared} | gained
+        only_waits = isinstance(step.what, ProcessNode | DeduplicationNode)  # their state is not made of their input
+        remembered = [] if only_waits else self.graph.remembered_inputs(step)
+        inputs = zip(self.graph.inputs[step], new.rows, strict=True)
+        held = {ANY_FIELD}.union(*(row for sent, row in inputs if sent in remembered)) if remembered else set()
+        if lacking.keys() <= held or self._has_waiting_records(stage):
+            return lacking
+        return {path: lacking[path] for path in lacking if path in held}
+
+    def _of_step(self, stage: Stage) -> Difference | None:
+        """Return how a stage differs, by its fingerprints and by the fields that its rows lack."""
+        step, difference = stage.step, self._of_stage(stage)
+        if difference and difference.severity is Severity.UNUSABLE:
+            return difference._replace(loss=_NOT_KEPT)
+        lacking = {path for path, is_accepted in self._lacking[step].items() if not is_accepted}
+        if lacking and (needed := ", ".join(sorted(lacking & self._fields.needed_by(step)))):
+            rows = "its stored rows" if step.is_table else "the records that wait or are stored in it"
+            reason = f"{rows} may lack the field {needed}"
+            loss = f"{rows} get the default of {needed} instead of their own value, or fail if there is no default"
+            if difference and difference.severity is Severity.MEANING:
+                reason, loss = f"{difference.reason}, and {reason}", f"{difference.loss}, and {loss}"
+            return Difference(Severity.MEANING, reason, loss)
+        if difference not in (None, MIXED) or not step.is_table:
+            return difference
+        if gained := ", ".join(sorted(lacking.difference(self.stored.lacking.get(step.label, ())))):
+            return Difference(Severity.FORWARD, f"it stores the new field {gained}; older rows may show its default")
+        return MIXED if self._lacking[step] else difference  # so that a rebuild reads the rows again, if it can
+
     def _of_stage(self, stage: Stage) -> Difference | None:
+        """Return how a stage's topics and fingerprints differ from the stored ones."""
         name = stage.step.label
         old, new = self.stored.stages.get(name), self.current.stages[name]
         if self.stored.unfinished is not None and name in self.stored.unfinished.stages:
@@ -284,15 +369,14 @@ class Comparison:
             return Difference(Severity.UNUSABLE, f"it holds {old.shape}, and the program {new.shape}")
         if not self._consumed:
             return None
-        if old.fields is not None and (new.fields is None or set(new.fields) - set(old.fields)):
+        if old.lacks(new.fields):
             return Difference(Severity.UNUSABLE, "later steps read fields that it has not stored")
         sources = (
             step for step in self.graph.before(self.graph.remembered_inputs(stage.step)) if not self.graph.inputs[step]
         )
         if recreated := self._recreated.intersection(map(topic_read_by, sources)):
-            return Difference(
-                Severity.MEANING, f"it was computed from topic {min(recreated)}, which was deleted and created again"
-            )
+            reason = f"it was computed from topic {min(recreated)}, which was deleted and created again"
+            return Difference(Severity.MEANING, reason, "it keeps the deleted topic's results, and adds the new one's")
         is_query_edited = old.query not in ("", new.query) and bool(new.query)
         if old.meaning != new.meaning and is_query_edited:
             return Difference(Severity.UNUSABLE, "its query has changed, so its rows could not be updated")
@@ -302,7 +386,8 @@ class Comparison:
         if old.columns and new.columns and old.columns != new.columns and old.logic != new.logic:
             return Difference(Severity.UNUSABLE, "its stored rows have other columns")
         if old.meaning != new.meaning:
-            return Difference(Severity.MEANING, "a step, function, type or topic that leads to it has changed")
+            loss = "it keeps what the earlier code has computed, which later updates may not correct"
+            return Difference(Severity.MEANING, "a step, function, type or topic that leads to it has changed", loss)
         if self.graph.remembered_inputs(stage.step) != self.graph.inputs[stage.step]:
             if old.logic != new.logic and self._has_waiting_records(stage):
                 return Difference(Severity.FORWARD, "the steps before it have changed while records wait in it")
@@ -312,7 +397,8 @@ class Comparison:
                 Severity.UNUSABLE, "its query has changed, and its state may belong to another input or query"
             )
         if old.logic != new.logic and name in self.graph.plan.sql_stages:  # a mixture would answer neither query
-            return Difference(Severity.MEANING, "its query, or a table, schema or function that it reads, has changed")
+            reason = "its query, or a table, schema or function that it reads, has changed"
+            return Difference(Severity.MEANING, reason, "earlier records still count as the earlier query read them")
         if old.logic != new.logic:
             return Difference(Severity.FORWARD, "a function, an option or a step on its stream has changed")
         if corrected := self._corrected_columns([stage.step]):
@@ -337,6 +423,7 @@ class Comparison:
         return self.has_unread_records(filter(None, [stage.repartition]))
 
     def _of_new_stage(self, stage: Stage) -> Difference | None:
+        """Return what a stage without stored state would miss."""
         if self._existing.intersection(topics_of(stage), self.stored.retired):
             return Difference(Severity.UNUSABLE, "it was removed and added again, so its state is outdated")
         if isinstance(stage, JoinPlan):
@@ -354,33 +441,44 @@ class Comparison:
         ):
             return Difference(Severity.UNUSABLE, f"it is new, and would miss the rows that {table} has")
         if missed:
-            return Difference(Severity.MEANING, "it is new, and would miss the records that were read")
+            loss = "it starts empty"
+            if self.stored.stages.keys() - self.current.stages.keys():
+                loss += " (to keep a renamed step's state, deploy only its new name first)"
+            return Difference(Severity.MEANING, "it is new, and would miss the records that were read", loss)
         shape = self.current.stages[stage.step.label].shape
         for name, old in self.stored.stages.items():
             if name not in self.current.stages and old.shape == shape and self._has_read([stage.step]):
-                return Difference(Severity.MEANING, f"it is new, and would miss the records that wait in {name}")
+                return Difference(
+                    Severity.MEANING, f"it is new, and would miss the records that wait in {name}", _DROPPED
+                )
         return None
 
     def _of_output(self, topic: str) -> Difference | None:
+        """Return how an output differs from what the earlier version has written."""
         old, new = self.stored.outputs.get(topic, StoredOutput()).meaning, self.current.outputs[topic].meaning
         if self.stored.unfinished is not None and topic in self.stored.unfinished.outputs:
             return _UNFINISHED
         for name in self.stored.outputs.get(topic, StoredOutput()).stages if new is None else ():
             if name not in self.current.stages and self._may_hold_records(name):
-                return Difference(Severity.MEANING, f"it would miss the records that wait in the removed step {name}")
+                reason = f"it would miss the records that wait in the removed step {name}"
+                return Difference(Severity.MEANING, reason, _DROPPED)
         is_new_stream = topic not in self.stored.outputs and self.current.outputs[topic].logic
         if is_new_stream and self._has_read(self.graph.sinks[topic]):
-            return Difference(Severity.MEANING, "it is new, and would miss the records that were read")
+            loss = "it gets only the results of later records"
+            return Difference(Severity.MEANING, "it is new, and would miss the records that were read", loss)
         if old == new and topic in self.recreated_outputs:
             return RECREATED
         if old == new or not self._has_read(self.graph.table_sinks(topic)):
             return None
         if old is None:
-            return Difference(Severity.MEANING, "it is new, and would miss the rows that its table has")
+            loss = "it gets a row only when that row changes"
+            return Difference(Severity.MEANING, "it is new, and would miss the rows that its table has", loss)
         return Difference(Severity.MEANING, "its rows were computed in another way") if old else _UNKNOWN
 
     def _may_hold_records(self, name: str) -> bool:
-        frontiers = filter(None, (each.frontiers.get(frontier_key(name)) for each in self.progress.values()))
+        """Return whether records may wait in a stored stage, because it was not idle at its last commit."""
+        key = frontier_key(self.stored.stored_name(name))
+        frontiers = filter(None, (task.frontiers.get(key) for task in self.progress.values()))
         return not all(each.idle or each.ended for each in frontiers)
 
     def _legacy_offsets(self, progress: Progress) -> dict[tuple[str, int], int]:

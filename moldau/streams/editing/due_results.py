@@ -45,7 +45,7 @@ def due_since(topic: str, comparison: Comparison, storage: ProgramStorage, *, se
     for name in [*stored.outputs[topic].writers, *resized]:
         if not name or (is_prompt and name in graph.plan.joins and _follows_joins_only(name, comparison)):
             continue
-        key = frontier_key(name)
+        key = frontier_key(stored.stored_name(name))
         frontiers = [each.frontiers[key] for each in comparison.progress.values() if key in each.frontiers]
         if is_prompt and frontiers and all(each.ended for each in frontiers):
             continue

@@ -17,7 +17,7 @@ from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.editing.decision import Decision, OnEdit
 from moldau.streams.editing.differences import DOWNGRADED, EDITED_STREAM, MIXED, RECREATED, Comparison, Severity
 from moldau.streams.editing.errors import HistoryMissing, ProgramIsRunning
-from moldau.streams.editing.fingerprints import output_logic, program_manifest
+from moldau.streams.editing.fingerprints import ProgramFingerprints, program_manifest
 from moldau.streams.editing.manifest import Manifest, StoredStage
 from moldau.streams.editing.program_graph import ANY_TOPIC, ProgramGraph
 from moldau.streams.editing.replay import ReplayResources
@@ -32,11 +32,14 @@ class ProgramEditor:
 
     def __init__(self, plan: ExecutionPlan) -> None:
         self.graph = ProgramGraph(plan)
-        self.manifest = program_manifest(self.graph)
-        self._logic = output_logic(self.graph)
+        self._prints = ProgramFingerprints(self.graph)
+        self.manifest = program_manifest(self.graph, self._prints)
 
     def compare(self, storage: ProgramStorage) -> Comparison:
-        return Comparison(self.graph, self.manifest, storage)
+        """Compare the program with its stored state, and let the plan use the topics of renamed steps."""
+        comparison = Comparison(self._prints, storage)
+        self.graph, self.manifest = comparison.graph, comparison.current
+        return comparison
 
     def prepare(self, storage: ProgramStorage, mode: OnEdit, resources: ReplayResources) -> Manifest:
         """Create the program's topics, and store and return its manifest. Raises StateMismatch and TaskFailed."""
@@ -96,7 +99,7 @@ class ProgramEditor:
             if decision.rebuild is None:
                 return decision.comparison
             try:
-                is_complete = decision.rebuild.run(lambda: self.compare(storage), self._logic)
+                is_complete = decision.rebuild.run(lambda: self.compare(storage), self._prints.output_logic())
             except (HistoryMissing, ProgramIsRunning, TaskFailed) as error:
                 decision.rebuild_less(error)
                 continue
@@ -145,6 +148,8 @@ def _warn_of_earlier_rows(graph: ProgramGraph, storage: ProgramStorage) -> None:
 
 
 def _log_removals(comparison: Comparison) -> None:
+    for name, old_name in comparison.renamed.items():
+        logger.info("step %r is now named %r, and keeps its state", old_name, name)
     for name in sorted(comparison.stored.stages.keys() - comparison.current.stages.keys()):
         topics = ", ".join(sorted(set(comparison.stored.stages[name].topics) - comparison.current.topics))
         logger.warning("step %r was removed, with any records that waited in it; unused now: %s", name, topics)

@@ -5,12 +5,15 @@
 
 A stream's records are never taken back, so a change to its steps can apply from then on. An updated row is retracted by
 computing its old value again, so every step after a table, or after other updated results, is part of the meaning.
+
+Both exist a second time, without the fields that nothing uses. Steps count with their stored names; see `renames`.
 """
 
 from __future__ import annotations
 
 import dataclasses
 import hashlib
+import re
 from collections.abc import Iterable, Mapping
 from enum import Enum
 from functools import cache, partial
@@ -20,17 +23,27 @@ from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
 from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.captured_tables import captured_row
 from moldau.streams.dsl.plan import JoinPlan, OperatorPlan
-from moldau.streams.dsl.stateless import BranchArm, BranchNode, PeekNode
+from moldau.streams.dsl.stateless import BranchArm, BranchNode, PeekNode, SelectNode
 from moldau.streams.dsl.stream_joins import StreamJoinNode
-from moldau.streams.dsl.topology import InputNode, OperatorNode, SourceNode, Step, needs_retractions
+from moldau.streams.dsl.topology import (
+    AggregationNode,
+    InputNode,
+    JoinNode,
+    OperatorNode,
+    SourceNode,
+    Step,
+    needs_retractions,
+)
 from moldau.streams.dsl.values.column_functions import ColumnFunctionExpr
 from moldau.streams.dsl.values.expressions import Expr, LiteralExpr, OperationExpr
 from moldau.streams.dsl.values.row_formats import row_format
 from moldau.streams.dsl.values.schema import FieldType, ValueType
+from moldau.streams.editing.field_use import FieldUse, has_independent_fields, renamed_fields
 from moldau.streams.editing.manifest import Manifest, StoredOutput, StoredStage
 from moldau.streams.editing.program_graph import ProgramGraph, Stage, topics_of
 from moldau.streams.engine.frontiers import flow_name
 from moldau.worker.fingerprints.code_fingerprints import function_fingerprint, type_fingerprint
+from moldau.worker.fingerprints.type_structure import class_options
 
 # Fields of nodes that decide no result, or that follow from others.
 _IGNORED = frozenset(
@@ -40,12 +53,64 @@ _IGNORED = frozenset(
 )
 # Fields whose change leaves stored state valid.
 _LOGIC_ONLY = frozenset({"grace_ms", "ttl_ms", "early_ms", "emits_each", "ahead_ms"})
+# In the text of a step, this marks the parts that are filled in later.
+_PLACEHOLDER = re.compile(r"<moldau (name|type) ([^>]*)>")
+_PLACE = " in the partitions of "
 
 
-def program_manifest(graph: ProgramGraph) -> Manifest:
-    """Return the fingerprints of all stages and outputs."""
-    prints = _Fingerprints(graph)
-    manifest = Manifest({step.label: prints.stage(stage) for step, stage in graph.stages.items()})
+class ProgramFingerprints:
+    """Describes a program's functions and types once, and computes its fingerprints for any stored names."""
+
+    def __init__(self, graph: ProgramGraph) -> None:
+        self.graph = graph
+        self.fields = FieldUse(graph)
+        self.template = cache(self._template)
+        self.copy_text = cache(_copy_text)
+        classes = filter(has_independent_fields, self.fields.declared)
+        self.classes = {type_fingerprint(cls): cls for cls in classes}
+
+    def used_by(self, ends: list[Step], names: Mapping[str, str]) -> _Fingerprints:
+        """Return the fingerprints without the fields that neither `ends` nor the steps before them use."""
+        stateless = {name: "" for name, join in self.graph.plan.joins.items() if not topics_of(join)}
+        return _Fingerprints(self, {**names, **stateless}, self.fields.read_by(self.graph.before(ends)))
+
+    def output_logic(self) -> str:
+        """Return the fingerprint of all steps that lead to an output. The manifest leaves out most streams."""
+        logic = _Fingerprints(self, {}).logic
+        return _digest([logic(sink) for sinks in self.graph.sinks.values() for sink in sinks])
+
+    def is_same(self, stage: Stage, old: StoredStage, names: Mapping[str, str]) -> bool:
+        """Return whether a stage computes what `old` did, if steps have these stored names."""
+        step = stage.step
+        if old.shape.partition(_PLACE)[:2] != _shape(stage).partition(_PLACE)[:2] or old.lacks(_stored_fields(step)):
+            return False
+        is_equal = old.logic == _Fingerprints(self, names).logic(step)
+        return is_equal or old.used[1] == self.used_by([step], names).logic(step)
+
+    def _template(self, step: Step, ignored: frozenset[str], *, omits_passed: bool) -> str:
+        """Return the text of a step, with placeholders. `omits_passed`: without fields that a select only passes on."""
+        what: object = step.what
+        if isinstance(what, InputNode):
+            what = what.by
+        elif isinstance(what, BranchNode):
+            what = None
+        elif isinstance(what, BranchArm):  # it depends on the earlier conditions, but not on the later ones
+            arms = self.graph.inputs[step][0].next
+            what = [arm.what for arm in arms[: arms.index(step) + 1]]
+        elif isinstance(what, SelectNode) and omits_passed:
+            what = dataclasses.replace(what, passed=renamed_fields(what))
+        return _text([what, step.value], ignored, [sent.value.type for sent in self.graph.inputs[step] or [step]])
+
+
+def program_manifest(graph: ProgramGraph, program: ProgramFingerprints | None = None) -> Manifest:
+    """Return the fingerprints of all stages and outputs, under the stored names of the graph's plan."""
+    program, names = program or ProgramFingerprints(graph), dict(graph.plan.stored_names)
+    prints = _Fingerprints(program, names)
+    manifest = Manifest({step.label: prints.stage(stage) for step, stage in graph.stages.items()}, names=names)
+    for step, stage in graph.stages.items():
+        stored, used = manifest.stages[step.label], program.used_by([step], names)
+        stored.used = used.stage(stage).meaning, used.logic(step)
+        stored.rows = [{field.path: field.fingerprint for field in row} for row in program.fields.stored_by(step)]
     for name in manifest.stages.keys() & graph.plan.sql_texts.keys():
         manifest.stages[name].query = _digest(graph.plan.sql_texts[name])
     for step in graph.stages:
@@ -60,23 +125,19 @@ def program_manifest(graph: ProgramGraph) -> Manifest:
             if any(graph.plan.stream_of(root).tolerant for root in roots):
                 manifest.skipping.append(topic)
     for topic in graph.sinks:
-        tables = sorted(map(prints.meaning, graph.table_sinks(topic)))
         writers = sorted({flow_name(graph.task_root(sink)) for sink in graph.stream_sinks(topic)})
         passed = sorted(step.label for step in graph.before(graph.stream_sinks(topic)).intersection(graph.stages))
-        manifest.outputs[topic] = StoredOutput(_digest(tables) if tables else None, writers, passed)
-    for topic in graph.created_streams:
-        manifest.outputs[topic].logic = _digest(sorted(map(prints.logic, graph.sinks[topic])))
+        meaning, logic = prints.output(topic)
+        manifest.outputs[topic] = StoredOutput(meaning, writers, passed, logic)
+        manifest.outputs[topic].used = program.used_by(graph.sinks[topic], names).output(topic)
     return manifest
 
 
-def output_logic(graph: ProgramGraph) -> str:
-    """Return the fingerprint of all steps that lead to an output. The manifest leaves out most streams."""
-    return _digest(list(map(_Fingerprints(graph).logic, (sink for sinks in graph.sinks.values() for sink in sinks))))
-
-
 class _Fingerprints:
-    def __init__(self, graph: ProgramGraph) -> None:
-        self._graph = graph
+    """Computes fingerprints for the stored names `names`. With `used`, only fields with these names count."""
+
+    def __init__(self, program: ProgramFingerprints, names: Mapping[str, str], used: set[str] | None = None) -> None:
+        self._program, self._graph, self._names, self._used = program, program.graph, names, used
         self.logic = cache(self._logic)
         self.meaning = cache(self._meaning)
 
@@ -85,14 +146,18 @@ class _Fingerprints:
         inputs = self._graph.remembered_inputs(step)
         own = self._own(step, _IGNORED | _LOGIC_ONLY) if any(map(_is_updated, inputs)) else ""
         if isinstance(stage, JoinPlan) and stage.copied:
-            table = stage.what.table  # the copy has its values as they are in the topic
-            own = _text(
-                [table.topic, table.timestamp, table.key_format, *table.key_types], _IGNORED, [table.value.type]
-            )
+            own = self._program.copy_text(stage.what)
         meaning = _digest([own, *map(self.meaning, inputs)])
         # Waiting records have passed the earlier steps. They alone are no reason to repeat all async calls.
         logic = meaning if isinstance(step.what, AsyncNode) and not inputs else self.logic(step)
         return StoredStage(topics_of(stage), shape, meaning, logic, _stored_fields(step))
+
+    def output(self, topic: str) -> tuple[str | None, str]:
+        """Return the meaning and the logic of a `StoredOutput`."""
+        graph = self._graph
+        tables = sorted(map(self.meaning, graph.table_sinks(topic)))
+        logic = _digest(sorted(map(self.logic, graph.sinks[topic]))) if topic in graph.created_streams else ""
+        return _digest(tables) if tables else None, logic
 
     def _logic(self, step: Step) -> str:
         inputs = [self.logic(each) for each in self._graph.inputs[step]]
@@ -110,18 +175,27 @@ class _Fingerprints:
             return step.label
         if any(map(_is_updated, inputs)):
             return _digest([self._own(step, _IGNORED | _LOGIC_ONLY), *map(self.meaning, inputs)])
-        return step.label  # it retracts what it has stored, whatever has computed that
+        return self._names.get(step.label, step.label)  # it retracts what it has stored, whatever has computed that
 
     def _own(self, step: Step, ignored: frozenset[str]) -> str:
-        what: object = step.what
-        if isinstance(what, InputNode):
-            what = what.by
-        elif isinstance(what, BranchNode):
-            what = None
-        elif isinstance(what, BranchArm):  # it depends on the earlier conditions, but not on the later ones
-            arms = self._graph.inputs[step][0].next
-            what = [arm.what for arm in arms[: arms.index(step) + 1]]
-        return _text([what, step.value], ignored, [each.value.type for each in self._graph.inputs[step] or [step]])
+        """Return the text of a step, without the steps before it."""
+        omits_passed = self._used is not None and isinstance(step.what, SelectNode)
+        return _PLACEHOLDER.sub(self._filled, self._program.template(step, ignored, omits_passed=omits_passed))
+
+    def _filled(self, placeholder: re.Match[str]) -> str:
+        kind, text = placeholder.groups()
+        if kind == "name":
+            return self._names.get(text, text)
+        if self._used is None or (cls := self._program.classes.get(text)) is None:
+            return text
+        fields = [field.fingerprint for field in self._program.fields.declared[cls] if field.outer in self._used]
+        return f"{fields}{sorted(class_options(cls).items())}"
+
+
+def _copy_text(join: JoinNode) -> str:
+    """Return what a join's copy of a table depends on. The copy has the values as they are in the topic."""
+    table = join.table
+    return _text([table.topic, table.timestamp, table.key_format, *table.key_types], _IGNORED, [table.value.type])
 
 
 def _column_types(steps: Iterable[Step]) -> dict[str, str]:
@@ -144,7 +218,7 @@ def _shape(stage: Stage) -> str:
     aggregator = Aggregator(stage.what)
     sends_early = stage.what.group.early_ms == 0 and any(map(needs_retractions, stage.step.next))
     early = " with early results" if sends_early else ""
-    place = "" if stage.repartition else f" in the partitions of {stage.source}"
+    place = "" if stage.repartition else _PLACE + stage.source
     return f"{aggregator.shape} from {aggregator.grouping}{early}{place}"
 
 
@@ -158,7 +232,10 @@ def _stored_fields(step: Step) -> list[str] | None:
 
 
 def _text(value: Any, ignored: frozenset[str], takes: list[Any]) -> str:
-    """`takes`: the types that functions get. A default is left out, so that a new option changes no fingerprint."""
+    """Describe a part of a node. `takes`: the types that functions get.
+
+    A default is left out, so that a new option changes no fingerprint.
+    """
     text = partial(_text, ignored=ignored, takes=takes)
     if isinstance(value, ColumnFunctionExpr):
         return f"{value.name}{text([value.function, value.kind, value.of])}"
@@ -169,11 +246,11 @@ def _text(value: Any, ignored: frozenset[str], takes: list[Any]) -> str:
     if value is None or isinstance(value, str | bytes | int | float | Expr):
         return repr(value)
     if isinstance(value, Step):
-        return value.label
+        return f"<moldau name {value.label}>"
     if isinstance(value, FieldType | Enum):
         return str(value.value)
     if isinstance(value, ValueType):
-        return type_fingerprint(value.type)
+        return f"<moldau type {type_fingerprint(value.type)}>"
     if isinstance(value, Mapping):
         return text(list(value.items()))
     if isinstance(value, list | tuple):
@@ -183,6 +260,8 @@ def _text(value: Any, ignored: frozenset[str], takes: list[Any]) -> str:
     if dataclasses.is_dataclass(value) and type(value).__module__.startswith("moldau."):
         fields = [each for each in dataclasses.fields(value) if each.name not in ignored]
         texts = {each.name: text(getattr(value, each.name)) for each in fields}
+        if isinstance(value, AggregationNode | JoinNode | OperatorNode):
+            texts["name"] = repr(f"<moldau name {value.name}>")
         defaults = {each.name: text(each.default) for each in fields if each.default is not dataclasses.MISSING}
         return f"{type(value).__name__}{sorted(texts.items() - defaults.items())}"
     return function_fingerprint(value, takes=takes)

@@ -21,6 +21,8 @@ class StoredStage(msgspec.Struct, omit_defaults=True):
         query: The fingerprint of the text of its SQL query, if it has one.
         column_types: For a step of SQL, the type of each column of the tables and views that lead to it.
         columns: For an operator of SQL, the columns of the rows that it takes and emits.
+        used: `meaning` and `logic` without the fields that neither it nor an earlier step uses.
+        rows: For each input, the fingerprints of the fields in the whole values that it takes, by their paths.
     """
 
     topics: list[str]
@@ -32,6 +34,12 @@ class StoredStage(msgspec.Struct, omit_defaults=True):
     query: str = ""
     column_types: dict[str, str] = {}
     columns: list[list[str]] = []
+    used: tuple[str, str] = ("", "")
+    rows: list[dict[str, str]] = []
+
+    def lacks(self, fields: list[str] | None) -> bool:
+        """Return whether it is a join of streams that has not stored all of these fields. None means whole values."""
+        return self.fields is not None and (fields is None or not set(fields) <= set(self.fields))
 
 
 class StoredOutput(msgspec.Struct, omit_defaults=True):
@@ -42,12 +50,14 @@ class StoredOutput(msgspec.Struct, omit_defaults=True):
         writers: The steps whose tasks write streams to it. "" stands for a source.
         stages: All steps with internal topics that lead to those streams.
         logic: For a topic that the program creates, the fingerprint of those streams.
+        used: `meaning` and `logic` without the fields that do not affect the output.
     """
 
     meaning: str | None = None
     writers: list[str] = []
     stages: list[str] = []
     logic: str = ""
+    used: tuple[str | None, str] | None = None
 
 
 class StoredInput(msgspec.Struct):
@@ -79,7 +89,14 @@ class Manifest(msgspec.Struct):
     legacy_offsets: dict[str, int] | None = None  # by TOPIC-PARTITION, those without frontiers; others show a downgrade
     declared: dict[str, list[str]] = {}  # by the topics of SQL tables, the columns with their types
     skipping: list[str] = []  # those of these topics whose unreadable records are or were skipped
+    names: dict[str, str] = {}  # by stage, the name in its topics, frontiers and fingerprints, if that is another one
+    # By stage, the fields that its rows may lack. True: the user has accepted that they get their defaults.
+    lacking: dict[str, dict[str, bool]] = {}
     version: int = FINGERPRINT_VERSION
+
+    def stored_name(self, name: str) -> str:
+        """Return the name under which a stage stores its state."""
+        return self.names.get(name, name)
 
     @property
     def topics(self) -> set[str]:

@@ -63,6 +63,8 @@ def _step_rows(comparison: Comparison, scope: RebuildScope) -> Iterator[tuple[st
         elif step in scope.replaced:
             why = "a changed step needs its earlier results" if step in feeding else "it depends on a rebuilt step"
             yield step.label, "rebuild", why
+        elif step.label in comparison.renamed:
+            yield step.label, "keep", f"it was named {comparison.renamed[step.label]}"
         elif step.label in comparison.stored.stages:
             yield step.label, "keep", "the rebuild starts from its rows" if step in scope.seeds else ""
         else:

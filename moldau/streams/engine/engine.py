@@ -287,7 +287,8 @@ class StreamEngine:
     def frontiers(self, topic: str, partition: int, roots: Collection[Step] | None = None) -> Frontiers:
         """How far the task has written its results, or only those of `roots`, to store with its offset too."""
         flows = self._flows.get((topic, partition), {})
-        return frontiers_of((root, flow.progress) for root, flow in flows.items() if roots is None or root in roots)
+        progress = ((root, flow.progress) for root, flow in flows.items() if roots is None or root in roots)
+        return frontiers_of(progress, self.plan.stored_name)
 
     def _source(self, topic: str, partition: int, times: str, logs: Logs) -> SourceTask:
         known = times.split(",")

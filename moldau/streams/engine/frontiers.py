@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import zlib
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from moldau.streams.dsl.topology import AggregationNode, Grouping, SourceNode, Step
@@ -38,12 +38,12 @@ def grouping_of(step: Step) -> Grouping | None:
     return what.group if isinstance(what, AggregationNode) else None
 
 
-def frontiers_of(flows: Iterable[tuple[Step, TimeProgress]]) -> Frontiers:
+def frontiers_of(flows: Iterable[tuple[Step, TimeProgress]], stored_name: Callable[[str], str]) -> Frontiers:
     """The frontiers of one task, from the root and the last progress of each of its flows."""
     found = {}
     for root, progress in sorted(flows, key=lambda flow: not flow[0].is_table):  # a topic's stream wins over its table
         time, group = progress.closing, grouping_of(root)
         if time != UNKNOWN and group is not None and isinstance(group.window, FixedWindow):
             time = group.window.start(time)  # a rebuild may divide the first open window
-        found[frontier_key(flow_name(root))] = Frontier(time, progress.idle, progress.ended)
+        found[frontier_key(stored_name(flow_name(root)))] = Frontier(time, progress.idle, progress.ended)
     return found

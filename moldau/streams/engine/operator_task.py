@@ -103,7 +103,7 @@ class OperatorTask:
         stored = shuffle_format.decode_checkpoint(self._kept) if self._kept else OperatorCheckpoint("", UNKNOWN)
         if stored.shape not in ("", plan.what.shape):
             raise StateMismatch(plan.what.name, f"it holds {stored.shape}, and the program {plan.what.shape}")
-        self._labels = [plan.inputs[index].step.label for index in sorted(plan.inputs)]
+        self._labels = [plan.inputs[index].stored_label for index in sorted(plan.inputs)]
         if stored.labels != self._labels and sorted(stored.labels) == sorted(self._labels):
             raise StateMismatch(plan.what.name, f"its inputs were in another order: {', '.join(stored.labels)}")
         self.least_closing = UNKNOWN  # a rebuild closes the windows whose results are written already

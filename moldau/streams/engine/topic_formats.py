@@ -26,7 +26,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from contextlib import suppress
-from functools import partial
+from functools import cached_property, partial
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any
 
@@ -76,7 +76,7 @@ class TopicFormats:
     def __init__(self, plan: ExecutionPlan, registry: StructRegistry | None = None) -> None:
         self._registry = registry
         self._renamed = RenamedFields("moldau.streams", "declare both names in the class, each with a default")
-        self.internal_topics = frozenset(plan.internal_topics)
+        self._plan = plan
         self.topic_exists: Callable[[str], bool] = lambda _: True  # for routes; a worker asks the cluster
         self._sinks = {step.what: step.value for step in plan.steps if isinstance(step.what, SinkNode)}
         self._encoders: dict[SinkNode, ValueEncoder] = {}
@@ -92,6 +92,11 @@ class TopicFormats:
             join.table for join in plan.joins.values() if not join.copied and join.what.table.format in REGISTRY_FORMATS
         }
         self._with_key_schemas = {source.topic for source in sources if keys_may_have_schemas(source)}
+
+    @cached_property
+    def internal_topics(self) -> frozenset[str]:
+        """The internal topics. Their names are known only after the program was compared with its manifest."""
+        return frozenset(self._plan.internal_topics)
 
     @property
     def registry(self) -> StructRegistry:

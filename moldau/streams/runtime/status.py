@@ -80,6 +80,7 @@ class ProgramStatus:
         self._pool = pool
         self._numbers = [step.number for step in plan.steps]
         self._worker = worker
+        self._plan = plan
         self._described = described(plan)
         self.last_failure = LastFailure(0, ProgramReport)
 
@@ -111,6 +112,8 @@ class ProgramStatus:
 
     def _own_report(self) -> ProgramReport:
         worker, session = self._worker, self._worker.session
+        if session is not None and self._described.internal_topics != self._plan.internal_topics:
+            self._described = described(self._plan)  # a renamed step keeps its earlier topics
         problem = worker.problem
         errors = [*filter(None, [problem]), *worker.recent_drops.errors()]
         if session is None:

@@ -107,12 +107,12 @@ def test_rebuilding_all_repairs_state_that_was_kept_by_mistake() -> None:
     assert written(driver, "cents") == [("x", 200), ("y", None)]
 
 
-def test_a_renamed_table_gets_its_whole_totals_also_when_the_old_name_returns() -> None:
+def test_a_table_that_is_removed_and_added_again_gets_its_whole_totals() -> None:
     driver = started(totals())
-    for name, expected in ("renamed", 3), ("totals", 4):
+    for limit, name, expected in (-1, "other", 3), (0, "totals", 4):
         with pytest.raises(StateMismatch, match=f"step '{name}'"):
-            driver.restart(totals(name=name))
-        driver.restart(totals(name=name), rebuild=True)
+            driver.restart(totals(limit, name))
+        driver.restart(totals(limit, name), rebuild=True)
         driver.send("in", Account("x", 1))
         assert written(driver, "n") == [("x", expected)]
 
@@ -266,10 +266,11 @@ def test_without_history_a_lookup_starts_from_the_stored_rows(changes, monkeypat
 
 
 @pytest.mark.parametrize("name", ["renamed", None])
-def test_a_record_that_waits_in_a_renamed_or_removed_step_is_written(name) -> None:
+def test_a_record_that_waits_in_a_replaced_or_removed_step_is_written(name) -> None:
     def merged(name: str | None) -> App:
         app = App("test")
         first, second = (app.stream(topic, value=Account, idle=None) for topic in ("in", "other"))
+        second = second if name == "both" else second.filter(col("cents") > 0)
         (first if name is None else first.merge(second, name=name)).to("out")
         return app
 
@@ -311,7 +312,8 @@ def test_a_key_that_has_moved_to_another_partition_keeps_its_newest_row() -> Non
     for cents, partition in enumerate((1, 0)):
         driver.send("in", Account("x", cents), key="a", at=START + cents, partition=partition)
     driver.read("out")
-    driver.restart(program(lambda app: app.table("in", value=Account, name="renamed").to("out")), rebuild=True)
+    driver._edit(driver._plan, OnEdit.REBUILD_ALL)
+    driver.restart()
     assert written(driver, "cents") == []
 
 

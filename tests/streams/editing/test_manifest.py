@@ -13,6 +13,7 @@ from moldau.streams.editing.manifest import Manifest
 from moldau.streams.engine.frontiers import Frontier
 from moldau.streams.runtime.offset_metadata import task_progress
 from tests.streams.editing.test_edits import Account
+from tests.streams.editing.test_renames import as_released
 
 HOUR = timedelta(hours=1)
 
@@ -30,7 +31,7 @@ def sample() -> Manifest:
     hourly = by_bank.window(tumbling(HOUR)).aggregate("hourly", n=count())
     hourly.group_by("bank").process("alerts", lambda row, ctx: ctx.emit(row.n), state=int, value=int).to("alerts")
     by_bank.window(session(HOUR)).aggregate("visits", n=count_distinct("cents")).to("visits")
-    return ProgramEditor(app.plan()).manifest
+    return as_released(ProgramEditor(app.plan()).manifest)
 
 
 def test_an_unchanged_program_keeps_its_fingerprints() -> None:

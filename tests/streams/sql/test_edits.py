@@ -148,8 +148,13 @@ def test_a_query_without_a_name_cannot_keep_the_state_of_another():
 
     driver = TestDriver(program(0, 5))
     driver.send("bids", {"price": 1})
+    edited = app_of(SCRIPT.replace("BIGINT", "BIGINT NOT NULL"))
+    edited.sql("SELECT count(*) AS n FROM bids WHERE price > 5").to("above-5")
     with pytest.raises(StateMismatch, match="another input or query"):
-        driver.restart(program(5), keep_state=True)
+        driver.restart(edited, keep_state=True)
+    driver.restart(program(5))  # it only has another number, so it finds its own state
+    driver.send("bids", {"price": 6})
+    assert driver.read("above-5")[-1].json() == {"n": 1}
 
 
 @pytest.mark.usefixtures("own_databases")
