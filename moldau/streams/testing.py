@@ -349,6 +349,8 @@ class TestDriver:
         if topic not in self._declared:
             return value.encode() if isinstance(value, str) else to_json(value)
         form, declared = self._declared[topic]
+        if isinstance(value, dict) and declared.union:  # its only format besides JSON
+            return msgspec.msgpack.encode(value)
         if isinstance(value, dict) and (rows := row_format(declared.type)) is not None:
             value = rows.row((value, UNKNOWN_TYPE))
         elif isinstance(value, dict):

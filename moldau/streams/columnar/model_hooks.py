@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import sys
 from functools import cache
-from typing import Any
+from typing import Annotated, Any, get_origin
 
 import msgspec
 
 from moldau.core.base.decoding import described
+from moldau.streams.dsl.values.tagged_unions import ModelUnion
 from moldau.streams.dsl.values.value_classes import is_model, restored_model
 
 
@@ -34,6 +35,8 @@ def write_typed(value: Any) -> Any:
 
 
 def read_internal(cls: Any, value: Any) -> Any:
+    if isinstance(cls, ModelUnion) and isinstance(value, dict):
+        cls = cls.union.classes.get(value.get(cls.union.tag), cls)
     if not is_model(cls) or not isinstance(value, dict):
         return read_external(cls, value)
     fields = cls.model_fields
@@ -62,6 +65,9 @@ def _field(annotation: Any, value: Any) -> Any:
 def _adapter(cls: Any) -> Any:
     pydantic = sys.modules.get("pydantic")
     if pydantic is not None:
+        if isinstance(cls, ModelUnion):
+            cls, tag, _ = cls.union
+            cls = cls if get_origin(cls) is Annotated else Annotated[cls, pydantic.Field(discriminator=tag)]
         try:
             return pydantic.TypeAdapter(cls)
         except pydantic.PydanticUserError:

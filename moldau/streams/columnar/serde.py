@@ -70,8 +70,8 @@ class ValueSerde:
         if is_external and is_model(value.type):
             self._plain = value.type.model_validate_json
         read, self._hook = (read_external, write_external) if is_external else (read_internal, write_internal)
-        self._json = msgspec.json.Decoder(described(value.type), dec_hook=read)
-        self._lax = msgspec.json.Decoder(value.type, strict=False, dec_hook=read)
+        self._json = msgspec.json.Decoder(described(value.decoded_type), dec_hook=read)
+        self._lax = msgspec.json.Decoder(value.decoded_type, strict=False, dec_hook=read)
         self._is_raw = value.type in _PLAIN
         self._is_text = value.type is str
         self._samples_left = _POST_INIT_SAMPLES if not is_external and hasattr(value.type, "__post_init__") else 0

@@ -170,7 +170,7 @@ class Aggregate:
             value: The type of the input values.
         """
         if self.of is None:
-            return value.type
+            return value.decoded_type
         if self.passes_values and is_stored_field(self.of, value):
             return annotation_of(value, self.of.name)
         return type_of(self.of, value.schema).python

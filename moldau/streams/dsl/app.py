@@ -114,8 +114,8 @@ class App:
 
         Args:
             topic: The name of the topic. The program waits until it exists.
-            value: The type of the values: a `msgspec.Struct`, a dataclass, a pydantic model, a `TypedDict`, or one of
-                `dict`, `str`, `bytes`, `int`, `float` and `bool`.
+            value: The type of the values: a `msgspec.Struct`, a dataclass, a pydantic model, a `TypedDict`, a union of
+                tagged Structs or models, or one of `dict`, `str`, `bytes`, `int`, `float` and `bool`.
             format: The encoding of the values: "json", "msgpack", or with a schema registry "avro", "protobuf" or
                 "json-schema". With "json", a `str` or `bytes` value is not encoded as JSON.
             timestamp: The field with the event time, or a function of the value that returns it. The time is an `int`
@@ -171,7 +171,7 @@ class App:
             dead_letters,
             partitioned_by_key and not (key_format or key_type or changes),  # a decoded key has another partition
             *times,
-            checked_format(format),
+            checked_format(format, found),
             repeated_rows,
             key_format,
             changes,

@@ -61,7 +61,7 @@ def check_changes(changes: str | None, value: ValueType, renames: Sequence[Decla
         raise ValueError(f"changes must be {DEBEZIUM!r} or None, not {changes!r}")
     if renames and not changes:
         raise ValueError("renames= needs changes=")
-    if changes and value.type in (str, bytes, int, float, bool):
+    if changes and (value.is_plain or value.union):
         raise TypeError(f"with changes=, value must be the class of a row or dict, not {value.type.__name__}")
 
 

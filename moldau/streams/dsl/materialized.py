@@ -75,6 +75,6 @@ def add_recent_results(
 
 
 def _all_columns(value: ValueType, call: str) -> Sequence[str]:
-    if value.schema.is_open or not all(kind.has_column for kind in value.schema.values()):
-        raise TypeError(f"{call} needs values whose fields expressions can use: select() them first")
+    if value.schema.is_open or value.union or not all(kind.has_column for kind in value.schema.values()):
+        raise TypeError(f"{call} needs values of one class, whose fields expressions can use: select() them first")
     return list(value.schema)

@@ -11,10 +11,11 @@ Implementation:
 from __future__ import annotations
 
 import inspect
+from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol, TypeVar, get_origin
 
 import msgspec
 
@@ -29,10 +30,13 @@ from moldau.streams.dsl.topology import (
     function_name,
 )
 from moldau.streams.dsl.values.schema import FieldType, value_type
+from moldau.streams.dsl.values.tagged_unions import ModelUnion, decodable
 from moldau.streams.dsl.windows import milliseconds
 from moldau.worker.user_code import require_sync
 
 S = TypeVar("S")
+Migrations = Mapping[str, Callable[[Any], Any]]
+STATE_COLLECTIONS = (OrderedDict, Counter, defaultdict, deque)  # msgspec leaves these to hooks
 NewHeaders = Mapping[str, str | bytes | None] | Sequence[tuple[str, str | bytes | None]]
 
 
@@ -118,6 +122,7 @@ class ProcessNode(OperatorNode):
     state: Any  # the type
     ttl_ms: int | None
     emits: bool
+    migrate: Migrations | None = None
 
     @property
     def shape(self) -> str:
@@ -137,12 +142,17 @@ def add_processor(
     state: Any,
     value: Any,
     ttl: timedelta | None,
+    migrate: Migrations | None,
 ) -> Step:
     checked_name(name, "a processor")
     _check_function(on_record, "on_record", "(value, ctx)")
     if on_timer is not None:
         _check_function(on_timer, "on_timer", "(ctx)")
     _check_state_type(state)
+    if not isinstance(migrate, Mapping | None):
+        raise TypeError('migrate= needs the name of the lost field, as in migrate={"old_name": function}')
+    for path, function in (migrate or {}).items():
+        _check_function(function, f"migrate[{path!r}]", "(state)")
     if len({tuple(group.kinds.values()) for _, group in groups}) > 1:
         found = " and ".join(_key_types(group.kinds) for _, group in groups)
         raise TypeError(f"{name}: cogroup needs keys of the same type, not {found}")
@@ -153,7 +163,8 @@ def add_processor(
     ttl_ms = None if ttl is None else milliseconds(ttl, "ttl", 1)
     first = groups[0][1]
     by = ", ".join(map(repr, first.by.values())) or "key"
-    node = ProcessNode(name, by, list(first.kinds.values()), on_record, on_timer, state, ttl_ms, value is not None)
+    kinds = list(first.kinds.values())
+    node = ProcessNode(name, by, kinds, on_record, on_timer, state, ttl_ms, value is not None, migrate or None)
     is_timed = on_timer is not None or ttl is not None
     result = value_type(bytes if value is None else value)
     inputs = [
@@ -186,12 +197,13 @@ def _check_function(function: Any, role: str, parameters: str) -> None:
 
 def _check_state_type(state: Any) -> None:
     def custom(kind: type) -> dict[str, Any]:
-        if not hasattr(kind, "model_validate"):
+        is_collection = (get_origin(kind) or kind) in STATE_COLLECTIONS
+        if not (is_collection or hasattr(kind, "model_validate") or isinstance(kind, ModelUnion)):
             raise TypeError(f"{kind!r} cannot be stored")
         return {"type": "object"}
 
     try:
-        msgspec.json.schema(state, schema_hook=custom)
+        msgspec.json.schema(decodable(state), schema_hook=custom)
     except TypeError as error:
         raise TypeError(
             f"state= must be a type such as int, list[str], a msgspec.Struct, a dataclass or a pydantic model: {error}"

@@ -86,7 +86,7 @@ def add_sink(
     retention: timedelta | None = None,
 ) -> None:
     """See `Stream.to`."""
-    if checked_format(form) in REGISTRY_FORMATS and step.value.schema.is_open:
+    if checked_format(form, step.value) in REGISTRY_FORMATS and step.value.schema.is_open:
         raise TypeError(f"no {form} schema can be derived for a plain dict: declare its fields, or select() them")
     if tombstones and not (isinstance(topic, str) and step.has_source_keys):
         raise ValueError("tombstones=True needs one topic, and only stateless steps that keep the key before it")

@@ -1137,6 +1137,7 @@ class Grouped:
         state: Any = None,
         value: Any = None,
         ttl: timedelta | None = None,
+        migrate: Mapping[str, Callable[[Any], Any]] | None = None,
     ) -> Stream:
         """Call your own function for each record, with state and timers for each group.
 
@@ -1153,6 +1154,8 @@ class Grouped:
                 model.
             value: The type of the emitted values. `Context.emit` needs it.
             ttl: A key's state is deleted when this much event time has passed without a call for it. Its timers stay.
+            migrate: A function for each field that the state's classes have lost, by its path, such as "saldo" or
+                "items.*.qty". It gets a stored state with that field as dicts and lists, and returns the new state.
 
         Returns:
             The stream of the values that the functions pass to `Context.emit`.
@@ -1182,7 +1185,9 @@ class Grouped:
             >>> sorted((record.key, record.json()) for record in driver.read("visits"))
             [(b'ann', 2), (b'bob', 1)]
         """
-        return self.cogroup().process(name, on_record, on_timer=on_timer, state=state, value=value, ttl=ttl)
+        return self.cogroup().process(
+            name, on_record, on_timer=on_timer, state=state, value=value, ttl=ttl, migrate=migrate
+        )
 
     def cogroup(self, *others: Grouped) -> Cogrouped:
         """Combine several grouped streams, so that one processor handles the records of all.
@@ -1244,6 +1249,7 @@ class Cogrouped:
         state: Any = None,
         value: Any = None,
         ttl: timedelta | None = None,
+        migrate: Mapping[str, Callable[[Any], Any]] | None = None,
     ) -> Stream:
         """Call your own function for the records of all streams, with state and timers for each key.
 
@@ -1258,6 +1264,8 @@ class Cogrouped:
                 model.
             value: The type of the emitted values. `Context.emit` needs it.
             ttl: A key's state is deleted when this much event time has passed without a call for it. Its timers stay.
+            migrate: A function for each field that the state's classes have lost, by its path, such as "saldo" or
+                "items.*.qty". It gets a stored state with that field as dicts and lists, and returns the new state.
 
         Returns:
             The stream of the values that the functions pass to `Context.emit`.
@@ -1268,7 +1276,7 @@ class Cogrouped:
             TypeError: The streams' keys have different types, a function is not valid, or the state type cannot be
                 stored.
         """
-        step = add_processor(self._groups, self._register, name, on_record, on_timer, state, value, ttl)
+        step = add_processor(self._groups, self._register, name, on_record, on_timer, state, value, ttl, migrate)
         return Stream(step, self._register)
 
 

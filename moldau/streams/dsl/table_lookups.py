@@ -143,7 +143,7 @@ def table_source(
         checked_name(topic, "a topic"),
         value,
         partitioned_by_key,
-        checked_format(form),
+        checked_format(form, value),
         timestamp,
         *_history_limits(history, history_rows),
         is_global=is_global,

@@ -507,9 +507,11 @@ def _as(form: str) -> str:
     return "" if form == JSON else f" as {form}"
 
 
-def checked_format(form: str) -> str:
+def checked_format(form: str, value: ValueType) -> str:
     if form not in FORMATS:
         raise ValueError(f"format must be one of {', '.join(map(repr, FORMATS))}, not {form!r}")
+    if value.union and form in REGISTRY_FORMATS:
+        raise TypeError(f"format={form!r} needs one class, not a union: use 'json' or 'msgpack', or a single class")
     return form
 
 

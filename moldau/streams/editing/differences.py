@@ -40,7 +40,7 @@ from msgspec.structs import replace
 
 from moldau.core.base.errors import ConfigError
 from moldau.streams.dsl.merging import DeduplicationNode
-from moldau.streams.dsl.plan import JoinPlan
+from moldau.streams.dsl.plan import JoinPlan, OperatorPlan
 from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.row_metadata import EVERYTHING, stored_metadata
 from moldau.streams.dsl.row_versions import RowVersionsNode, VersionsNode
@@ -49,12 +49,14 @@ from moldau.streams.dsl.topology import SourceNode, Step
 from moldau.streams.editing.errors import InputRecreated
 from moldau.streams.editing.field_use import ANY_FIELD
 from moldau.streams.editing.fingerprints import ProgramFingerprints, program_manifest
+from moldau.streams.editing.lost_fields import lost_fields
 from moldau.streams.editing.manifest import FINGERPRINT_VERSION, Manifest, StoredInput, StoredOutput, StoredStage
 from moldau.streams.editing.program_graph import ANY_TOPIC, ProgramGraph, Stage, state_topic, topic_read_by, topics_of
 from moldau.streams.editing.renames import renamed_stages, stored_names, with_new_names
 from moldau.streams.editing.storage import ProgramStorage, TaskProgress, whole_topic
 from moldau.streams.engine.frontiers import frontier_key
 from moldau.streams.state.formats.shuffle_format import ShuffleChunk
+from moldau.streams.state.processor_state import InvalidState
 
 Progress = Mapping[tuple[str, int], TaskProgress]
 
@@ -124,6 +126,10 @@ class Comparison:
             if accepted is not None and accepted.get(f"{topic}-{partition}") != offset
         }
         self.stages = {step: found for step, stage in graph.stages.items() if (found := self._of_step(stage))}
+        self._dropped_fields: dict[str, list[str]] = {}
+        for processor in graph.plan.operators.values():
+            if isinstance(processor.what, ProcessNode) and (difference := self._of_stored_state(processor)):
+                self.stages[processor.step] = difference
         self.outputs = {topic: found for topic in graph.sinks if (found := self._of_output(topic))}
 
     def at_least(self, severity: Severity) -> dict[str, Difference]:
@@ -140,6 +146,7 @@ class Comparison:
         `replayed`: the offsets that a rebuild commits with it. Without them, the steps `cleared` have kept their state.
         """
         stages, lacking, cleared = dict(self.current.stages), dict(self._lacking), set(cleared)
+        stages |= {name: replace(stages[name], dropped_fields=paths) for name, paths in self._dropped_fields.items()}
         for step in filter(lacking.get, cleared):
             kept = lacking[step] if replayed is None else {}
             lacking[step] = kept | dict.fromkeys(kept.keys() & self._fields.needed_by(step), True)
@@ -404,6 +411,25 @@ class Comparison:
         if corrected := self._corrected_columns([stage.step]):
             return Difference(Severity.FORWARD, f"records are no longer skipped for the column {corrected[0]}")
         return MIXED if old.is_mixed else None
+
+    def _of_stored_state(self, processor: OperatorPlan) -> Difference | None:
+        """Return the difference of an edited processor that would lose stored values, including its other one."""
+        name, other = processor.step.label, self.stages.get(processor.step, _UNKNOWN)
+        if (old := self.stored.stages.get(name)) is None or other.severity is Severity.UNUSABLE:
+            return None
+        is_edited = old.logic != self.current.stages[name].logic
+        advice = "To keep the values, pass migrate={{{!r}: function}} to process()".format
+        try:
+            self._dropped_fields[name] = lost_fields(processor, self._storage) if is_edited else old.dropped_fields
+        except InvalidState as error:
+            return Difference(Severity.UNUSABLE, f"{error}. {advice('OLD_FIELD')}")
+        if not (lost := [path for path in self._dropped_fields[name] if path not in old.dropped_fields]):
+            return None
+        values = f"the stored values of {', '.join(map(repr, lost))}"
+        reason, loss = f"its state has no field for {values}. {advice(lost[0])}", f"{values} are dropped"
+        if other.severity is Severity.MEANING:
+            reason, loss = f"{other.reason}, and {reason}", f"{other.loss}, and {loss}"
+        return Difference(Severity.MEANING, reason, loss)
 
     def _corrected_columns(self, ends: list[Step]) -> list[str]:
         """Return the former declarations that may have made records unreadable. Unused ones are in no fingerprint."""

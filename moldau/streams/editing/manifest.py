@@ -23,6 +23,7 @@ class StoredStage(msgspec.Struct, omit_defaults=True):
         columns: For an operator of SQL, the columns of the rows that it takes and emits.
         used: `meaning` and `logic` without the fields that neither it nor an earlier step uses.
         rows: For each input, the fingerprints of the fields in the whole values that it takes, by their paths.
+        dropped_fields: For a processor, the fields of its stored state that the user has agreed to lose.
     """
 
     topics: list[str]
@@ -36,6 +37,7 @@ class StoredStage(msgspec.Struct, omit_defaults=True):
     columns: list[list[str]] = []
     used: tuple[str, str] = ("", "")
     rows: list[dict[str, str]] = []
+    dropped_fields: list[str] = []
 
     def lacks(self, fields: list[str] | None) -> bool:
         """Return whether it is a join of streams that has not stored all of these fields. None means whole values."""

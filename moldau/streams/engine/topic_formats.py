@@ -218,7 +218,7 @@ class TopicFormats:
             return RecordDecoder(read, self._avro(topic, value, None) if form == "avro" else None)
         if form == JSON:
             return ValueSerde(value, is_external=True)
-        decoder = msgspec.msgpack.Decoder(described(value.type), dec_hook=read_typed)
+        decoder = msgspec.msgpack.Decoder(described(value.decoded_type), dec_hook=read_typed)
         return RecordDecoder(partial(_from_msgpack, decoder.decode))
 
     def projection(self, root: Step) -> Projection:

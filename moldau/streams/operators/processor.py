@@ -23,11 +23,12 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from heapq import heappop, heappush
 from itertools import chain
-from typing import Any
+from typing import Any, cast
 
 import polars as pl
 
 from moldau.streams.columnar.batch import TIME
+from moldau.streams.dsl.plan import OperatorPlan
 from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.topology import calls_functions
 from moldau.streams.engine.error_handling import RECORD_ERRORS, reported_row
@@ -35,6 +36,7 @@ from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.ordered_buffer import OrderedBuffer, OrderedRows, held_back, input_values
 from moldau.streams.operators.processor_context import CallContext
+from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.processor_state import EVENT_TIMERS, EXPIRIES, NEVER, WALL_TIMERS, KeyState, ProcessorStates
 from moldau.worker.user_code import sync_result
 
@@ -42,10 +44,15 @@ _LOADED_KEYS = 4096
 _DECODED_ROWS = 1024  # at a time, so that the objects are still in the cache when they are used and freed
 
 
+def processor_states(plan: OperatorPlan, store: KeyedStore) -> ProcessorStates:
+    """Return the states that a processor has in a store."""
+    node, steps = cast(ProcessNode, plan.what), [plan.step, *(sent.step for sent in plan.inputs.values())]
+    return ProcessorStates(store, node.name, node.state, [step.value.type for step in steps], node.migrate)
+
+
 class ProcessOperator:
     def __init__(self, node: ProcessNode, context: OperatorContext) -> None:
-        steps = [context.plan.step, *(sent.step for sent in context.plan.inputs.values())]
-        self.states = ProcessorStates(context.store, node.name, node.state, [step.value.type for step in steps])
+        self.states = processor_states(context.plan, context.store)
         self._node = node
         self._context = context
         self._buffer = OrderedBuffer(context)

@@ -1,15 +1,20 @@
 """A processor's state is read back with the types that it had, even where `state=` does not declare them.
 
 - Numbers, strings, bytes, `Decimal`, `UUID`, and the types of the module `datetime` are restored.
-- So are lists, tuples, sets, dicts, `Counter`, `OrderedDict`, and `defaultdict` with a class as its factory.
+- So are lists, tuples, sets, dicts, `deque`, `Counter`, `OrderedDict`, and `defaultdict` with a class as its factory.
 - So are Structs, dataclasses, pydantic models, named tuples and enums. Such a class must be defined at the top of a
   module, or be part of `state=`, `value=` or the input's type.
 
 Any other undeclared class fails the call, or is read back as plain data with a warning. An object that occurs twice
 comes back as two objects. State that has exactly its declared types is smaller and faster to store.
 
-If you change `state=`, stored state is read as the new type. The program stops with `StateMismatch` if that fails, or
-if you rename a stored class that `state=` does not declare.
+If you change `state=`, stored state is read as the new type. The program stops with `StateMismatch` if that fails, if
+a class has lost a field with a stored value other than None, or if you rename a stored class that `state=` does not
+declare. To find out, the first start after an edit of the processor or its earlier steps reads its whole changelog.
+
+The functions of `migrate=` run in their order, whenever a state with their lost field is read. If the new type cannot
+read a state at all, every field of that state counts as lost. A function gets declared classes as dicts, and a
+declared `Decimal`, `UUID` or `date` as a string. Its result is converted to the types that `state=` declares.
 
 Implementation:
 
@@ -76,14 +81,19 @@ _BUILT_IN: dict[str, type] = {cls.__name__: cls for cls in (*_PLAIN, *_COLLECTIO
 
 
 class ExactTypes:
-    """`owner` names the step in messages. The classes in the `declared` types need not be at the top of a module."""
+    """`owner` names the step in messages. The classes in the `declared` types need not be at the top of a module.
 
-    def __init__(self, owner: str, declared: Iterable[Any]) -> None:
+    `is_for_migration`: values are read without their types, and a record that has lost a field is restored as a dict.
+    """
+
+    def __init__(self, owner: str, declared: Iterable[Any], *, is_for_migration: bool = False) -> None:
+        self._is_for_migration = is_for_migration
         self._owner = owner
         self._classes = dict(_BUILT_IN)
         self._warned: set[str] = set()
         for annotation in declared:
             self._declare(annotation)
+        self.declared_fields = {name for cls in self._classes.values() for name in _field_names(cls) or ()}
 
     def patch(self, original: Any, read: Any) -> Any:
         """What `patched` needs to turn `read` into `original`; None if they are the same."""
@@ -103,7 +113,8 @@ class ExactTypes:
     def patched(self, read: Any, patch: Any) -> Any:
         """Where the declared type has changed since, that type applies. Raises TypeError for a class that is gone."""
         if isinstance(patch, list):
-            return self._untagged(patch[1]) if type(read).__name__ == patch[0] else read
+            applies = self._is_for_migration or type(read).__name__ == patch[0]
+            return self._untagged(patch[1]) if applies else read
         if isinstance(read, dict):
             for place, key in zip(_places(read), read, strict=True):
                 if place in patch:
@@ -154,7 +165,8 @@ class ExactTypes:
             return cls(contents[0] and self._class(contents[0]), mapping) if cls is defaultdict else cls(mapping)
         if issubclass(cls, Enum):
             return cls(self._untagged(contents))
-        return _record(cls, {name: self._untagged(item) for name, item in contents.items()})
+        fields = {name: self._untagged(item) for name, item in contents.items()}
+        return fields if self._is_for_migration and fields.keys() - (_field_names(cls) or ()) else _record(cls, fields)
 
     def _declare(self, annotation: Any) -> None:
         cls, inner = get_origin(annotation) or annotation, list(get_args(annotation))

@@ -7,24 +7,38 @@
 
 An index entry stays while timers only move to later times, which is what most records do. It is corrected when its
 time has come. Each key is decoded and encoded once between two calls of `save`.
+
+A stored value is lost if it is missing after its state is decoded and encoded again. That needs no record of the
+earlier classes. A migrated state is only stored when its key is next used.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+import re
+from collections import Counter, defaultdict, deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from copy import copy
-from itertools import islice
-from typing import Any, Generic, TypeVar
+from fnmatch import fnmatchcase
+from functools import partial
+from itertools import islice, repeat
+from types import GenericAlias
+from typing import Any, Generic, TypeVar, get_args, get_origin
 
 import msgspec
+from msgspec.structs import replace
 
-from moldau.core.base.decoding import described
+from moldau.core.base.decoding import described, prepared
 from moldau.streams.columnar.model_hooks import read_internal, write_internal
+from moldau.streams.dsl.processors import STATE_COLLECTIONS, Migrations
+from moldau.streams.dsl.values.tagged_unions import decodable
 from moldau.streams.errors import StateMismatch
 from moldau.streams.state.exact_types import ExactTypes
 from moldau.streams.state.keyed_store import KeyedStore, key_time, time_key
+from moldau.worker.user_code import describe_failure
 
 S = TypeVar("S")
+_Paths = Counter[tuple[tuple[str, ...], bool]]  # counts the values in a state, by path and by whether they are None
 
 NEVER = 1 << 62
 EVENT_TIMERS, WALL_TIMERS, EXPIRIES = _INDEXES = b"t", b"w", b"x"
@@ -45,6 +59,9 @@ class KeyState(msgspec.Struct, Generic[S], array_like=True, gc=False):
     expires_at: int = NEVER
 
 
+_decode_plain = msgspec.msgpack.Decoder(KeyState[Any]).decode
+
+
 class InvalidState(Exception):
     """A function has left a state that cannot be stored, or not be read again."""
 
@@ -55,14 +72,26 @@ class ProcessorStates:
     `value_types`: those of the processor's records, which its state may hold too.
     """
 
-    def __init__(self, store: KeyedStore, name: str, kind: Any, value_types: Iterable[Any] = ()) -> None:
+    def __init__(
+        self,
+        store: KeyedStore,
+        name: str,
+        kind: Any,
+        value_types: Sequence[Any] = (),
+        migrate: Migrations | None = None,
+    ) -> None:
         self._store = store
         self._name = name
         self._kind = kind
         self._scalar = kind if kind in (int, float, str, bytes, bool) else None
         self._types = ExactTypes(name, [kind, *value_types])
-        self._encode = msgspec.msgpack.Encoder(enc_hook=write_internal).encode
-        self._decode = msgspec.msgpack.Decoder(described(KeyState[kind]), dec_hook=read_internal).decode
+        self._plain_types = ExactTypes(name, [kind, *value_types], is_for_migration=True)
+        self._migrations = migrate or {}
+        # A search for these bytes spares most states the comparison.
+        self._migrated_names = [re.split(r"[.*?\]]", path)[-1].encode() for path in self._migrations]
+        self._encode = msgspec.msgpack.Encoder(enc_hook=_write_custom).encode
+        kind = decodable(kind)
+        self._decode = msgspec.msgpack.Decoder(described(KeyState[kind]), dec_hook=_read_custom).decode
         self.loaded: dict[bytes, KeyState[Any]] = {}
         self._stored: dict[bytes, tuple[bytes | None, int, int, int]] = {}
         self._accepted: dict[bytes, bytes] = {}
@@ -124,16 +153,56 @@ class ProcessorStates:
         return data
 
     def decoded(self, data: bytes) -> KeyState[Any]:
+        """Decode a stored entry, and migrate it if it has a lost field."""
         try:
-            patch = None
-            if data.startswith(_PATCHED):
-                data, patch = msgspec.msgpack.decode(data[1:])
-            entry: KeyState[Any] = self._decode(data)
-            if patch is not None:
-                entry.state = self._types.patched(entry.state, patch)
+            if self._migrations and any(name in data for name in self._migrated_names):
+                return self._migrated(data)[0]
+            return _patched(data, self._decode, self._types)
         except Exception as error:  # noqa: BLE001 - a validator may raise anything
             raise StateMismatch(self._name, f"its state has another type: {error}") from None
-        return entry
+
+    def lost_fields(self) -> set[str]:
+        """Return the paths of the fields whose stored values neither the type nor a migration keeps.
+
+        "*" stands for the items of a list or dict. Raise InvalidState if a state cannot be read.
+        """
+        paths, declared = set(), self._plain_types.declared_fields
+        for key, data in self._store.range(_STATE, _AFTER_STATES):
+            try:
+                lost = self._migrated(data)[1]
+            except Exception as error:  # noqa: BLE001 - a validator may raise anything
+                raise InvalidState(f"its state has another type: {error} (key {key[1:]!r})") from None
+            for path, is_null in lost:
+                outer_fields = (path[:end] for end in range(1, len(path)) if path[end - 1] != "*")
+                if not is_null and not any((outer, False) in lost for outer in outer_fields):
+                    paths.add(".".join([*(part if part in declared else "*" for part in path[:-1]), path[-1]]))
+        return paths
+
+    def _migrated(self, data: bytes) -> tuple[KeyState[Any], _Paths]:
+        """Return an entry after the migrations that it needs, and the stored values that it then lacks."""
+        read = partial(_patched, data, self._decode, self._types)
+        with suppress(Exception):  # a migration may repair it
+            if self._encode(entry := read()) == _split(data)[0]:
+                return entry, Counter()
+        try:
+            plain = _patched(data, _decode_plain, self._plain_types)
+            stored = self._paths(plain)
+        except (TypeError, msgspec.DecodeError):  # records that are the keys of a dict have no plain form
+            return read(), Counter()
+        for pattern, function in self._migrations.items():
+            lost = stored
+            with suppress(Exception):  # if the type cannot read it, all is lost
+                lost = stored - self._paths(read())
+            if any(fnmatchcase(".".join(path), pattern) for path, _ in lost):
+                plain.state = _migration_result(pattern, function, plain.state)
+                read, stored = partial(self._converted, plain), self._paths(plain)
+        return (entry := read()), stored - self._paths(entry)
+
+    def _converted(self, plain: KeyState[Any]) -> KeyState[Any]:
+        return replace(plain, state=msgspec.convert(plain.state, decodable(self._kind), dec_hook=_read_custom))
+
+    def _paths(self, entry: KeyState[Any]) -> _Paths:
+        return Counter(_walk(msgspec.msgpack.decode(self._encode(entry.state)), ()))
 
     def save(self) -> list[tuple[bytes, InvalidState]]:
         """Store and unload the loaded keys. Returns those that keep their earlier state, and why."""
@@ -172,3 +241,51 @@ class ProcessorStates:
                     self._store.delete(index + time_key(old) + key)
                 if NEVER != new != old:
                     self._store.put(index + time_key(new) + key, b"")
+
+
+def _split(data: bytes) -> Sequence[Any]:
+    """Return the msgpack of a stored entry, and its patch or None."""
+    return msgspec.msgpack.decode(data[1:]) if data.startswith(_PATCHED) else (data, None)
+
+
+def _patched(data: bytes, decode: Callable[[bytes], KeyState[Any]], types: ExactTypes) -> KeyState[Any]:
+    data, patch = _split(data)
+    entry = decode(data)
+    if patch is not None:
+        entry.state = types.patched(entry.state, patch)
+    return entry
+
+
+def _walk(value: Any, path: tuple[str, ...]) -> Iterator[tuple[tuple[str, ...], bool]]:
+    """Yield the keys of `_Paths`. The items of a list share one path, because a set has no fixed order."""
+    items = value.items() if isinstance(value, dict) else zip(repeat("*"), value if isinstance(value, list) else ())
+    for name, item in items:
+        yield (inner := (*path, str(name))), item is None
+        yield from _walk(item, inner)
+
+
+def _migration_result(path: str, function: Callable[[Any], Any], state: Any) -> Any:
+    try:
+        result = function(state)
+    except Exception as error:
+        raise InvalidState(f"migrate[{path!r}] failed: {describe_failure(error)}") from error
+    if result is None:
+        raise InvalidState(f"migrate[{path!r}] must return the new state, not None")
+    return result
+
+
+def _write_custom(value: Any) -> Any:
+    return list(value) if isinstance(value, deque) else write_internal(value)
+
+
+def _read_custom(kind: Any, value: Any) -> Any:
+    """Build a class that msgspec does not know. A migration's result may hold an instance already."""
+    cls = get_origin(kind) or kind
+    if cls not in STATE_COLLECTIONS:
+        return value if isinstance(value, cls) else read_internal(kind, value)
+    first, second, *_ = *get_args(kind), Any, Any
+    base, arguments = (list, (first,)) if cls is deque else (dict, (first, second))
+    items = msgspec.convert(base(value), prepared(decodable(GenericAlias(base, arguments))), dec_hook=_read_custom)
+    if cls is deque:
+        return deque(items, getattr(value, "maxlen", None))
+    return cls(getattr(value, "default_factory", None), items) if cls is defaultdict else cls(items)

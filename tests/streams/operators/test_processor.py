@@ -1,6 +1,5 @@
 """What a user of `process` sees. `test_timestamp_order` compares it with a model."""
 
-from collections import deque
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
@@ -246,7 +245,7 @@ def test_mistakes_are_found_when_the_program_is_built():
     for build, message in [
         (lambda: grouped.process("p", on_silence), r"called with \(value, ctx\)"),
         (lambda: grouped.process("p", yields), "instead of yield"),
-        (lambda: grouped.process("p", on_bid, state=deque), "state= must be a type"),
+        (lambda: grouped.process("p", on_bid, state=complex), "state= must be a type"),
         (lambda: grouped.process("p", on_bid, state=0), "state= must be a type"),
         (lambda: grouped.cogroup(bids.group_by("item")).process("p", on_bid), "keys of the same type"),
         (lambda: grouped.window(tumbling(timedelta(seconds=1))).process("p", on_bid), "takes no window"),

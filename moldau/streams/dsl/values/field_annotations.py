@@ -10,13 +10,14 @@ import msgspec
 
 from moldau.streams.dsl.values.expressions import Expr, FieldExpr
 from moldau.streams.dsl.values.schema import ValueType
+from moldau.streams.dsl.values.tagged_unions import require_one_type
 
 _PLAIN = (int, float, str, bool, bytes)
 
 
 def annotation_of(value: ValueType, field: str) -> Any:
     """The type of a field, without `| None`."""
-    declared = [each.type for each in value.fields if each.name == field]
+    declared = [require_one_type(member) for member in value.fields if member.name == field]
     return without_none(declared[0] if declared else value.schema[field].python)
 
 

@@ -6,6 +6,9 @@
   `select` and joins keep the aliases of the top-level model, but not its serializers.
 - `dict`, the default, takes any object. It cannot be written in a format that needs a schema.
 - `str`, `bytes`, `int`, `float` and `bool` have one field, named `value`.
+- A union such as `Placed | Paid` takes Structs with tags, or pydantic models with a `Literal` field that tells them
+  apart. Its fields are the tag and the fields of all classes; a field is null where a value's class lacks it. If two
+  classes give a field different types, only functions can use it. A union needs the format "json" or "msgpack".
 
 A class's `__post_init__` runs again after each repartition and for each stored value, so a second run must change
 nothing. The program tests this on samples of the top-level class, and warns.
@@ -32,6 +35,7 @@ from moldau.serialization.structs import shapes
 from moldau.streams.dsl.values.expression_types import type_of
 from moldau.streams.dsl.values.field_types import FieldSchema, FieldType, FieldTypes, field_type
 from moldau.streams.dsl.values.row_formats import row_format
+from moldau.streams.dsl.values.tagged_unions import TaggedUnion, decodable, require_one_type, tagged_union
 from moldau.streams.dsl.values.value_classes import ValueField, constructor, fields_of_class
 from moldau.worker.class_fields import is_typed_dict
 
@@ -58,6 +62,12 @@ class ValueType:
 
     type: Any
     schema: FieldSchema
+    union: TaggedUnion | None = None
+
+    @property
+    def decoded_type(self) -> Any:
+        """The type to give to msgspec's decoders."""
+        return decodable(self.union.annotation) if self.union else self.type
 
     @property
     def is_struct(self) -> bool:
@@ -75,14 +85,14 @@ class ValueType:
     @property
     def is_nested(self) -> bool:
         """Whether a field may hold something mutable, or anything else that a column does not restore exactly."""
-        return self.schema.is_open or not all(kind.is_exact for kind in self.schema.values())
+        return self.schema.is_open or bool(self.union) or not all(kind.is_exact for kind in self.schema.values())
 
     @property
     def fields(self) -> Sequence[ValueField]:
         """The declared fields."""
         if self.is_plain or self.schema.is_open:
             return [ValueField(name, name, kind.python) for name, kind in self.schema.items()]
-        return fields_of_class(self.type) or ()
+        return self.union.fields if self.union else fields_of_class(self.type) or ()
 
     @property
     def json_names(self) -> list[str]:
@@ -103,9 +113,11 @@ class ValueType:
         """The field or dotted path `name` of each value; None where it is missing."""
         if self.is_plain:
             return values
-        if name in self.schema and not self.is_dict:
+        if name in self.schema and not self.is_dict and not self.union:
             return list(map(attrgetter(name), values))
         path, _ = self.schema.split(name)
+        if self.union:
+            return [_at(self.union.field_value(value, path[0]), path[1:]) for value in values]
         whole = ".".join(path)
         if self.schema.is_open and len(path) > 1:  # a key may contain dots
             return [each[whole] if whole in each else _at(each, path) for each in values]
@@ -136,6 +148,8 @@ class ValueType:
         def read(value: Any) -> tuple[Any, ...]:
             if not isinstance(value, dict if self.is_dict else self.type):
                 raise TypeError(f"expected {self.type.__name__}, not {type(value).__name__}")
+            if self.union:
+                return tuple(self.union.field_value(value, name) for name in self.schema)
             return (value,) if self.is_plain else tuple(_at(value, (name,)) for name in self.schema)
 
         return read
@@ -167,11 +181,16 @@ def value_type(kind: Any) -> ValueType:
         return ValueType(kind, FieldSchema({}, is_open=True))
     if kind in _PLAIN:
         return ValueType(kind, FieldSchema({TEXT_FIELD: field_type(kind)}))
+    if union := tagged_union(kind):
+        schema = FieldSchema({field.name: field_type(field.type) for field in union.fields})
+        # Unlike `A | B`, this has a `__name__`. Stored shapes contain it, and it stays when a class is added.
+        return ValueType(typing.Union[tuple(union.classes.values())], schema, union)  # noqa: UP007
     fields = fields_of_class(kind) if isinstance(kind, type) else None
     if fields is None:
         raise TypeError(
             "the value type must be a msgspec.Struct, a dataclass, a pydantic model, a TypedDict, "
-            f"dict, str, bytes, int, float or bool, not {kind!r}"
+            f"dict, str, bytes, int, float or bool, not {kind!r}. A union must consist of Structs with tags, or of "
+            "pydantic models with a Literal field that tells them apart"
         )
     return ValueType(kind, FieldSchema({each.name: field_type(each.type, (kind,)) for each in fields}))
 
@@ -185,7 +204,7 @@ def struct_type(name: str, fields: Sequence[ValueField], **options: Any) -> Valu
     """A generated Struct. Its defaults only go into derived schemas, so that a new field is a compatible change."""
     stated = {shapes.SCHEMA_DEFAULTS: {each.name: each.default for each in fields}}
     names = {each.name: each.encode_name for each in fields}
-    columns = [(each.name, each.type) for each in fields]
+    columns = [(field.name, require_one_type(field)) for field in fields]
     return value_type(msgspec.defstruct(name, columns, rename=names, namespace=stated, **options))
 
 

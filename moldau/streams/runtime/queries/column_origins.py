@@ -30,7 +30,7 @@ from moldau.streams.dsl.topology import (
 from moldau.streams.dsl.values.expressions import Expr, fields_of, record_key
 from moldau.streams.dsl.values.field_types import RECORD_MARK, TYPE_MARK
 from moldau.streams.dsl.values.row_formats import row_format
-from moldau.streams.dsl.values.schema import FieldType, ValueType
+from moldau.streams.dsl.values.schema import FieldType, ValueType, value_type
 from moldau.streams.dsl.values.value_classes import is_model
 from moldau.streams.editing.program_graph import ProgramGraph
 from moldau.streams.runtime.queries.queried_tables import KEY_COLUMN, column_names
@@ -100,6 +100,9 @@ def _add_source(origin: ColumnOrigin, source: SourceNode | TableSource, value: V
         kind = value.schema.get(name, FieldType.ANY)
         origin.is_nested |= kind.family in ("any", "other", "list", "map", "struct")
         names = [name, *(field.encode_name for field in value.fields if field.name == name)]
+        for cls in value.union.classes.values() if value.union else ():  # a class may have its own alias for the field
+            if name in (member := value_type(cls)).schema:
+                _add_source(origin, source, member, name)
         if is_model(value.type) and name in value.type.model_fields:
             alias = value.type.model_fields[name].validation_alias or name
             names += [str(getattr(choice, "path", [choice])[0]) for choice in getattr(alias, "choices", [alias])]
