@@ -397,6 +397,7 @@ class TestDriver:
                 storage, mode, ReplayResources(formats, lambda: self._clock, self._memory.limit_bytes)
             )
         except BaseException:
+            earlier.use_layouts(manifest.layouts)
             self._use(earlier)
             raise
         self._positions = {place: each.offset for place, each in offsets.items() if place[0] in plan.inputs}

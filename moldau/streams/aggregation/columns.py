@@ -7,9 +7,11 @@ from typing import NamedTuple
 import polars as pl
 
 from moldau.streams.columnar.batch import ROW
+from moldau.streams.columnar.frames import constant_column
 from moldau.streams.columnar.keys import canonical
-from moldau.streams.columnar.polars_expressions import checked_sum, to_polars
+from moldau.streams.columnar.polars_expressions import DTYPES, checked_sum, to_polars
 from moldau.streams.dsl.aggregates import Aggregate
+from moldau.streams.dsl.topology import AggregationNode
 from moldau.streams.dsl.values.expressions import FieldExpr, fields_of
 from moldau.streams.dsl.values.schema import FieldType, FieldTypes
 
@@ -35,6 +37,19 @@ def argument(aggregate: Aggregate, schema: FieldTypes) -> pl.Expr:
     if not any(name for expr in (aggregate.of, aggregate.where) if expr is not None for name in fields_of(expr)):
         of = pl.when(pl.int_range(pl.len()) >= 0).then(of)  # polars would count a constant once for each group
     return of if aggregate.where is None else pl.when(to_polars(aggregate.where, schema)).then(of)
+
+
+def sole_field(aggregate: Aggregate) -> str | None:
+    """Return the field of an aggregate that reads nothing else. It ignores the records in which that field is null."""
+    return (
+        aggregate.of.name if type(aggregate.of) is FieldExpr and aggregate.where is None and not aggregate.by else None
+    )
+
+
+def with_added_fields(frame: pl.DataFrame, what: AggregationNode) -> pl.DataFrame:
+    """Add the fields that only added columns read to the records of an earlier version, as nulls."""
+    missing = set(what.fields or ()).intersection(map(sole_field, what.aggregates.values())).difference(frame.columns)
+    return frame.hstack([constant_column(name, None, DTYPES[what.of.schema[name]], frame.height) for name in missing])
 
 
 def partial_columns(name: str, aggregate: Aggregate, schema: FieldTypes) -> list[PartialColumn]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
+from moldau.streams.aggregation.column_layout import UNEDITED, ColumnLayout
 from moldau.streams.dsl.async_steps import Lifespan
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.row_metadata import check_clock_timestamps
@@ -27,7 +28,7 @@ from moldau.streams.dsl.windowing import check_early_results
 from moldau.streams.faust_apps.changelog import FaustChangelog
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(eq=False, slots=True)
 class TablePlan:
     """One aggregation. `repartition` is empty if the input is already partitioned by group."""
 
@@ -37,6 +38,7 @@ class TablePlan:
     source: str  # the topic its records come from
     repartition: str
     changelog: str
+    layout: ColumnLayout = UNEDITED  # see `ExecutionPlan.use_layouts`
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,7 +63,7 @@ class JoinPlan:
         return self.repartition or self.source
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(eq=False, slots=True)
 class InputPlan:
     """One input of an operator. Its records come from `root` through the topic `source`.
 
@@ -74,13 +76,14 @@ class InputPlan:
     source: str
     stored_label: str  # the label of `step`, which a rename does not change
     tracked_topics: dict[str, bool] = field(default_factory=dict)
+    layout: ColumnLayout = UNEDITED  # see `ExecutionPlan.use_layouts`
 
     @property
     def table_topics(self) -> list[str]:
         return [topic for topic, is_table in self.tracked_topics.items() if is_table]
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(eq=False, slots=True)
 class OperatorPlan:
     """One operator. All its inputs share `repartition`, so they are co-partitioned whatever their sources are."""
 
@@ -89,6 +92,7 @@ class OperatorPlan:
     repartition: str
     changelog: str
     inputs: dict[int, InputPlan]
+    layout: ColumnLayout = UNEDITED  # see `ExecutionPlan.use_layouts`
 
     @property
     def awaited_topics(self) -> list[str]:
@@ -229,6 +233,13 @@ class ExecutionPlan:
         formats += [step.what.key_format for step in self.steps if isinstance(step.what, SourceNode | SinkNode)]
         formats += [join.what.table.key_format for join in self.joins.values()]
         return any(form in REGISTRY_FORMATS for form in formats)
+
+    def use_layouts(self, layouts: Mapping[str, ColumnLayout]) -> None:
+        """Set where the aggregations store their columns, by their names. Call it before an engine is created."""
+        for name, table in self.tables.items():
+            table.layout = layouts[name]
+        for name, operator in self.operators.items():
+            operator.layout = operator.inputs[0].layout = layouts[name]
 
     def stream_of(self, root: Step) -> SourceNode:
         """The stream whose error policy applies after a source, a join, a table or an operator: its first input's."""

@@ -173,10 +173,15 @@ def late_step(source: Step, group: Grouping) -> Step:
     return source.then(LateNode(group.window, group.grace_ms), source.value)
 
 
+def aggregation_of(step: Step) -> AggregationNode | None:
+    """Return what a step aggregates, whichever engine computes it. None for other steps."""
+    what = step.what.aggregation if isinstance(step.what, DynamicWindowNode | StoredAggregationNode) else step.what
+    return what if isinstance(what, AggregationNode) else None
+
+
 def early_interval_of(step: Step) -> int | None:
     """The `Grouping.early_ms` of a step that aggregates."""
-    what = step.what.aggregation if isinstance(step.what, DynamicWindowNode | StoredAggregationNode) else step.what
-    return what.group.early_ms if isinstance(what, AggregationNode) else None
+    return what.group.early_ms if (what := aggregation_of(step)) else None
 
 
 def check_early_results(step: Step) -> None:

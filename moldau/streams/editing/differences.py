@@ -20,7 +20,9 @@
 | the query or the steps of such an output | warns | warns |
 | a new stateful step on a stream that was already read | stops | starts the step empty |
 | a new stateful step after a table | stops | stops |
-| other aggregates, groups, windows or join keys; `emit="record"` | stops | stops |
+| a removed, moved or renamed column of an aggregation | warns; stops if a table's output lacks a name | continues |
+| an added column of an aggregation of a stream | stops | counts it from then on |
+| a column's aggregate; groups, windows or join keys; `emit="record"` | stops | stops |
 | such an output becomes a table, or the reverse, and has records | stops until it is deleted | continues |
 | a release without SQL has read the input of a query with state | stops | stops |
 | a removed step | warns | continues |
@@ -46,6 +48,8 @@ from moldau.streams.dsl.row_metadata import EVERYTHING, stored_metadata
 from moldau.streams.dsl.row_versions import RowVersionsNode, VersionsNode
 from moldau.streams.dsl.sinks import OutputKeysNode
 from moldau.streams.dsl.topology import SourceNode, Step
+from moldau.streams.dsl.windowing import DynamicWindowNode, aggregation_of
+from moldau.streams.editing.column_edits import ColumnEdit, holders_of_rows
 from moldau.streams.editing.errors import InputRecreated
 from moldau.streams.editing.field_use import ANY_FIELD
 from moldau.streams.editing.fingerprints import ProgramFingerprints, program_manifest
@@ -125,11 +129,13 @@ class Comparison:
             for (topic, partition), offset in self._legacy_offsets(self.progress).items()
             if accepted is not None and accepted.get(f"{topic}-{partition}") != offset
         }
+        self.column_edits: dict[Step, ColumnEdit] = {}  # those that can keep the state
         self.stages = {step: found for step, stage in graph.stages.items() if (found := self._of_step(stage))}
         self._dropped_fields: dict[str, list[str]] = {}
         for processor in graph.plan.operators.values():
             if isinstance(processor.what, ProcessNode) and (difference := self._of_stored_state(processor)):
                 self.stages[processor.step] = difference
+        self._add_column_edits()
         self.outputs = {topic: found for topic in graph.sinks if (found := self._of_output(topic))}
 
     def at_least(self, severity: Severity) -> dict[str, Difference]:
@@ -153,6 +159,12 @@ class Comparison:
         for step in self.stages.keys() - cleared:
             if self.stages[step].severity is Severity.FORWARD:
                 stages[step.label] = replace(stages[step.label], is_mixed=True)
+        for step in self.graph.stages.keys() - set(() if replayed is None else cleared):
+            old, new, what = self.stored.stages.get(step.label), stages[step.label], aggregation_of(step)
+            if old and what and (step in self.column_edits or old.layout.is_edited):
+                # It stays mixed, also with --keep-state, so that a later rebuild fills the added columns.
+                layout = ColumnEdit(self.graph.stages[step], what, old, new).layout()
+                stages[step.label] = replace(new, layout=layout, is_mixed=True)
         retired = sorted({*self.stored.retired, *self.stored.topics} - self.current.topics)
         inputs = {topic: self.input(topic) for topic in self.graph.input_topics}
         inputs |= {topic: StoredInput(self._storage.topic_id(topic), was_recreated=True) for topic in self._recreated}
@@ -166,7 +178,7 @@ class Comparison:
             outputs | self.current.outputs,
             inputs,
             retired,
-            self.stored.rebuilds,
+            self.stored.rebuilds + bool(self.column_edits),  # so that no process joins with the earlier layout
             output_ids=self._output_ids | ids,
             legacy_offsets=legacy_offsets if self.graph.plan.sql_stages or self.graph.created_streams else None,
             declared=self.current.declared,
@@ -372,7 +384,15 @@ class Comparison:
             return Difference(Severity.UNUSABLE, f"its topic {deleted[0]} was deleted")
         if not old.shape:
             return _UNKNOWN if has_read else None
-        if old.shape != new.shape:
+        if old.shape != new.shape and (what := aggregation_of(stage.step)):
+            edit = ColumnEdit(stage, what, old, new)
+            has_queue = (
+                isinstance(stage.what, DynamicWindowNode) and what.group.emits_each and self._may_hold_records(name)
+            )
+            if refusal := edit.refusal(self.graph, lambda: has_queue or self.has_unread_records([stage.repartition])):
+                return Difference(Severity.UNUSABLE, refusal)
+            self.column_edits[stage.step] = edit
+        elif old.shape != new.shape:
             return Difference(Severity.UNUSABLE, f"it holds {old.shape}, and the program {new.shape}")
         if not self._consumed:
             return None
@@ -430,6 +450,17 @@ class Comparison:
         if other.severity is Severity.MEANING:
             reason, loss = f"{other.reason}, and {reason}", f"{other.loss}, and {loss}"
         return Difference(Severity.MEANING, reason, loss)
+
+    def _add_column_edits(self) -> None:
+        """Describe the edits of columns, without hiding another reason to stop."""
+        for step, edit in self.column_edits.items():
+            own = Difference(Severity.MEANING if edit.added else Severity.FORWARD, str(edit), edit.loss)
+            if (other := self.stages.get(step, MIXED)).severity >= Severity.MEANING:
+                own = Difference(other.severity, f"{edit}, and {other.reason}", f"{edit.loss}, and {other.loss}")
+            self.stages[step] = own
+        for step, table in holders_of_rows(self.graph, self.column_edits).items():
+            if step.label in self.stored.stages:
+                self.stages[step] = Difference(Severity.UNUSABLE, f"it holds rows with other columns of {table.label}")
 
     def _corrected_columns(self, ends: list[Step]) -> list[str]:
         """Return the former declarations that may have made records unreadable. Unused ones are in no fingerprint."""
@@ -499,6 +530,11 @@ class Comparison:
         if old is None:
             loss = "it gets a row only when that row changes"
             return Difference(Severity.MEANING, "it is new, and would miss the rows that its table has", loss)
+        if self.stored.outputs[topic].direct == self.current.outputs[topic].direct != "" and (
+            edit := self.column_edits.get(self.graph.task_root(self.graph.sinks[topic][0]))
+        ):
+            severity = Severity.MEANING if edit.has_new_names else Severity.FORWARD
+            return Difference(severity, "its rows have other columns", "each row keeps its columns until it changes")
         return Difference(Severity.MEANING, "its rows were computed in another way") if old else _UNKNOWN
 
     def _may_hold_records(self, name: str) -> bool:

@@ -10,6 +10,7 @@ Carries out the `Decision` of a start: rebuilds the state, stores the manifest, 
 from __future__ import annotations
 
 import logging
+from contextlib import ExitStack
 
 from msgspec.structs import replace
 
@@ -52,12 +53,19 @@ class ProgramEditor:
         if mode is OnEdit.REBUILD and not first.at_least(Severity.UNKNOWN):
             logger.info("no step needs a rebuild")
         comparison = self._rebuild(decision, storage, mode, resources)
-        manifest = comparison.accepted(self.graph.stages, self.graph.sinks) if keeps else comparison.accepted()
-        needs_manifest = comparison.found is not None or self.graph.stages or self.graph.plan.created_outputs
-        if needs_manifest and manifest != comparison.found:
-            storage.replace_topics(())  # first, because a step of the manifest must have its topics
-            storage.save(manifest)
-            _log_changes(comparison, keeps=keeps)
+        with ExitStack() as stack:
+            if comparison.column_edits:  # the earlier version cannot read the rows that this one writes
+                stack.enter_context(storage.exclusive(lambda: bool(self.compare(storage).column_edits)))
+                comparison = Decision(
+                    self.compare(storage), storage, mode if keeps else OnEdit.STOP, resources
+                ).comparison
+            manifest = comparison.accepted(self.graph.stages, self.graph.sinks) if keeps else comparison.accepted()
+            needs_manifest = comparison.found is not None or self.graph.stages or self.graph.plan.created_outputs
+            if needs_manifest and manifest != comparison.found:
+                storage.replace_topics(())  # first, because a step of the manifest must have its topics
+                storage.save(manifest)
+                _log_changes(comparison, keeps=keeps)
+        self.graph.plan.use_layouts(manifest.layouts)
         _log_removals(first)
         if first.found is None and not first.progress:
             _warn_of_earlier_rows(self.graph, storage)
@@ -83,7 +91,8 @@ class ProgramEditor:
         if manifest is None or not later:
             return
         for label in manifest.stages.keys() & {step.label for step in later}:
-            manifest.stages[label] = StoredStage(manifest.stages[label].topics)
+            old = manifest.stages[label]  # without an edited layout, no version could read its state
+            manifest.stages[label] = replace(old, meaning="") if old.layout.is_edited else StoredStage(old.topics)
         for topic in manifest.outputs.keys() & self.graph.sinks.keys():
             if later.intersection(self.graph.table_sinks(topic)):
                 manifest.outputs[topic] = replace(manifest.outputs[topic], meaning="")

@@ -38,6 +38,8 @@ from moldau.streams.dsl.values.column_functions import ColumnFunctionExpr
 from moldau.streams.dsl.values.expressions import Expr, LiteralExpr, OperationExpr
 from moldau.streams.dsl.values.row_formats import row_format
 from moldau.streams.dsl.values.schema import FieldType, ValueType
+from moldau.streams.dsl.windowing import aggregation_of
+from moldau.streams.editing.column_edits import new_layout
 from moldau.streams.editing.field_use import FieldUse, has_independent_fields, renamed_fields
 from moldau.streams.editing.manifest import Manifest, StoredOutput, StoredStage
 from moldau.streams.editing.program_graph import ProgramGraph, Stage, topics_of
@@ -130,6 +132,9 @@ def program_manifest(graph: ProgramGraph, program: ProgramFingerprints | None = 
         meaning, logic = prints.output(topic)
         manifest.outputs[topic] = StoredOutput(meaning, writers, passed, logic)
         manifest.outputs[topic].used = program.used_by(graph.sinks[topic], names).output(topic)
+        sink = graph.sinks[topic][0]
+        if graph.table_sinks(topic) == [sink] and aggregation_of(table := graph.inputs[sink][0]):
+            manifest.outputs[topic].direct = _digest([_text(sink.what, _IGNORED, []), prints.meaning(table)])
     return manifest
 
 
@@ -150,7 +155,7 @@ class _Fingerprints:
         meaning = _digest([own, *map(self.meaning, inputs)])
         # Waiting records have passed the earlier steps. They alone are no reason to repeat all async calls.
         logic = meaning if isinstance(step.what, AsyncNode) and not inputs else self.logic(step)
-        return StoredStage(topics_of(stage), shape, meaning, logic, _stored_fields(step))
+        return StoredStage(topics_of(stage), shape, meaning, logic, _stored_fields(step), layout=new_layout(stage))
 
     def output(self, topic: str) -> tuple[str | None, str]:
         """Return the meaning and the logic of a `StoredOutput`."""

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import msgspec
 
+from moldau.streams.aggregation.column_layout import UNEDITED, ColumnLayout
+
 # Raise it when the fingerprints of an unchanged program change. Those of another version count as unknown.
 FINGERPRINT_VERSION = 1
 
@@ -24,6 +26,7 @@ class StoredStage(msgspec.Struct, omit_defaults=True):
         used: `meaning` and `logic` without the fields that neither it nor an earlier step uses.
         rows: For each input, the fingerprints of the fields in the whole values that it takes, by their paths.
         dropped_fields: For a processor, the fields of its stored state that the user has agreed to lose.
+        layout: For an aggregation, where its rows store each column. Once it is edited, the state needs it.
     """
 
     topics: list[str]
@@ -38,6 +41,7 @@ class StoredStage(msgspec.Struct, omit_defaults=True):
     used: tuple[str, str] = ("", "")
     rows: list[dict[str, str]] = []
     dropped_fields: list[str] = []
+    layout: ColumnLayout = UNEDITED
 
     def lacks(self, fields: list[str] | None) -> bool:
         """Return whether it is a join of streams that has not stored all of these fields. None means whole values."""
@@ -53,6 +57,7 @@ class StoredOutput(msgspec.Struct, omit_defaults=True):
         stages: All steps with internal topics that lead to those streams.
         logic: For a topic that the program creates, the fingerprint of those streams.
         used: `meaning` and `logic` without the fields that do not affect the output.
+        direct: If it gets the unchanged rows of one aggregation, `meaning` without their columns.
     """
 
     meaning: str | None = None
@@ -60,6 +65,7 @@ class StoredOutput(msgspec.Struct, omit_defaults=True):
     stages: list[str] = []
     logic: str = ""
     used: tuple[str | None, str] | None = None
+    direct: str = ""
 
 
 class StoredInput(msgspec.Struct):
@@ -99,6 +105,10 @@ class Manifest(msgspec.Struct):
     def stored_name(self, name: str) -> str:
         """Return the name under which a stage stores its state."""
         return self.names.get(name, name)
+
+    @property
+    def layouts(self) -> dict[str, ColumnLayout]:
+        return {name: stage.layout for name, stage in self.stages.items()}
 
     @property
     def topics(self) -> set[str]:

@@ -191,6 +191,7 @@ class Rebuild:
     def _replayed(self, since: dict[str, int | None]) -> Iterator[Replay]:
         """Run a round up to the committed offsets."""
         history = self._history(self._store.position)
+        self.scope.graph.plan.use_layouts(self._comparison.accepted(self.scope.replaced, replayed={}).layouts)
         self._save_due_s = time.monotonic() + self._resources.checkpoint_s
         with closing(
             Replay(self.scope, self._storage, self._resources, since, self._store, self._save_if_due)

@@ -114,10 +114,12 @@ class StreamEngine:
         """The state schema that a snapshot of one of `logs` must have."""
         for table in self.plan.tables.values():
             if table.changelog == log:
-                return Aggregator(table.what).columns_shape
+                return Aggregator(table.what, table.layout).columns_shape
         if log in self._sides:
             return table_shape(self._sides[log][0])
-        return next(each.what.shape for each in self._operators.values() if each.changelog == log)
+        return next(
+            plan.layout.stored_shape(plan.what.shape) for plan in self._operators.values() if plan.changelog == log
+        )
 
     def states(self) -> dict[Partition, Stateful]:
         """The state that can be snapshotted, by changelog partition."""
@@ -374,7 +376,7 @@ class StreamEngine:
         place = (plan.changelog, partition)
         retracts = any(map(needs_retractions, plan.step.next))
         table = TablePartition(
-            Aggregator(plan.what),
+            Aggregator(plan.what, plan.layout),
             place,
             self.write,
             results,

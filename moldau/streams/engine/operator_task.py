@@ -11,6 +11,7 @@ import msgspec
 import numpy as np
 import polars as pl
 
+from moldau.streams.aggregation.columns import with_added_fields
 from moldau.streams.aggregation.partial.partial_aggregates import OFFSET, PARTITION
 from moldau.streams.columnar.batch import (
     HEADERS,
@@ -31,6 +32,7 @@ from moldau.streams.dsl.row_versions import computes_versions
 from moldau.streams.dsl.table_lookups import TableLookupNode
 from moldau.streams.dsl.tables import MatchNode, TableJoinNode
 from moldau.streams.dsl.topology import calls_functions
+from moldau.streams.dsl.windowing import aggregation_of
 from moldau.streams.engine.error_handling import BROKEN, DroppedRecords, ErrorPolicy, OriginalRecord, RecordWriter
 from moldau.streams.engine.key_forms import SAMPLE_KEYS, key_forms
 from moldau.streams.engine.recent_drops import RecentDrops
@@ -101,7 +103,8 @@ class OperatorTask:
             self.store.close()  # the engine does not have this task yet
             raise
         stored = shuffle_format.decode_checkpoint(self._kept) if self._kept else OperatorCheckpoint("", UNKNOWN)
-        if stored.shape not in ("", plan.what.shape):
+        self._shape = plan.layout.stored_shape(plan.what.shape)
+        if stored.shape not in ("", self._shape, *plan.layout.earlier_shapes):
             raise StateMismatch(plan.what.name, f"it holds {stored.shape}, and the program {plan.what.shape}")
         self._labels = [plan.inputs[index].stored_label for index in sorted(plan.inputs)]
         if stored.labels != self._labels and sorted(stored.labels) == sorted(self._labels):
@@ -134,7 +137,7 @@ class OperatorTask:
         return kept
 
     def snapshot(self) -> PendingSnapshot:
-        return self.store.snapshot(self.offset, self.plan.what.shape, self._kept or b"")
+        return self.store.snapshot(self.offset, self._shape, self._kept or b"")
 
     def _reached(self, offset: int) -> None:
         self.offset = offset + 1
@@ -180,7 +183,7 @@ class OperatorTask:
         senders = sorted((*sender, each.shown) for sender, each in self._senders.items())
         relayed = self._relay.positions or msgspec.UNSET
         stored = shuffle_format.encode(
-            OperatorCheckpoint(self.plan.what.shape, self.watermark, self._partitions, senders, self._labels, relayed)
+            OperatorCheckpoint(self._shape, self.watermark, self._partitions, senders, self._labels, relayed)
         )
         if self._is_used and stored != self._kept:
             self._kept = stored
@@ -193,6 +196,8 @@ class OperatorTask:
 
     def _checked(self, input: int, frame: pl.DataFrame) -> pl.DataFrame:
         fields = self._fields[input]
+        if self.plan.layout.is_edited and (aggregation := aggregation_of(self.plan.step)):
+            frame = with_added_fields(frame, aggregation)
         if missing := set([VALUE] if fields is None else fields).difference(frame.columns):
             lacking = "whole values" if fields is None else ", ".join(sorted(missing))
             reason = f"records that an earlier version of the program has repartitioned lack {lacking}"

@@ -98,7 +98,7 @@ class AggregateRepartitioner:
         self._separate = separate
         self._policy = policy
         self._targets = targets
-        self.aggregator = Aggregator(plan.what)
+        self.aggregator = Aggregator(plan.what, plan.layout)
         self._topic = plan.repartition
         self._write = write
         self._format = RepartitionFormat(self.aggregator)
@@ -127,7 +127,7 @@ class AggregateRepartitioner:
         for target, some in part_chunks.by_partition(
             parts, self.aggregator.group, self._targets, nulls=self.aggregator.has_nulls
         ):
-            if target >= 0 and (chunk := part_chunks.encode_chunk(some)) is not None:
+            if target >= 0 and (chunk := part_chunks.encode_chunk(self._format.stored(some))) is not None:
                 with suppress(Unwritable):  # the topic may accept smaller records
                     self._write(self._topic, part_chunks.CHUNK_KEY, chunk, None, target)
                     continue

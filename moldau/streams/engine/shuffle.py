@@ -85,7 +85,7 @@ class ShuffleWriter:
         named = [*(self._sent_fields or ()), *(name for expr in plan.what.by for name in fields_of(expr))]
         self._fields = list(dict.fromkeys(named))
         node = plan.what.operator.what
-        self._combiner = combiner_of(node) or candidate_filter_of(node, of_results=False)
+        self._combiner = combiner_of(node, plan.layout) or candidate_filter_of(node, of_results=False)
         self._ranks = rank_filter_of(node) or candidate_filter_of(node, of_results=True)
         # The results of a table were read from no topic, and a join accepts rows without a place.
         self._sends_places = not (isinstance(node, StreamJoinNode) and isinstance(plan.root.what, AggregationNode))

@@ -84,7 +84,7 @@ def test_state_without_a_manifest_gets_one_unless_it_rejects_the_program(cluster
     with pytest.raises(StateMismatch, match="--rebuild"):
         cluster.run(totals(cents=sum("cents")))
     cluster.run(totals())
-    with pytest.raises(StateMismatch, match="step 'totals': it holds"):
+    with pytest.raises(StateMismatch, match="step 'totals': column cents is new"):
         cluster.run(totals(cents=sum("cents")))
 
 

@@ -92,7 +92,7 @@ def test_a_change_on_a_stream_applies_from_now_on_until_a_later_rebuild(caplog) 
 def test_keep_state_accepts_an_edit_for_good_but_no_other_layout() -> None:
     driver = started(totals(0))
     with pytest.raises(StateMismatch, match="it holds") as stop:
-        driver.restart(totals(0, cents=sum("cents")), keep_state=True)
+        driver.restart(totals(0, cents=count_distinct("cents")), keep_state=True)
     assert "--keep-state" not in str(stop.value)
     driver.restart(totals(100), keep_state=True)
     driver.restart(rebuild=True)

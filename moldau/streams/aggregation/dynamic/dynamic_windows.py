@@ -15,6 +15,7 @@ from typing import NamedTuple, TypeVar
 import numpy as np
 import polars as pl
 
+from moldau.streams.aggregation.columns import with_added_fields
 from moldau.streams.aggregation.dynamic.fragments import LAST, KeyOrder, key_order
 from moldau.streams.aggregation.dynamic.numbered_parts import NumberedParts, StoredRows
 from moldau.streams.aggregation.dynamic.timelines import (
@@ -109,7 +110,7 @@ class DynamicWindows(ABC):
         assert isinstance(group.window, DynamicWindow)
         self._window = group.window
         self._context = context
-        self._parts = NumberedParts(what)
+        self._parts = NumberedParts(what, context.plan.layout)
         self._timelines = Timelines(context.store)
         self._close_timers = KeyTimers(context.store, CLOSE_TIMERS)
         self._delete_timers = KeyTimers(context.store, DELETE_TIMERS)
@@ -284,7 +285,7 @@ class DynamicWindows(ABC):
         """Take waiting records in rounds of one for each key, with early results after each. Returns how many."""
         if not self._waiting:
             return 0
-        frame = self._waiting.peek(most)
+        frame = with_added_fields(self._waiting.peek(most), self._what)
         rounds = np.zeros(frame.height, np.int64)
         if not self._prepares_singly:
             rounds = frame.select(pl.int_range(pl.len()).over(GROUP_KEY)).to_series().to_numpy()

@@ -13,6 +13,7 @@ from typing import NamedTuple
 import numpy as np
 import polars as pl
 
+from moldau.streams.aggregation.column_layout import ColumnLayout
 from moldau.streams.aggregation.dynamic.numbered_parts import ID, NumberedParts, Numbers
 from moldau.streams.aggregation.partial.partial_aggregates import RECORDS
 from moldau.streams.aggregation.partial.window_assignment import Mask, late_records
@@ -53,10 +54,10 @@ def key_order(keys: pl.DataFrame, times: Timestamps) -> KeyOrder:
 
 
 class SessionCombiner:
-    def __init__(self, what: AggregationNode, window: Session) -> None:
+    def __init__(self, what: AggregationNode, window: Session, layout: ColumnLayout) -> None:
         self._what = what
         self._window = window
-        self._parts = NumberedParts(what)
+        self._parts = NumberedParts(what, layout)
         self._keys = ColumnReader(what.group.by, what.of.schema)
 
     def combine(self, batch: ColumnBatch) -> Sequence[ColumnBatch]:
@@ -91,7 +92,7 @@ class SessionCombiner:
         return [batch.having(take_rows(frame, earliest).hstack(added)), *rest]
 
 
-def combiner_of(node: TopologyNode) -> SessionCombiner | None:
+def combiner_of(node: TopologyNode, layout: ColumnLayout) -> SessionCombiner | None:
     """The combiner for the input of an operator, if it has one."""
     if not isinstance(node, SessionNode):
         return None
@@ -99,4 +100,4 @@ def combiner_of(node: TopologyNode) -> SessionCombiner | None:
     assert isinstance(window, Session)
     is_commutative = all(each.kind in _COMMUTATIVE for each in what.aggregates.values())
     needs_records = window.by_clock or what.group.emits_each
-    return SessionCombiner(what, window) if is_commutative and not needs_records else None
+    return SessionCombiner(what, window, layout) if is_commutative and not needs_records else None

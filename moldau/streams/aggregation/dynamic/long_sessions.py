@@ -25,6 +25,7 @@ from typing import Any
 import msgspec
 import polars as pl
 
+from moldau.streams.aggregation.column_layout import ColumnLayout
 from moldau.streams.aggregation.dynamic.numbered_parts import NumberedParts
 from moldau.streams.aggregation.dynamic.timelines import CLOSED, Entry, StoredValues
 from moldau.streams.aggregation.elements import Counts, Elements
@@ -48,17 +49,20 @@ _decode_snapshot = msgspec.msgpack.Decoder(tuple[bytes, dict[str, Any]]).decode
 
 
 class LongSessions:
-    """`is_used`: whether the aggregation has such an aggregate."""
+    """`is_used`: whether the aggregation has such an aggregate, or may have had one."""
 
-    def __init__(self, what: AggregationNode, parts: NumberedParts, store: KeyedStore) -> None:
+    def __init__(self, what: AggregationNode, parts: NumberedParts, store: KeyedStore, layout: ColumnLayout) -> None:
         self._parts = parts
         self._store = store
+        places = dict(zip(parts.names, parts.order.positions, strict=True))
+        self._names = {place: name for name, place in places.items()}
+        # Snapshots are stored, so the key of a result must stay when its column is renamed, and never be used again.
+        first = dict(enumerate(layout.first_cells or parts.names))
+        self._keys = {place: first.get(place) or f"\0{place}" for place in self._names}
         self._tallies = {
-            parts.names.index(name): _tally(aggregate, what.of)
-            for name, aggregate in what.aggregates.items()
-            if aggregate.grows
+            places[name]: _tally(aggregate, what.of) for name, aggregate in what.aggregates.items() if aggregate.grows
         }
-        self.is_used = bool(self._tallies)
+        self.is_used = bool(self._tallies) or None in layout.cells
 
     def join(self, session: Entry, members: Sequence[Entry]) -> None:
         """Give a session the stored values of those that it replaces. The largest set stays where it is."""
@@ -80,7 +84,7 @@ class LongSessions:
         """Move the values out of a session's parts, if it is long."""
         if session.values is None and len(session.parts) <= _INLINE_BYTES:
             return
-        cells: list[Any] = _decode_cells(session.parts)
+        cells = self._cells(session)
         if session.values is None:
             if sum(len(cells[place]) for place in self._tallies) <= _INLINE_BYTES:
                 return
@@ -96,14 +100,14 @@ class LongSessions:
         """What `finish` needs for the session's result. It stays valid when the session changes."""
         if session.values is None:
             return session.parts
-        cells: list[Any] = _decode_cells(session.parts)
+        cells = self._cells(session)
         results = {}
         for place, tally in self._tallies.items():
             multiset = self._multiset(session.values, place)
             if isinstance(tally, CollectTally):
                 cells[place] = encode_counts(dict(multiset.since()))
             else:
-                results[self._parts.names[place]] = tally.result(session.values.states.get(place), multiset)
+                results[self._keys[place]] = tally.result(session.values.states.get(place), multiset)
         return _WITH_RESULTS + _encode((_encode(cells), results))
 
     def finish(self, snapshots: Sequence[bytes]) -> pl.DataFrame:
@@ -113,9 +117,10 @@ class LongSessions:
             if snapshot.startswith(_WITH_RESULTS):
                 parts[row], results[row] = _decode_snapshot(snapshot[1:])
         frame = self._parts.finish(parts)
-        for name in next(iter(results.values()), ()):
-            column = pl.Series([result[name] for result in results.values()], dtype=frame[name].dtype)
-            frame = frame.with_columns(frame[name].scatter(list(results), column))
+        for place, key in self._keys.items():
+            if values := {row: result[key] for row, result in results.items() if key in result}:
+                column = frame[self._names[place]]
+                frame = frame.with_columns(column.scatter(list(values), pl.Series(values.values(), dtype=column.dtype)))
         return frame
 
     def close(self, end: int, values: StoredValues) -> None:
@@ -133,6 +138,11 @@ class LongSessions:
                 deleted += 1
             self._store.delete(marker)
         return deleted
+
+    def _cells(self, session: Entry) -> list[Any]:
+        """Return the encoded cells of a session by their places, including those of added columns."""
+        order, cells = self._parts.order, _decode_cells(session.parts)
+        return _decode_cells(_encode(order.to_stored(order.from_stored(cells)))) if order.is_edited else cells
 
     def _add(self, values: StoredValues, place: int, counts: Counts) -> None:
         multiset = self._multiset(values, place)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
+from itertools import repeat
 from typing import Any
 
 import msgspec
@@ -11,6 +12,7 @@ import numpy as np
 import numpy.typing as npt
 import polars as pl
 
+from moldau.streams.aggregation.column_layout import UNEDITED, CellOrder, ColumnLayout
 from moldau.streams.aggregation.partial.partial_aggregates import WINDOW, Aggregator
 from moldau.streams.columnar.batch import ColumnBatch
 from moldau.streams.columnar.grouping import Groups, sorted_by
@@ -29,18 +31,23 @@ _encode = msgspec.msgpack.Encoder().encode
 class StoredRows:
     """Rows of columns, each as a msgpack array."""
 
-    def __init__(self, schema: dict[str, Any], kinds: Sequence[FieldType]) -> None:
+    def __init__(self, schema: dict[str, Any], kinds: Sequence[FieldType], order: CellOrder | None = None) -> None:
+        self._order = order or CellOrder(UNEDITED, list(schema))
         self._schema = schema
         self._decode = msgspec.msgpack.Decoder(list[stored_row(kinds)]).decode  # type: ignore[misc]
 
     def encode(self, frame: pl.DataFrame) -> list[bytes]:
-        return list(map(_encode, zip(*(frame[name].to_list() for name in self._schema), strict=True)))
+        columns = self._order.to_stored([frame[name].to_list() for name in self._schema], repeat(None))
+        return list(map(_encode, zip(*columns, strict=False)))
 
     def cell(self, row: bytes, name: str) -> Any:
-        return self._decode(b"\x91" + row)[0][list(self._schema).index(name)]
+        return self._decode(b"\x91" + (self._order.reordered(row) if self._order.is_edited else row))[0][
+            list(self._schema).index(name)
+        ]
 
     def decode(self, rows: Sequence[bytes]) -> pl.DataFrame:
         """Raises Broken if they were stored with other types."""
+        rows = list(map(self._order.reordered, rows)) if self._order.is_edited else rows
         array = b"".join([b"\xdd", len(rows).to_bytes(4, "big"), *rows])
         try:
             return pl.DataFrame(self._decode(array), schema=self._schema, orient="row")
@@ -51,13 +58,13 @@ class StoredRows:
 class NumberedParts:
     """Numbers run from 0 without gaps, and results come in their order. Methods raise what an aggregate raises."""
 
-    def __init__(self, what: AggregationNode) -> None:
+    def __init__(self, what: AggregationNode, layout: ColumnLayout) -> None:
         group = Grouping({ID: FieldExpr(ID)}, {ID: FieldType.INT}, None, 0)
-        self._aggregator = aggregator = Aggregator(replace(what, group=group), exact_sums=False)
+        self._aggregator = aggregator = Aggregator(replace(what, group=group), layout, exact_sums=False)
         schema = {part.name: aggregator.schema[part.name] for part in aggregator.parts}
-        self.names = list(schema)
-        self._rows = StoredRows(schema, [part.kind for part in aggregator.parts])
-        self._portable = {name: f"\0part_{place}" for place, name in enumerate(schema)}
+        self.names, self.order = list(schema), aggregator.cell_order()
+        self._rows = StoredRows(schema, [part.kind for part in aggregator.parts], self.order)
+        self._portable = {name: f"\0part_{place}" for place, name in zip(self.order.positions, schema, strict=True)}
         self._empty = pl.DataFrame(schema=aggregator.schema)
 
     def partial(self, batch: ColumnBatch) -> list[bytes]:
@@ -76,8 +83,13 @@ class NumberedParts:
         return [parts[name].alias(other) for name, other in self._portable.items()]
 
     def merge_portable(self, frame: pl.DataFrame) -> list[bytes]:
-        """The merged parts of a frame with ID and the columns from `portable`."""
-        parts = frame.select(pl.col(other).alias(name) for name, other in self._portable.items())
+        """The merged parts of a frame with ID and the columns from `portable`, which may lack added ones."""
+        parts = pl.DataFrame(
+            {
+                name: frame[other] if other in frame else self._empty[name].clear(frame.height)
+                for name, other in self._portable.items()
+            }
+        )
         return self._rows.encode(self._merged(parts, frame[ID].to_numpy()))
 
     def merge(self, parts: Sequence[bytes], numbers: Sequence[int]) -> list[bytes]:

@@ -70,7 +70,7 @@ class Sessions(DynamicWindows):
         self._final_delay_ms = self._window.gap_ms
         self._backdated_ms = self._window.gap_ms - 1 if self._window.at_last_record else 0
         self._exact_times = self._window.exact_times
-        self._long = LongSessions(self._what, self._parts, context.store)
+        self._long = LongSessions(self._what, self._parts, context.store, context.plan.layout)
         # Long sessions and users' functions need each session's parts before the next record is added.
         self._prepares_singly = self._group.emits_each and not (self._long.is_used or self._what.calls_functions)
         self._defers_timelines = self._group.early_ms is None and not self._long.is_used

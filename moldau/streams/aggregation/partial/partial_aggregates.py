@@ -15,6 +15,7 @@ import numpy as np
 import numpy.typing as npt
 import polars as pl
 
+from moldau.streams.aggregation.column_layout import UNEDITED, CellOrder, ColumnLayout
 from moldau.streams.aggregation.columns import (
     COLUMNAR_KINDS,
     COUNT,
@@ -49,6 +50,7 @@ from moldau.streams.state.size_limit import SizeLimit
 
 WINDOW = "\0window"
 NO_WINDOW = 0
+REMAINDER = "\0remainder"  # after the name of a float sum
 UPDATED = "\0updated"  # a part of a table with a time to live; the table sets it
 # Until they are merged into the state, parts carry their record count and the location of their first record.
 RECORDS = "\0records"
@@ -61,7 +63,6 @@ OnFailure = Callable[[Sequence[Any], Exception], None]  # takes the values of a 
 
 _SINGLE = "\0single"
 _MEMBERS = "\0members"  # the row numbers of a group
-_REMAINDER = "\0remainder"  # after the name of a float sum
 _HUGE_SUM = 1 << 56  # 128 of them overflow
 _NOTHING = np.empty(0, np.uint32)
 
@@ -78,8 +79,8 @@ class PartialAggregates(NamedTuple):
 class Aggregator:
     """Computes, merges and finishes the parts of one aggregation. Without `exact_sums`, floats round at each step."""
 
-    def __init__(self, what: AggregationNode, *, exact_sums: bool = True) -> None:
-        self.what = what
+    def __init__(self, what: AggregationNode, layout: ColumnLayout = UNEDITED, *, exact_sums: bool = True) -> None:
+        self.what, self.layout = what, layout
         self.group = list(what.group.kinds)
         self.has_nulls = what.group.has_nulls
         self.keys = [*self.group, WINDOW]
@@ -88,7 +89,7 @@ class Aggregator:
         if what.group.ttl_ms is not None:
             self.parts.append(PartialColumn(UPDATED, FieldType.INT, pl.lit(0, pl.Int64), "max"))
         self._float_sums = {part.name: part.terms for part in self.parts if part.terms is not None and exact_sums}
-        self.remainders = [name + _REMAINDER for name in self._float_sums]
+        self.remainders = [name + REMAINDER for name in self._float_sums]
         nothing = pl.lit(None, pl.Binary)
         self.parts += [PartialColumn(name, FieldType.BYTES, nothing, "remainder") for name in self.remainders]
         self._summaries = {
@@ -125,7 +126,7 @@ class Aggregator:
         aggregates = ", ".join(f"{name}={each!r}" for name, each in what.aggregates.items())
         # Stored Decimals would be rounded to a smaller scale.
         scales = "".join(f", {part.name} as {part.kind.value}" for part in self.parts if part.kind.family == "decimal")
-        return f"{aggregates} by ({groups}){window}{scales}"
+        return self.layout.stored_shape(f"{aggregates} by ({groups}){window}{scales}")
 
     @property
     def grouping(self) -> str:
@@ -148,9 +149,14 @@ class Aggregator:
         """The rows of a snapshot, which has no remainders if an earlier version wrote it."""
         return rows.with_columns(pl.lit(None, pl.Binary).alias(name) for name in self.remainders if name not in rows)
 
+    def cell_order(self, before: int = 0, after: int = 0) -> CellOrder:
+        """Return the order of the parts in stored rows that have so many other values before and after them."""
+        empty = [0 if part.merge == "sum" else None for part in self.parts]
+        return CellOrder(self.layout, [part.name for part in self.parts], empty, before, after)
+
     def empty_total(self) -> pl.DataFrame:
         """The part of `group_all` without records, as it is repartitioned."""
-        cells = [TOTAL, NO_WINDOW, *(0 if part.merge == "sum" else None for part in self.parts), 0, -1, -1]
+        cells = [TOTAL, NO_WINDOW, *self.cell_order().empty, 0, -1, -1]
         columns = zip(self.repartition_schema.items(), cells, strict=True)
         return pl.DataFrame([pl.Series(name, [cell]).cast(dtype) for (name, dtype), cell in columns])
 
@@ -296,7 +302,7 @@ class Aggregator:
         if OFFSET in frames[0].columns:
             columns += [pl.sum(RECORDS), pl.first(PARTITION), pl.first(OFFSET)]
         if inexact := [
-            name for name in self._float_sums if parts[name + _REMAINDER].count() or not adds_exactly(parts[name])
+            name for name in self._float_sums if parts[name + REMAINDER].count() or not adds_exactly(parts[name])
         ]:
             merged, groups = _aggregated(parts, self.keys, columns, in_order=False)
             sums = {name: merge_sums(_sums_of(parts, name), groups, merged.height) for name in inexact}
@@ -341,7 +347,7 @@ class Aggregator:
         return values
 
     def _finished(self, parts: pl.DataFrame, name: str) -> pl.Expr | pl.Series:
-        if (total := f"{name}\0sum") in self._float_sums and parts[total + _REMAINDER].count():
+        if (total := f"{name}\0sum") in self._float_sums and parts[total + REMAINDER].count():
             return exact_means(_sums_of(parts, total), parts[f"{name}\0count"]).alias(name)
         return finished_column(name, self.what.aggregates[name], self.schema.get(name))
 
@@ -371,14 +377,14 @@ def _aggregated(
 
 
 def _sums_of(parts: pl.DataFrame, name: str) -> ExactSums:
-    return ExactSums(parts[name], parts[name + _REMAINDER])
+    return ExactSums(parts[name], parts[name + REMAINDER])
 
 
 def _with_sums(parts: pl.DataFrame, sums: dict[str, ExactSums]) -> pl.DataFrame:
     return parts.with_columns(
         column
         for name, (nearest, remainders) in sums.items()
-        for column in (nearest.alias(name), remainders.alias(name + _REMAINDER))
+        for column in (nearest.alias(name), remainders.alias(name + REMAINDER))
     )
 
 

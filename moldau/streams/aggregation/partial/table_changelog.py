@@ -96,7 +96,8 @@ class TableChangelog:
             metadata = self._restore_rows(log, store)
         except (msgspec.ValidationError, Broken) as error:
             raise self._mismatch(f"a stored value has another type: {error}") from None
-        self._has_shape = SHAPE_KEY in metadata or log.saved is not None
+        # After an edit of the columns, the changelog may still have an earlier shape.
+        self._has_shape = (SHAPE_KEY in metadata or log.saved is not None) and not self._aggregator.layout.is_edited
         self.offset = log.end
         stored = restored_checkpoint(metadata, log.saved.times if log.saved is not None else b"")
         self._check(stored)
@@ -114,7 +115,7 @@ class TableChangelog:
             last = {key: value for key, value in batch if key is not None}
             metadata.update((key, value) for key, value in last.items() if is_metadata(key))
             shape = (metadata.get(SHAPE_KEY) or b"").decode()
-            if shape and shape != self._aggregator.shape:
+            if shape not in ("", self._aggregator.shape, *self._aggregator.layout.earlier_shapes):
                 raise self._mismatch(f"it holds {shape}, and the program {self._aggregator.shape}")
             store.restore(*self._format.decode_changes(last))
         if self._aggregator.what.reduces:  # only now: a value that was overwritten may have an older type

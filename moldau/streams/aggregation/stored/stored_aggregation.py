@@ -61,9 +61,9 @@ class StoredAggregation:
         self._what = what = node.aggregation
         self._group = what.group
         self._context = context
-        self._groups = StoredGroups(node, context.store, context.clock.size_limit)
+        self._groups = StoredGroups(node, context.store, context.clock.size_limit, context.plan.layout)
         committed = cast(KeyedStore, CommittedStore(context.store.view))  # results only read
-        self._queried = StoredGroups(node, committed, context.clock.size_limit)
+        self._queried = StoredGroups(node, committed, context.clock.size_limit, context.plan.layout)
         self._results = RowChanges(context, ChangeKind.DELETE if what.group.window is None else ChangeKind.RETRACT)
         self._by = {f"\0by{at}": to_polars(expr, what.of.schema) for at, expr in enumerate(what.group.by.values())}
         self._by = self._by or {"\0by": pl.col(GROUP_KEY).cast(pl.String)}

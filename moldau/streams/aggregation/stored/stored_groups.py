@@ -5,7 +5,7 @@
     "f" + time + size + group + tally + element     the part of that count that is final once the watermark passes time
 
 `group` is the `time_key` of its window's start, or of 0, and the `key_prefix` of its key; `size` is its length (u32).
-`tally` is the aggregate's number (u16).
+`tally` is the aggregate's position in the `ColumnLayout` (u16).
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from moldau.streams.aggregation.column_layout import UNEDITED, CellOrder, ColumnLayout
 from moldau.streams.aggregation.elements import GroupedRows
 from moldau.streams.aggregation.summaries import ResultFailed
 from moldau.streams.aggregation.tallies import NEVER, Multiset, RankingTally, create_tally
@@ -58,7 +59,9 @@ def group_id(window: int, key: bytes) -> bytes:
 
 
 class StoredGroups:
-    def __init__(self, node: StoredAggregationNode, store: KeyedStore, limit: SizeLimit) -> None:
+    def __init__(
+        self, node: StoredAggregationNode, store: KeyedStore, limit: SizeLimit, layout: ColumnLayout = UNEDITED
+    ) -> None:
         what = node.aggregation
         self._name = node.name
         self._limit = limit
@@ -71,8 +74,17 @@ class StoredGroups:
         self._are_exact = all(kind.is_exact for kind in self._kinds)
         self._decode_cells = msgspec.msgpack.Decoder(stored_row(self._kinds)).decode
         self._tallies = [create_tally(each, node) for each in what.aggregates.values()]
-        self._numbered = [(_STATES + at, at.to_bytes(2), tally) for at, tally in enumerate(self._tallies)]
-        self._has_entries = any(tally.has_entries for tally in self._tallies)
+        order = CellOrder(layout, list(what.aggregates), [None] * len(self._tallies), _STATES)
+        self._numbered = [
+            (_STATES + at, order.positions[at].to_bytes(2), tally) for at, tally in enumerate(self._tallies)
+        ]
+        self._decode: Callable[[bytes], Any] = _decode
+        self._encode: Callable[[Any], bytes] = _encode
+        if layout.is_edited:
+            self._decode = lambda data: order.from_stored(_decode(data))
+            self._encode = lambda row: _encode(order.to_stored(row))
+        # The entries of a removed column stay until their group is deleted.
+        self._has_entries = layout.is_edited or any(tally.has_entries for tally in self._tallies)
 
     def changes(self, rows: GroupedRows) -> list[Mapping[int, Any]]:
         changes = [tally.changes(rows) for tally in self._tallies]
@@ -85,7 +97,7 @@ class StoredGroups:
     def prepare_changes(self, groups: Sequence[GroupChange], changes: list[Mapping[int, Any]]) -> PreparedBatch:
         """With `changes`, all that may raise because of a record. It changes nothing."""
         stored = self._store.get_many([_GROUP + each.group for each in groups])
-        old = [None if each is None else _decode(each) for each in stored]
+        old = [None if each is None else self._decode(each) for each in stored]
         empty = [None] * len(self._tallies)
         new: list[list[Any]] = [
             [_encode(each.cells), each.rows, each.final_at, *empty]
@@ -122,7 +134,7 @@ class StoredGroups:
             if row[1] <= 0 and not self._keeps_empty:
                 self._store.delete(_GROUP + each.group)
             elif row != old or expires_ms is not None:
-                self._store.put(_GROUP + each.group, _encode(row), expires_ms)
+                self._store.put(_GROUP + each.group, self._encode(row), expires_ms)
 
     def _schedule(self, group: bytes, number: bytes, change: Mapping[int | None, Mapping[bytes, int]]) -> None:
         for time, counts in change.items():
@@ -144,12 +156,13 @@ class StoredGroups:
             end = 13 + int.from_bytes(key[9:13])
             counts = due.setdefault((key[13:end], key[end : end + 2]), {})
             counts[key[end + 2 :]] = counts.get(key[end + 2 :], 0) - int(count)
+        current = {number: (place, tally) for place, number, tally in self._numbered}
         for (group, number), counts in due.items():
-            if (stored := self._store.get(_GROUP + group)) is not None:
-                row, (place, _, tally) = _decode(stored), self._numbered[int.from_bytes(number)]
+            if number in current and (stored := self._store.get(_GROUP + group)) is not None:
+                row, (place, tally) = self._decode(stored), current[number]
                 assert isinstance(tally, RankingTally)
                 row[place] = tally.finalized(row[place], counts, Multiset(self._store, _MEMBER + group + number))
-                self._store.put(_GROUP + group, _encode(row), expires_ms)
+                self._store.put(_GROUP + group, self._encode(row), expires_ms)
         return len(entries)
 
     def result(self, group: bytes, row: list[Any] | None, failed: OnFailure | None = None) -> Any:
@@ -177,7 +190,7 @@ class StoredGroups:
 
     def get(self, group: bytes, failed: OnFailure | None = None) -> Any:
         stored = self._store.get(_GROUP + group)
-        return None if stored is None else self.result(group, _decode(stored), failed)
+        return None if stored is None else self.result(group, self._decode(stored), failed)
 
     def results(
         self, window: int, start: bytes = b"", stop: bytes | None = None, failed: OnFailure | None = None
@@ -185,7 +198,7 @@ class StoredGroups:
         """Each group of a window with `start <= key < stop`, with its result, in the order of their keys."""
         after = time_key(window + 1) if stop is None else group_id(window, stop)
         for key, stored in self._store.range(_GROUP + group_id(window, start), _GROUP + after):
-            yield key[1:], self.result(key[1:], _decode(stored), failed)
+            yield key[1:], self.result(key[1:], self._decode(stored), failed)
 
     def expire(self, now_ms: int, watermark: int, renewed_ms: int) -> list[tuple[bytes, Any]]:
         """Delete the groups whose time to live has passed, and return their last results.
@@ -194,7 +207,7 @@ class StoredGroups:
         """
         found = []
         for key, stored in self._store.expire(now_ms):
-            group, row = key[1:], _decode(stored)
+            group, row = key[1:], self._decode(stored)
             if row[2] != UNKNOWN and row[2] >= watermark:
                 self._store.put(key, stored, renewed_ms)
             else:

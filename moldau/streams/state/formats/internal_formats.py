@@ -16,12 +16,14 @@ are still read; their times count as `shown`, and null is a partition without re
     "times"      [partition count, {source partition: time or null}]
     repartition  [1, window, group..., part...] and [2, source partition, their count, time or null]
     part...      without the remainders of float sums, which come last; see `exact_sums`
+
+After an edit of the columns, `part...` is in the order of the `ColumnLayout`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from itertools import groupby
+from itertools import groupby, repeat
 from typing import Any
 
 import msgspec
@@ -86,6 +88,7 @@ class ChangelogFormat:
         kinds = aggregator.kinds
         self._key = msgspec.msgpack.Decoder(stored_row([FieldType.INT, *kinds[:groups]]))
         self._decode_value = _parts_decoder(aggregator, kinds[groups + 1 :])
+        self._order = aggregator.cell_order()
         self._groups = groups
 
     def rows(self, state: pl.DataFrame) -> Iterator[tuple[bytes, bytes]]:
@@ -93,8 +96,8 @@ class ChangelogFormat:
         return zip(self.closed(state), self.values(state), strict=True)
 
     def values(self, state: pl.DataFrame) -> Iterator[bytes]:
-        values = zip(*(column.to_list() for column in state.get_columns()[self._groups + 1 :]), strict=True)
-        return map(_encode, values)
+        columns = [column.to_list() for column in state.get_columns()[self._groups + 1 :]]
+        return map(_encode, zip(*self._order.to_stored(columns, repeat(None)), strict=False))
 
     def closed(self, state: pl.DataFrame) -> Iterator[bytes]:
         """The changelog keys of the groups in `state`, for tombstones."""
@@ -122,6 +125,9 @@ def _parts_decoder(
 ) -> Callable[[bytes], Any]:
     """Decodes a row of `kinds`, which end with the parts, and `trailer`. Missing remainders become null."""
     current = msgspec.msgpack.Decoder(stored_row([*kinds, *trailer]))
+    if aggregator.layout.is_edited:
+        order = aggregator.cell_order(len(kinds) - len(aggregator.parts), len(trailer))
+        return lambda value: current.decode(order.reordered(value))
     if not (nulls := [None] * len(aggregator.remainders)):
         return current.decode
     place = len(kinds) - len(nulls)
@@ -205,11 +211,19 @@ class RepartitionFormat:
         kinds = [FieldType.INT, FieldType.INT, *aggregator.kinds[:groups], *aggregator.kinds[groups + 1 :]]
         self._decode_earlier = _parts_decoder(aggregator, kinds)
         self._decode_row = _parts_decoder(aggregator, kinds, [FieldType.INT] * 3)
+        self._order = aggregator.cell_order(groups + 1, 3)
         self._groups = groups
+
+    def stored(self, parts: pl.DataFrame) -> pl.DataFrame:
+        """Return parts with their columns at the stored positions."""
+        if not self._order.is_edited:
+            return parts
+        columns = self._order.to_stored(parts.get_columns(), pl.Series().clear(parts.height))
+        return pl.DataFrame({str(position): column for position, column in enumerate(columns)})
 
     def encode(self, parts: pl.DataFrame) -> Iterator[tuple[bytes, bytes]]:
         groups = self._groups
-        for row in parts.iter_rows():
+        for row in self.stored(parts).iter_rows():
             key = group_key(row[:groups], nulls=self._aggregator.has_nulls)
             yield key, _encode((_PARTS, row[groups], *row[:groups], *row[groups + 1 :]))
 
@@ -218,7 +232,7 @@ class RepartitionFormat:
         frames: list[pl.DataFrame] = []
         for is_chunk, group in groupby(values, lambda value: value[0] != _ARRAY_16 and value[1] == CHUNK_TAG):
             run = list(group)
-            chunks = (decode_chunk(value, schema, self._aggregator.remainders) for value in run)
+            chunks = (decode_chunk(value, schema, self._order, self._aggregator.remainders) for value in run)
             frames += chunks if is_chunk else [self._decode_rows(run)]
         return pl.concat(frames) if frames else pl.DataFrame(schema=schema)
 

@@ -13,6 +13,7 @@ import msgspec
 import numpy as np
 import polars as pl
 
+from moldau.streams.aggregation.column_layout import CellOrder
 from moldau.streams.columnar.keys import group_keys, partitions_of
 from moldau.streams.state.formats.shuffle_format import frame_from_bytes, frame_to_bytes, row_bytes
 
@@ -46,10 +47,18 @@ def encode_chunk(parts: pl.DataFrame) -> bytes | None:
     return msgspec.msgpack.encode((CHUNK_TAG, data)) if len(data) <= 2 * _CHUNK_BYTES else None
 
 
-def decode_chunk(value: bytes, schema: dict[str, pl.DataType], optional: Sequence[str] = ()) -> pl.DataFrame:
+def decode_chunk(
+    value: bytes, schema: dict[str, pl.DataType], order: CellOrder, optional: Sequence[str] = ()
+) -> pl.DataFrame:
     """Raises msgspec.ValidationError if the columns have other types. Earlier chunks lack the `optional` ones."""
     parts = frame_from_bytes(_decode(value)[1])
-    if parts.width + len(optional) == len(schema):
+    if order.is_edited:
+        columns = zip(schema.items(), order.from_stored(parts.get_columns()), strict=True)
+        parts = parts.select(
+            (cells if isinstance(cells, pl.Series) else pl.lit(cells, dtype)).alias(name)
+            for (name, dtype), cells in columns
+        )
+    elif parts.width + len(optional) == len(schema):
         for name in optional:
             parts.insert_column(list(schema).index(name), pl.Series(name, dtype=schema[name]).clear(parts.height))
     if parts.dtypes != list(schema.values()):

@@ -1,0 +1,165 @@
+"""An aggregation keeps its other columns when a column is added, removed, moved or renamed.
+
+An added column stops the program. `--rebuild` fills it, and with `--keep-state` it counts from then on. A row that was
+written to an output keeps its columns until it changes. The start waits until the earlier version has stopped.
+
+These edits of columns need a rebuild:
+
+- A name gets another aggregate, or a SQL query gets other aggregates.
+- A column is added to an aggregation of updated rows, such as those of a table.
+- An aggregation of a stream gets its first `count_distinct`, `quantile` or `collect`, or loses its last one. Sessions,
+  sliding windows and `emit="record"` allow that.
+- A later step, such as a join, stores whole result rows.
+
+Implementation:
+
+Compares the columns of two shapes, and extends the `ColumnLayout`. Shapes are parsed, because manifests of earlier
+releases say nothing else about columns.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Collection
+from dataclasses import replace
+
+from moldau.streams.aggregation.column_layout import UNEDITED, ColumnLayout
+from moldau.streams.aggregation.columns import sole_field
+from moldau.streams.aggregation.partial.partial_aggregates import REMAINDER, UPDATED, Aggregator
+from moldau.streams.dsl.plan import OperatorPlan, TablePlan
+from moldau.streams.dsl.regrouping import StoredAggregationNode
+from moldau.streams.dsl.topology import AggregationNode, Step
+from moldau.streams.dsl.windowing import aggregation_of
+from moldau.streams.editing.manifest import StoredStage
+from moldau.streams.editing.program_graph import ProgramGraph, Stage
+
+_TAKES_VALUES = "first|last|top|bottom|collect|accumulate"
+_COLUMN = re.compile(rf"(?:^|, )([^=,]+)=(?=(?:count|sum|min|max|mean|quantile|approx|{_TAKES_VALUES})\w*\()")
+_SCALE = re.compile(r", ([^=,]+) as (decimal\[\d+\])")
+_GROWS = re.compile(r"=(count_distinct|quantile|collect)\(")
+_CALLS_FUNCTION = re.compile(r"(accumulate|map_columns)\(")  # equal texts may then stand for different aggregates
+
+
+def new_layout(stage: Stage) -> ColumnLayout:
+    """Return the layout with which a step starts. It has no cells unless the step aggregates."""
+    if (what := aggregation_of(stage.step)) is None:
+        return UNEDITED
+    if isinstance(stage.what, StoredAggregationNode):
+        return ColumnLayout(tuple(what.aggregates))
+    return ColumnLayout(tuple(part.name for part in Aggregator(what, exact_sums=isinstance(stage, TablePlan)).parts))
+
+
+class ColumnEdit:
+    """Compares the stored columns of an aggregation with the program's. `kept` has new names by old ones."""
+
+    def __init__(self, stage: Stage, what: AggregationNode, old: StoredStage, new: StoredStage) -> None:
+        self._stage, self._what, self._old, self._new = stage, what, old, new
+        (self._before, old_rest), (self._now, rest) = _parsed(old.shape), _parsed(new.shape)
+        self._is_comparable = old_rest == rest and bool(self._before) and list(self._now) == list(what.aggregates)
+        self.kept = {name: name for name in self._before if name in self._now}
+        self.added = [name for name in self._now if name not in self._before]
+        for name, text in self._before.items():
+            equal = [added for added in self.added if self._now[added] == text]
+            if name not in self.kept and equal and not _CALLS_FUNCTION.search(text):
+                self.kept[name] = equal[0]
+                self.added.remove(equal[0])
+        self.removed = [name for name in self._before if name not in self.kept]
+        self.has_new_names = bool(self._now.keys() - self._before.keys())
+
+    def __str__(self) -> str:
+        changes = [f"column {name} is new" for name in self.added]
+        changes += [f"column {name} was removed" for name in self.removed]
+        changes += [f"column {old} is now named {new}" for old, new in self.kept.items() if old != new]
+        return ", ".join(changes) or "its columns have another order"
+
+    @property
+    def loss(self) -> str:
+        """What keeping the state loses."""
+        losses = [f"column {name} counts only from now on" for name in self.added]
+        losses += [f"the values of column {name} are dropped" for name in self.removed]
+        return ", ".join(losses) or "rows that were written keep their columns until they change"
+
+    def refusal(self, graph: ProgramGraph, has_waiting_records: Callable[[], bool]) -> str:
+        """Return why the state cannot be kept, or an empty text if it can."""
+        old, new, node = self._old.shape, self._new.shape, self._stage.what
+        # SQL computes one result from several columns, such as a sum and a count, which must cover the same records.
+        if not self._is_comparable or self._stage.step.label in graph.plan.sql_stages:
+            advice = " (count_distinct, quantile and collect have another kind of state: aggregate them separately)"
+            has_moved = bool(_GROWS.search(old)) != bool(_GROWS.search(new))
+            return f"it holds {old}, and the program {new}{advice * has_moved}"
+        for name, text in self._before.items():
+            if self._now.get(name, text) != text:
+                return f"it holds {name}={text}, and the program {self._now[name]} (a new name starts a new column)"
+        if self.added and isinstance(node, StoredAggregationNode) and node.takes_retractions:
+            return f"{self}, and it would retract input rows that it has not added"
+        if not self._stored_cells():
+            return f"{self}, and the type of a removed sum is unknown (start the unedited program once to record it)"
+        if isinstance(self._stage, OperatorPlan) and not self._reads_earlier_records() and has_waiting_records():
+            return f"{self}, and waiting records lack what it reads (run the earlier version with --once first)"
+        return ""
+
+    def layout(self) -> ColumnLayout:
+        """Return the stored layout with new names, without the removed cells, and with the added ones at its end."""
+        old, stored, wanted = self._old.layout, self._stored_cells(), self._new.layout.cells
+        names, cells = {**self.kept, "": ""}, list[str | None]()  # UPDATED belongs to no column
+        for cell in stored:
+            column, separator, part = (cell or "").partition("\0")
+            renamed = names[column] + separator + part if column in names else None
+            cells.append(renamed if renamed in wanted else None)
+        cells += [cell for cell in wanted if cell not in cells]
+        shapes = old.earlier_shapes
+        if (shape := self._old.shape) != self._new.shape:
+            if isinstance(self._stage, TablePlan):  # its changelog stores the end of the manifest's shape separately
+                shape = shape.removesuffix(self._new.shape.removeprefix(Aggregator(self._what).shape))
+            shapes += (old.stored_shape(shape),)
+        return ColumnLayout(tuple(cells), old.first_cells or stored, shapes)
+
+    def _stored_cells(self) -> tuple[str | None, ...]:
+        """Return the cells of the stored rows. Without a layout they follow from the shape; empty if they do not."""
+        if self._old.layout.cells or isinstance(self._stage.what, StoredAggregationNode):
+            return self._old.layout.cells or tuple(self._before)
+        cells, remainders = [], list[str | None]()
+        for name, text in self._before.items():
+            is_mean = text.startswith("mean(")
+            total = "\0sum" * is_mean
+            cells += [name + total, *[f"{name}\0count"] * (is_mean or "null_if_empty=True)" in text)]
+            is_needed = self.kept.get(name, "") + total + REMAINDER in self._new.layout.cells
+            if is_needed and None in remainders:
+                return ()
+            if is_mean or is_needed:
+                remainders.append(name + total + REMAINDER)
+            elif name in self.removed and text.startswith("sum("):
+                remainders.append(None)  # only a sum of floats had one, but a spare position at the end does no harm
+        return (*cells, *[UPDATED] * (UPDATED in self._new.layout.cells), *remainders)
+
+    def _reads_earlier_records(self) -> bool:
+        """Whether it can aggregate the records that the earlier version has repartitioned; see `with_added_fields`."""
+        what = self._what
+        sent = replace(what, aggregates={name: what.aggregates[name] for name in self.kept.values()}).fields
+        if sent is None:
+            return True
+        if what.fields is None or any(re.match(_TAKES_VALUES, self._before[name]) for name in self.removed):
+            return False  # one version may send whole values, and the other one fields
+        return all(
+            sole_field(column) or set(column.columns(what.of)) <= set(sent) for column in what.aggregates.values()
+        )
+
+
+def holders_of_rows(graph: ProgramGraph, edited: Collection[Step]) -> dict[Step, Step]:
+    """Return the stages that may store whole rows of edited aggregations, each with such an aggregation."""
+    roots = ((step, graph.task_root(source)) for step in graph.stages for source in graph.inputs[step])
+    return {step: root for step, root in roots if root in edited and _takes_whole_rows(aggregation_of(step))}
+
+
+def _takes_whole_rows(what: AggregationNode | None) -> bool:
+    if what is None or what.fields is None:
+        return True
+    return any(column.passes_values and column.of is None for column in what.aggregates.values())
+
+
+def _parsed(shape: str) -> tuple[dict[str, str], str]:
+    """Split a shape into the text of each column, by name, and the rest."""
+    columns, _, rest = shape.partition(" by (")
+    pieces, scales = _COLUMN.split(columns), {name: f" as {kind}" for name, kind in _SCALE.findall(rest)}
+    texts = {name: text + scales.get(name, "") for name, text in zip(pieces[1::2], pieces[2::2], strict=True)}
+    return texts, pieces[0] + _SCALE.sub("", rest)
