@@ -356,8 +356,8 @@ class App:
             text: Statements in DuckDB's dialect, separated by semicolons: CREATE TABLE, CREATE VIEW, CREATE
                 MATERIALIZED VIEW, CREATE FUNCTION and SET TimeZone. The last one may be a SELECT.
             tables: Streams and tables of this app, by the names under which SQL reads them.
-            functions: Python functions that SQL can call, as a list or by name. They need type annotations, and must
-                give the same result for the same arguments.
+            functions: Python functions that SQL can call, as a list or by name. They need type annotations. In a join's
+                condition, a function must give the same result for the same arguments.
             grace: How far the records of the streams that this call adds in `tables` may be out of order.
             name: The name of a final SELECT's stored state. The default is "query-N", so give a name if you may add or
                 reorder queries later.

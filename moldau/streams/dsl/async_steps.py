@@ -9,9 +9,8 @@ key, and of a partition of the repartition topic, keep the order of their record
 Records wait in the step's state. So commits, rebalances and SIGTERM do not wait for a call, and `timeout` may exceed
 the transaction timeout. A call whose result was not committed is repeated after a restart or a rebalance.
 
-An async `map` or `filter` of a table stores each row's result, and retracts it without another call. A row whose call
-fails is deleted. To retract other results, such as those of windows or re-keyed tables, the function is called again,
-and must return the same value.
+After a table or other updated results, the step stores each row's result, and retracts it without another call. A row
+whose call fails is deleted.
 
 All async functions and lifespans of a process share one event loop, in a thread of its own. A lifespan gets 5 seconds
 to finish. `TestDriver` waits for the calls, retries without a delay, and also works in an async test.

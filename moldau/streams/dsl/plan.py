@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from zlib import crc32
 
 from moldau.streams.aggregation.column_layout import UNEDITED, ColumnLayout
 from moldau.streams.dsl.async_steps import Lifespan
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.row_metadata import check_clock_timestamps
 from moldau.streams.dsl.row_versions import GroupVersionsNode
+from moldau.streams.dsl.sent_results import SentPlan, sent_plans
 from moldau.streams.dsl.table_lookups import TableLookupNode, insert_memory
 from moldau.streams.dsl.topology import (
     REGISTRY_FORMATS,
@@ -156,6 +158,7 @@ class ExecutionPlan:
         for operator in self.operators.values():
             if isinstance(operator.what, TableLookupNode):
                 self._track_sources(operator.inputs[1])
+        self.sent = self._sent_plans()
 
     @property
     def table_sources(self) -> dict[str, list[JoinPlan]]:
@@ -186,9 +189,27 @@ class ExecutionPlan:
         found = [*self.tables.values(), *self.joins.values(), *self.operators.values()]
         return sorted(found, key=lambda stage: stage.step.number)
 
+    def _sent_plans(self) -> dict[str, SentPlan]:
+        """Return the changelogs of sent results, by topic. The topics of sender and receiver decide a name."""
+        plans: dict[str, SentPlan] = {}
+        for stage in (stage for stage in self.stages if not isinstance(stage, JoinPlan)):
+            receivers = []
+            for sent in sent_plans((stage.step,), stage.repartition or self.tables[stage.what.name].source):
+                receivers.append(receiver := self._receiver_name(sent.path[-1]))
+                checksum = crc32(f"{receiver} {receivers.count(receiver)}".encode())
+                plans[f"{stage.changelog.removesuffix('-changelog')}-sent-{checksum:08x}-changelog"] = sent
+        return plans
+
+    def _receiver_name(self, step: Step) -> str:
+        if isinstance(what := step.what, InputNode):
+            return f"{self.operators[what.operator.label].changelog} {what.index}"
+        if isinstance(what, JoinNode):
+            return self.joins[what.name].table
+        return what.topic if isinstance(what, SinkNode) else "*"
+
     @property
     def changelogs(self) -> list[str]:
-        return [stage.changelog for stage in self.stages if not isinstance(stage, JoinPlan)]
+        return [*(stage.changelog for stage in self.stages if not isinstance(stage, JoinPlan)), *self.sent]
 
     @property
     def internal_topics(self) -> list[str]:
@@ -196,7 +217,7 @@ class ExecutionPlan:
         own = [topic for table in self.tables.values() for topic in (table.repartition, table.changelog)]
         own += [each for join in self.joins.values() for each in (join.repartition, join.table if join.copied else "")]
         own += [topic for each in self.operators.values() for topic in (each.repartition, each.changelog)]
-        return list(dict.fromkeys(topic for topic in own if topic))
+        return list(dict.fromkeys(topic for topic in (*own, *self.sent) if topic))
 
     @property
     def steps(self) -> list[Step]:

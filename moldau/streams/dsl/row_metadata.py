@@ -4,8 +4,7 @@ The table stores those that later steps read, and all of them for `map_record`. 
 or headers is an update for those steps alone. A tombstone has the timestamp of the change that causes it.
 
 The rows of aggregations and joins have no headers, and their timestamp is the clock's. You can write it into a result.
-To filter, route, group or re-key by it, first store it with `as_table`. Otherwise such an expression is rejected, and
-such a function is not deterministic.
+To filter, route, group or re-key by it, first store it with `as_table`. Otherwise such an expression is rejected.
 
 Implementation:
 
@@ -104,8 +103,8 @@ def _check_clock_columns(table: Step, step: Step, columns: set[str]) -> None:
         _check_clock_columns(table, following, columns)
 
 
-def _columns_read(step: Step) -> set[str]:
-    """The columns in the step's expressions."""
+def selectors_of(step: Step) -> Iterable[object]:
+    """Return the conditions, keys, topics and columns that a stateless step computes: expressions or functions."""
     match step.what:
         case (
             FilterNode(predicate=selector)
@@ -113,18 +112,24 @@ def _columns_read(step: Step) -> set[str]:
             | RouteNode(topic=selector, is_encoded=False)
             | EncodeNode(output=RouteNode(topic=selector))
         ):
-            return _columns_of([selector])
+            return [selector]
         case BranchNode(conditions=conditions):
-            return _columns_of(conditions)
+            return conditions
         case SelectNode(computed=computed):
-            return _columns_of(computed.values())
+            return computed.values()
+    return ()
+
+
+def _columns_read(step: Step) -> set[str]:
+    """The columns in the step's expressions."""
+    match step.what:
         case InputNode(operator=operator, index=index, by=by):
             node = operator.what.stored if isinstance(operator.what, GroupVersionsNode) else operator.what
             if isinstance(node, StoredAggregationNode):
                 return set(map(_untyped, node.aggregation.columns))
             # A join computes the foreign keys of its left rows again.
             return _columns_of(node.on if isinstance(node, TableJoinNode) and index == 0 else by)
-    return set()
+    return _columns_of(selectors_of(step))
 
 
 def _columns_of(selectors: Iterable[object]) -> set[str]:

@@ -4,6 +4,8 @@ So functions are called twice, and a filter or map costs less after the join. `p
 itself reports failed rows. The table's results and queries do not wait for the join. The copied steps are named
 `NAME-versions`, `NAME-versions-2` and so on.
 
+A version that arrives out of order is retracted by calling the functions again, so they must then give the same result.
+
 `history` and `history_rows` of the join default to the largest values of the tables that it is derived from. The copied
 steps keep at least 24 hours and 1,000,000 versions in each partition, to place rows that are out of order. Such a row
 makes an aggregation compute the later versions of its group again.

@@ -77,7 +77,7 @@ class Difference(NamedTuple):
 
     severity: Severity
     reason: str
-    loss: str = "its rows keep the results of the earlier code until they change"
+    loss: str = ""
 
 
 _REMOVED = "removed"  # in place of a fingerprint
@@ -89,9 +89,9 @@ EDITED_STREAM = (
 )
 DOWNGRADED = "it lacks the records that an earlier release has read meanwhile"
 _UNKNOWN = Difference(Severity.UNKNOWN, "it has no fingerprint yet")
-_NOT_KEPT = "its state cannot be kept"
-_UNFINISHED = Difference(Severity.UNUSABLE, "its rebuild has not finished", _NOT_KEPT)
 _DROPPED = "the waiting records are dropped"
+_OUTDATED = Difference(Severity.UNUSABLE, "the results that were stored for an earlier function before it are outdated")
+_UNFINISHED = Difference(Severity.UNUSABLE, "its rebuild has not finished")
 
 
 class Comparison:
@@ -137,6 +137,11 @@ class Comparison:
                 self.stages[processor.step] = difference
         self._add_column_edits()
         self.outputs = {topic: found for topic in graph.sinks if (found := self._of_output(topic))}
+        for log in () if self.stored.unfinished else self._existing.intersection(self.stored.retired, graph.plan.sent):
+            root, *_, receiver = graph.plan.sent[log].path
+            later = set() if root.has_event_time else graph.after([receiver])  # the results of windows expire
+            self.stages |= {step: _OUTDATED for step in graph.stages if step in later}
+            self.outputs |= {topic: _OUTDATED for topic in graph.sinks if later.intersection(graph.table_sinks(topic))}
 
     def at_least(self, severity: Severity) -> dict[str, Difference]:
         """The differences from that severity on, by the description of their step or topic."""
@@ -181,6 +186,7 @@ class Comparison:
             self.stored.rebuilds + bool(self.column_edits),  # so that no process joins with the earlier layout
             output_ids=self._output_ids | ids,
             legacy_offsets=legacy_offsets if self.graph.plan.sql_stages or self.graph.created_streams else None,
+            sent=self.current.sent,
             declared=self.current.declared,
             skipping=sorted({*self.stored.skipping, *self.current.skipping}),
             names=self.current.names,
@@ -189,7 +195,7 @@ class Comparison:
 
     def include_all(self) -> None:
         """For changes that no fingerprint shows."""
-        asked = Difference(Severity.UNUSABLE, "everything is rebuilt", _NOT_KEPT)
+        asked = Difference(Severity.UNUSABLE, "everything is rebuilt")
         self.stages = dict.fromkeys(self.graph.stages, asked)
 
     @property
@@ -354,7 +360,7 @@ class Comparison:
         """Return how a stage differs, by its fingerprints and by the fields that its rows lack."""
         step, difference = stage.step, self._of_stage(stage)
         if difference and difference.severity is Severity.UNUSABLE:
-            return difference._replace(loss=_NOT_KEPT)
+            return difference
         lacking = {path for path, is_accepted in self._lacking[step].items() if not is_accepted}
         if lacking and (needed := ", ".join(sorted(lacking & self._fields.needed_by(step)))):
             rows = "its stored rows" if step.is_table else "the records that wait or are stored in it"
@@ -413,7 +419,7 @@ class Comparison:
         if old.columns and new.columns and old.columns != new.columns and old.logic != new.logic:
             return Difference(Severity.UNUSABLE, "its stored rows have other columns")
         if old.meaning != new.meaning:
-            loss = "it keeps what the earlier code has computed, which later updates may not correct"
+            loss = self._loss_after_table(self.graph.remembered_inputs(stage.step))
             return Difference(Severity.MEANING, "a step, function, type or topic that leads to it has changed", loss)
         if self.graph.remembered_inputs(stage.step) != self.graph.inputs[stage.step]:
             if old.logic != new.logic and self._has_waiting_records(stage):
@@ -535,7 +541,18 @@ class Comparison:
         ):
             severity = Severity.MEANING if edit.has_new_names else Severity.FORWARD
             return Difference(severity, "its rows have other columns", "each row keeps its columns until it changes")
-        return Difference(Severity.MEANING, "its rows were computed in another way") if old else _UNKNOWN
+        loss = self._loss_after_table(self.graph.table_sinks(topic))
+        return Difference(Severity.MEANING, "its rows were computed in another way", loss) if old else _UNKNOWN
+
+    def _loss_after_table(self, receivers: list[Step]) -> str:
+        """Say what keeping the state does to these receivers of updated rows, after an edit before them."""
+        stored = {sent.path[-1] for topic, sent in self.graph.plan.sent.items() if topic in self.stored.sent}
+        computed = (
+            step for step in receivers if step.is_updating and self.graph.inputs[step][0] not in self.graph.stages
+        )
+        if stored.issuperset(computed):
+            return "it keeps what the earlier code has computed for each row, until that row changes"
+        return "it becomes wrong unless the edit gives the same results, because the new code retracts the old rows"
 
     def _may_hold_records(self, name: str) -> bool:
         """Return whether records may wait in a stored stage, because it was not idle at its last commit."""

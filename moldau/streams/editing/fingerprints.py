@@ -3,8 +3,8 @@
     logic      everything that decides the step's records
     meaning    only what must not change while later state exists
 
-A stream's records are never taken back, so a change to its steps can apply from then on. An updated row is retracted by
-computing its old value again, so every step after a table, or after other updated results, is part of the meaning.
+A stream's records are never taken back, so a change to its steps can apply from then on. An updated row keeps its old
+results, so every step after a table, or after other updated results, is part of the meaning.
 
 Both exist a second time, without the fields that nothing uses. Steps count with their stored names; see `renames`.
 """
@@ -109,6 +109,7 @@ def program_manifest(graph: ProgramGraph, program: ProgramFingerprints | None = 
     program, names = program or ProgramFingerprints(graph), dict(graph.plan.stored_names)
     prints = _Fingerprints(program, names)
     manifest = Manifest({step.label: prints.stage(stage) for step, stage in graph.stages.items()}, names=names)
+    manifest.sent = sorted(graph.plan.sent)
     for step, stage in graph.stages.items():
         stored, used = manifest.stages[step.label], program.used_by([step], names)
         stored.used = used.stage(stage).meaning, used.logic(step)

@@ -100,6 +100,7 @@ class Manifest(msgspec.Struct):
     names: dict[str, str] = {}  # by stage, the name in its topics, frontiers and fingerprints, if that is another one
     # By stage, the fields that its rows may lack. True: the user has accepted that they get their defaults.
     lacking: dict[str, dict[str, bool]] = {}
+    sent: list[str] = []  # the changelogs of sent results
     version: int = FINGERPRINT_VERSION
 
     def stored_name(self, name: str) -> str:
@@ -113,7 +114,7 @@ class Manifest(msgspec.Struct):
     @property
     def topics(self) -> set[str]:
         """The internal topics that are in use."""
-        return {topic for stage in self.stages.values() for topic in stage.topics}
+        return {topic for stage in self.stages.values() for topic in stage.topics}.union(self.sent)
 
 
 def manifest_topic(app: str) -> str:

@@ -191,7 +191,7 @@ class Replay:
         reading = self._new_engine({})
         with closing(reading.memory):
             for place, offsets in changelog.items():
-                emit = self.engine.seeder(table, place[1])
+                emit = self.engine.seeder(table, place[1], self._store)
                 rows = reading.stored_rows(table, place[1], self._changelog(place, offsets))
                 for batch in changed_rows(table.step, place[1], rows, self._store):
                     emit(batch)

@@ -20,6 +20,7 @@ from moldau.streams.columnar.batch import (
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.plan import OperatorPlan, TablePlan
 from moldau.streams.dsl.topology import Step
+from moldau.streams.editing.replay_store import ReplayStore
 from moldau.streams.editing.seeded_rows import timeless_rows
 from moldau.streams.editing.storage import TaskProgress
 from moldau.streams.engine.engine import Logs, Partition, StreamEngine
@@ -118,10 +119,14 @@ class ReplayEngine(StreamEngine):
                 yield timeless_rows(keys, values, table.step.value)
         del self.operators[table.what.name, partition]
 
-    def seeder(self, table: StoredTable, partition: int) -> Callable[[ColumnBatch | None], None]:
+    def seeder(self, table: StoredTable, partition: int, store: ReplayStore) -> Callable[[ColumnBatch | None], None]:
         """A function that runs the steps after a table on some of its rows, or only sends the table's progress."""
         topic = table.repartition or self.plan.tables[table.what.name].source
         flow = self._flow(table.step, topic, partition, UNKNOWN, {})
+        logs = {
+            log: store.changelog(log, partition) for log, sent in self.plan.sent.items() if sent.path[0] is table.step
+        }
+        self._open_sent(topic, partition, logs)
 
         def emit(batch: ColumnBatch | None) -> None:
             if batch is not None:
@@ -150,6 +155,10 @@ class ReplayEngine(StreamEngine):
         flow = super()._flow(root, topic, partition, time, logs)
         flow.runner.replay = self._admitted
         return flow
+
+    def _open_sent(self, topic: str, partition: int, logs: Logs) -> None:
+        running = {log for log, sent in self.plan.sent.items() if sent.path[-1] in self._running}
+        super()._open_sent(topic, partition, {log: logs[log] for log in running.intersection(logs)})
 
     def _admitted(self, step: Step, batch: ColumnBatch) -> ColumnBatch | None:
         if step in self._since:

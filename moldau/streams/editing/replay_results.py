@@ -55,6 +55,7 @@ class ReplayResults:
         graph, plan = scope.graph, scope.graph.plan
         self._store, self._position = store, store.position
         self._changelogs = {state_topic(graph.stages[step]) for step in scope.running.intersection(graph.stages)}
+        self._changelogs |= scope.sent
         self._declared = {*plan.internal_topics, *plan.dead_letters, *plan.outputs}
         self._scope = scope
         self._exploded = {

@@ -57,7 +57,12 @@ class RebuildScope:
     @property
     def topics(self) -> list[str]:
         """The internal topics that are replaced."""
-        return sorted({topic for step in self.replaced for topic in topics_of(self.graph.stages[step])})
+        return sorted({topic for step in self.replaced for topic in topics_of(self.graph.stages[step])} | self.sent)
+
+    @property
+    def sent(self) -> set[str]:
+        """The changelogs of sent results that are replaced. A seed's other receivers keep theirs."""
+        return {topic for topic, sent in self.graph.plan.sent.items() if sent.path[-1] in self.running}
 
     def needing_history(self) -> set[Step]:
         """The steps whose every earlier record leaves a trace in what is rebuilt."""

@@ -36,6 +36,7 @@ from moldau.streams.engine.operator_task import OperatorTask
 from moldau.streams.engine.recent_drops import RecentDrops
 from moldau.streams.engine.recent_shuffle import RecentShuffleWriter
 from moldau.streams.engine.repartition import AggregateRepartitioner, JoinRepartitioner
+from moldau.streams.engine.retractions import SENT_SHAPE, SentResults
 from moldau.streams.engine.shuffle import ShuffleWriter
 from moldau.streams.engine.sources.change_shuffle import ChangeShuffleWriter
 from moldau.streams.engine.step_runner import result_batch
@@ -100,21 +101,26 @@ class StreamEngine:
         self._joins = {join.repartition: join for join in plan.joins.values() if join.repartition}
         self._operators = {operator.repartition: operator for operator in plan.operators.values()}
         self.operators: dict[tuple[str, int], OperatorTask] = {}  # by name and partition
+        self.sent: dict[Partition, SentResults] = {}  # by changelog partition
         self._sides = self.join_tables.joins
 
     def logs(self, topic: str) -> list[str]:
         """The topics whose partition must be read completely before `open`."""
         if topic in self._sides:
             return [topic]
+        sent = [log for log, plan in self.plan.sent.items() if plan.source == topic]
         if topic in self._operators:
-            return [self._operators[topic].changelog]
-        return [table.changelog for table in self.plan.tables.values() if (table.repartition or table.source) == topic]
+            return [self._operators[topic].changelog, *sent]
+        tables = self.plan.tables.values()
+        return [table.changelog for table in tables if (table.repartition or table.source) == topic] + sent
 
     def shape(self, log: str) -> str:
         """The state schema that a snapshot of one of `logs` must have."""
         for table in self.plan.tables.values():
             if table.changelog == log:
                 return Aggregator(table.what, table.layout).columns_shape
+        if log in self.plan.sent:
+            return SENT_SHAPE
         if log in self._sides:
             return table_shape(self._sides[log][0])
         return next(
@@ -125,7 +131,7 @@ class StreamEngine:
         """The state that can be snapshotted, by changelog partition."""
         tables = {(table.changelog, partition): table for (_, partition), table in self.tables.items()}
         operators = {(self.plan.operators[name].changelog, at): each for (name, at), each in self.operators.items()}
-        return {**tables, **operators, **self.join_tables.opened}
+        return {**tables, **operators, **self.join_tables.opened, **self.sent}
 
     def is_open(self, topic: str, partition: int) -> bool:
         """Whether a partition has a task, and so its state is restored."""
@@ -193,11 +199,23 @@ class StreamEngine:
             self._tasks[topic, partition] = JoinTask(join.what.name, joining, flow, _step_before(join), times)
         else:
             self._tasks[topic, partition] = self._source(topic, partition, times, logs)
+        self._open_sent(topic, partition, logs)
+
+    def _open_sent(self, topic: str, partition: int, logs: Logs) -> None:
+        """Restore those of a task's changelogs of sent results that are in `logs`."""
+        for log, plan in self.plan.sent.items():
+            if plan.source == topic and log in logs:
+                sent = self.sent[log, partition] = SentResults(plan, (log, partition), self.write, self.memory)
+                sent.restore(logs[log])
+                self._flows[topic, partition][plan.path[0]].runner.sent[plan.path[-1]] = sent
 
     def close(self, topic: str, partition: int) -> None:
         """Discard the task of a partition that was reassigned, or whose changes were not committed."""
         self._tasks.pop((topic, partition), None)
         self._flows.pop((topic, partition), None)
+        for log in self.logs(topic):
+            if sent := self.sent.pop((log, partition), None):
+                sent.store.close()
         if topic in self._operators and (
             task := self.operators.pop((self._operators[topic].what.name, partition), None)
         ):

@@ -190,6 +190,7 @@ class DroppedRecords:
         self._counted = np.zeros(count, np.bool_)
         self._reported: set[int] = set()
         self._old_values: Places | None = None
+        self.replaced: set[int] = set()  # retractions that come from stored results, so their failures do not matter
 
     def mark_old_values(self, places: Places) -> None:
         """These records retract earlier ones, which were counted and reported if they were dropped."""
@@ -209,7 +210,7 @@ class DroppedRecords:
         is_old = self._old_values is not None and place in self._old_values
         if is_old and self._policy.source.tolerant and not isinstance(error, Unwritable):
             return
-        if place not in self._reported:
+        if place not in self._reported and place not in self.replaced:
             self._reported.add(place)
             self._policy.fail(self.original(place), error)
             self._policy.dropped[BROKEN] += not self._counted[place]

@@ -11,6 +11,11 @@
 If a new value fails and is skipped, its row is deleted from that step's result, and is reported once. A failure of
 `peek` is reported too, but the row stays if a stateful step follows.
 
+If a Python function computes what a later step or a topic gets from a row, that result is stored until the row changes
+or is final. The retraction is the stored result, so the function may depend on the clock or on other outside data. Each
+such step or topic adds a changelog `APP-NAME-sent-ID-changelog`. Expressions need none. `map_record` is also called for
+old values, but only to set the timestamp and headers of their retractions.
+
 Implementation:
 
 Finds the rows that an update removes.
@@ -37,8 +42,7 @@ from moldau.streams.dsl.row_metadata import (
     metadata_read,
     metadata_read_after,
 )
-from moldau.streams.dsl.stateless import PeekNode
-from moldau.streams.dsl.topology import InputNode, MapNode, SinkNode, Step
+from moldau.streams.dsl.topology import InputNode, Step
 
 TARGET = "\0target"  # the topic that a route has chosen
 
@@ -60,7 +64,7 @@ def with_removals(batch: ColumnBatch, step: Step) -> ColumnBatch:
         frame = frame.with_row_index("\0index")
         last_insert = pl.when(_IS_INSERT).then("\0index").max().over(identity)
         is_alone = _IS_OLD & (last_insert < pl.col("\0index")).fill_null(True)
-    removal = ChangeKind.DELETE if _has_table_keys(step) else ChangeKind.RETRACT
+    removal = ChangeKind.DELETE if has_table_keys(step) else ChangeKind.RETRACT
     changes = frame[CHANGE].set(frame.select(is_alone).to_series(), int(removal))
     return batch.having(batch.frame.with_columns(changes))
 
@@ -70,7 +74,7 @@ def for_topics(batch: ColumnBatch, step: Step) -> ColumnBatch:
     if CHANGE not in batch.frame.columns:
         return batch
     batch = without_old_values(with_removals(batch, step))
-    if step.is_table or not _has_table_keys(step):
+    if step.is_table or not has_table_keys(step):
         return batch
     columns = [pl.col(name) for name in (KEY, CHANGE, TARGET) if name in batch.frame.columns]
     is_repeated = pl.all_horizontal(column.eq_missing(column.shift()) for column in columns)
@@ -101,13 +105,6 @@ def with_row_keys(batch: ColumnBatch) -> ColumnBatch:
     return batch.having(batch.frame.with_columns(key.alias(ROW_KEY)))
 
 
-def ignores_old_values(step: Step) -> bool:
-    """Whether the steps after `step` need only the key of an old value, for a tombstone."""
-    return step.is_table and all(
-        isinstance(following.what, SinkNode | MapNode | PeekNode) and ignores_old_values(following)
-        for following in step.next
-    )
-
-
-def _has_table_keys(step: Step) -> bool:
+def has_table_keys(step: Step) -> bool:
+    """Return whether a record's key is that of a table's row, so that a tombstone removes it."""
     return step.is_table or (step.follows_table and not step.is_rekeyed)

@@ -1,7 +1,7 @@
 """Runs the stateless steps (filters, maps, sinks) on batches, and passes aggregations and joins to their task.
 
-A record that fails is reported and the others continue. A user's function runs once per record, and also for the old
-value of an updated row if a later step needs that; see `removed_rows`.
+A record that fails is reported and the others continue. A user's function runs once per record. If a later step needs
+the result for the old value of an updated row, that comes from a store; see `retractions` and `removed_rows`.
 """
 
 from __future__ import annotations
@@ -32,6 +32,7 @@ from moldau.streams.columnar.batch import (
 from moldau.streams.columnar.keys import group_keys
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.async_steps import AsyncNode
+from moldau.streams.dsl.sent_results import SentPlan, ignores_old_values
 from moldau.streams.dsl.sinks import TOPIC_END, EncodeNode
 from moldau.streams.dsl.stateless import (
     BranchArm,
@@ -64,15 +65,16 @@ from moldau.streams.engine.error_handling import NULL_VALUE, DroppedRecords, Rec
 from moldau.streams.engine.removed_rows import (
     TARGET,
     for_topics,
-    ignores_old_values,
     with_removals,
     with_row_keys,
     without_old_values,
     without_unread_updates,
 )
+from moldau.streams.engine.retractions import SentResults
 from moldau.streams.engine.sink_writer import SinkWriter
 from moldau.streams.engine.topic_formats import TopicFormats
 from moldau.streams.engine.transforms import Evaluator, attempted, keyed_by_fields, mapped, mapped_records, peeked
+from moldau.streams.operators.versions.spans import cells
 
 _TOPIC = re.compile(r"[A-Za-z0-9._-]{1,249}")
 
@@ -87,6 +89,8 @@ class StepRunner:
         self._forward = hand_over
         self._formats = formats
         self._evaluator = Evaluator()
+        self.sent: dict[Step, SentResults] = {}  # by their receivers
+        self._stored_origins: set[int] = set()  # the retractions of the current batch that all of `sent` know
         # Set in a rebuild, which has no side effects: returns the records that a step gets, if any.
         self.replay: Callable[[Step, ColumnBatch], ColumnBatch | None] | None = None
 
@@ -94,26 +98,47 @@ class StepRunner:
         """Run the steps after `step` on its output `batch`."""
         if step.is_updating and CHANGE in batch.frame.columns:
             rejections.mark_old_values(batch.frame[ORIGIN].filter(batch.frame[CHANGE] < 0).to_numpy())
-        self._run(step, batch, rejections)
+        if self.sent and not isinstance(step.what, JoinNode):
+            self._run_with_sent_results(step, batch, rejections)
+        else:
+            self._run(step, batch, rejections)
+
+    def _run_with_sent_results(self, root: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
+        """Run the steps, and then give each receiver in `sent` its new records and its stored retractions."""
+        stores = [sent.results for sent in self.sent.values()]
+        ids, signs = stores[0].ids(batch), cells(batch.frame, CHANGE, 1)
+        self._stored_origins = set.intersection(*(store.known(zip(ids, signs, strict=True)) for store in stores))
+        self._run(root, batch, rejections)
+        rejections.replaced = set()
+        for receiver, sent in self.sent.items():
+            released = sent.release(batch.frame, ids)
+            if admitted := self.replay(receiver, released) if released and self.replay else released:
+                self._deliver(sent.plan.path[-2], receiver, admitted, rejections)
 
     def _run(self, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
         if not len(batch):
             return
         for following in step.next:
-            # Branches run one after the other, so the last one may change the values.
-            needs_copy = following is not step.next[-1] and calls_functions(following)
+            # Branches run one after the other, so the last one may change the values, unless a receiver holds them.
+            is_held = len(step.next) > 1 and any(sent.held for sent in self.sent.values())
+            needs_copy = (is_held or following is not step.next[-1]) and calls_functions(following)
             for own in attempted(batch, rejections, ColumnBatch.copied) if needs_copy else [batch]:
                 self._apply(step, following, own, rejections)
 
     def _apply(self, step: Step, following: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
         what = following.what
-        if self.replay is not None:
+        if self.replay is not None and following not in self.sent:
             if (admitted := self.replay(following, batch)) is None:
                 return
             batch = admitted
         if SAME_VALUE in batch.frame.columns and not len(batch := without_unread_updates(batch, following)):
             return
-        if CHANGE in batch.frame.columns and not needs_old_values(following):
+        plans = [sent.plan for sent in self.sent.values() if following in sent.plan.path]
+        rejections.replaced = self._stored_origins if plans else set()
+        if rejections.replaced and _skips_stored_rows(following, plans, batch):
+            if not len(batch := batch.having(batch.frame.filter(~pl.col(ORIGIN).is_in(rejections.replaced)))):
+                return
+        elif CHANGE in batch.frame.columns and not plans and not needs_old_values(following):
             batch = without_old_values(_settled(batch, step))
         if isinstance(what, FilterNode):
             for kept in self._evaluator.filtered(what.predicate, batch, rejections):
@@ -125,12 +150,23 @@ class StepRunner:
         elif isinstance(what, MapNode):
             values = mapped(what, following.value, batch, rejections, skips_old_values=ignores_old_values(following))
             self._run(following, values, rejections)
-        elif isinstance(what, AggregationNode | JoinNode | InputNode):
-            self._forward(following, _handed_over(_settled(batch, step), following), rejections)
-        elif isinstance(what, SinkNode):
-            self.sinks.send(what, for_topics(batch, step), rejections, is_table=step.is_table)
+        elif isinstance(what, AggregationNode | JoinNode | InputNode | SinkNode | RouteNode):
+            for some in self._routed(what, following, batch, rejections) if isinstance(what, RouteNode) else [batch]:
+                if following in self.sent:
+                    self.sent[following].hold(some, rejections)
+                else:
+                    self._deliver(step, following, some, rejections)
         elif isinstance(what, StatelessNode):
             self._stateless(following, batch, rejections)
+
+    def _deliver(self, step: Step, receiver: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
+        """Pass the output of `step` to a sink, a route or a stateful step."""
+        if isinstance(what := receiver.what, SinkNode):
+            self.sinks.send(what, for_topics(batch, step), rejections, is_table=step.is_table)
+        elif isinstance(what, RouteNode):
+            self.sinks.route(what, _sinks_of(receiver), for_topics(batch, step), rejections, is_table=step.is_table)
+        else:
+            self._forward(receiver, _handed_over(_settled(batch, step), receiver), rejections)
 
     def _stateless(self, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
         what = step.what
@@ -157,8 +193,6 @@ class StepRunner:
             self._run(step, peeked(what.function, batch, rejections, keeps_failed=keeps_failed), rejections)
         elif isinstance(what, BranchNode):
             self._branch(step.next, batch, rejections)
-        elif isinstance(what, RouteNode):
-            self._route(what, step, batch, rejections)
         elif isinstance(what, EncodeNode):
             self._encode(what, step, batch, rejections)
         else:
@@ -175,12 +209,10 @@ class StepRunner:
             self._run(arms[0], matching, rejections)
             self._branch(arms[1:], others, rejections)
 
-    def _route(self, what: RouteNode, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
-        sinks = [each.what for each in step.next if isinstance(each.what, SinkNode)]
-        for routed in (
-            [_split_targets(batch)] if what.is_encoded else self._with_targets(what, sinks, batch, rejections)
-        ):
-            self.sinks.route(what, sinks, for_topics(routed, step), rejections, is_table=step.is_table)
+    def _routed(self, what: RouteNode, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> list[ColumnBatch]:
+        if what.is_encoded:
+            return [_split_targets(batch)]
+        return list(self._with_targets(what, _sinks_of(step), batch, rejections))
 
     def _encode(self, what: EncodeNode, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
         output = what.output
@@ -229,6 +261,20 @@ class StepRunner:
         self._run(
             replace(step, next=[each for each in step.next if each not in sinks]), found.having(frame), rejections
         )
+
+
+def _skips_stored_rows(step: Step, plans: Sequence[SentPlan], batch: ColumnBatch) -> bool:
+    """Return whether the old values with stored results end before `step`. `plans` are those that pass through it.
+
+    `map_record` still gets them, to set the headers of tombstones. A batch with updates of metadata keeps them too,
+    because an old value shows whether such an update concerns a receiver.
+    """
+    sets_headers = any(isinstance(later.what, RecordMapNode) for plan in plans for later in plan.path)
+    return any(plan.first is step for plan in plans) and not sets_headers and SAME_VALUE not in batch.frame.columns
+
+
+def _sinks_of(route: Step) -> list[SinkNode]:
+    return [sink.what for sink in route.next if isinstance(sink.what, SinkNode)]
 
 
 def _settled(batch: ColumnBatch, step: Step) -> ColumnBatch:

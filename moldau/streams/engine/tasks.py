@@ -141,6 +141,8 @@ class Subtopology:
 
     def commit(self, progress: TimeProgress, now_ms: int) -> None:
         self.progress = progress
+        for sent in self.runner.sent.values():
+            sent.commit(progress.shown)
         for target in self._targets.values():
             target.commit(progress, now_ms)
 

@@ -18,18 +18,22 @@ from typing import Any
 
 import numpy as np
 import polars as pl
+from msgspec.msgpack import decode, encode
 
 from moldau.core.base.backoff import Backoff
-from moldau.streams.columnar.batch import CHANGE, ChangeKind
+from moldau.streams.columnar.batch import CHANGE, ROW, STREAM_TIME, ChangeKind, ColumnBatch, row_numbers
+from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.row_versions import computes_versions
 from moldau.streams.dsl.topology import function_name, needs_old_values
 from moldau.streams.engine.error_handling import reported_row
 from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.engine.user_loop import UserLoop
-from moldau.streams.operators.async_results import AsyncResults
+from moldau.streams.operators.async_results import AsyncResults, decoded_results
 from moldau.streams.operators.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.ordered_buffer import held_back, whole_updates
+from moldau.streams.operators.row_results import RowResults
+from moldau.streams.operators.versions.spans import cells
 from moldau.streams.state.row_queue import RowQueue
 
 _STARTED_MAX = 4096  # records of a partition, unless the concurrency needs more
@@ -42,7 +46,9 @@ class AsyncCall:
 
     key: bytes | None
     value: Any
-    is_retraction: bool
+    change: int
+    row: bytes  # its id in `RowResults`; empty if its results are not stored
+    stream_time: int
     outcome: list[Any] | Exception | None = None
 
 
@@ -57,11 +63,12 @@ class AsyncOperator:
         self._futures: list[Future[None]] = []
         self._most = max(_STARTED_MAX, 4 * node.concurrency)
         step = context.plan.step
-        self._results = AsyncResults(context.store, step.value)
+        self._input, self._serde = step.inputs[0].step, ValueSerde(step.value)
         # The versions for a lookup also retract earlier values than a row's latest.
-        self._reads_table = step.previous is not None and step.previous.is_table and not computes_versions(step)
+        reads_table = self._input.is_table and not computes_versions(step)
+        self._results = (AsyncResults if reads_table else RowResults)(context.store, self._input)
         may_remove_rows = node.kind != "map" or context.is_tolerant(0)
-        self._skips_old_values = not may_remove_rows and not any(map(needs_old_values, step.next))
+        self._skips_old_values = reads_table and not may_remove_rows and not any(map(needs_old_values, step.next))
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:  # noqa: ARG002
         if CHANGE in frame.columns and self._skips_old_values:
@@ -74,10 +81,12 @@ class AsyncOperator:
         if len(self._calls) < min(len(self._queue), self._most):
             self._start(self._queue.peek(self._most)[len(self._calls) :])
         self._queue.save()
-        if not self._queue:
-            return progress.combined
-        self._context.await_calls(is_full=len(self._queue) > 2 * self._most, cancel=self._cancel)
-        return held_back(progress.combined, self._queue.earliest)
+        time = progress.combined
+        if self._queue:
+            self._context.await_calls(is_full=len(self._queue) > 2 * self._most, cancel=self._cancel)
+            time = held_back(time, self._queue.earliest)
+        self._context.store.expire(time.shown)
+        return time
 
     # As a `QueryableOperator`, if it reads a table.
 
@@ -91,40 +100,36 @@ class AsyncOperator:
         return next((row for _, row in self.rows(window, key, key + b"\0")), None)
 
     def rows(self, _window: int, start: bytes = b"", stop: bytes | None = None) -> Iterator[tuple[bytes, Any]]:
-        return self._results.committed(start, stop)
+        return AsyncResults(self._context.store, self._input).committed(self._serde, start, stop)
 
     # Calls.
 
     def _start(self, frame: pl.DataFrame) -> None:
-        are_retractions = (frame[CHANGE] < 0).to_list() if CHANGE in frame.columns else [False] * frame.height
-        calls = list(map(AsyncCall, frame[GROUP_KEY].to_list(), self._context.values(0, frame), are_retractions))
-        if self._reads_table:
-            self._skip_known(calls)
+        values, ids = self._context.values(0, frame), [b""] * frame.height
+        if self._input.is_updating:
+            batch = ColumnBatch(frame.with_columns(row_numbers(ROW, frame.height)), self._input.value, values)
+            ids = self._results.ids(batch)
+        calls = list(map(AsyncCall, frame[GROUP_KEY], values, cells(frame, CHANGE, 1), ids, frame[STREAM_TIME]))
         if calls:
             self._calls += calls
+            # A retraction needs no call if its row's results will be stored when its turn comes.
+            for index in self._results.known((call.row, call.change) for call in self._calls) if any(ids) else ():
+                self._calls[index].outcome = []
             self._futures = [each for each in self._futures if not each.done()]
             needed = [call for call in calls if call.outcome is None]
             self._futures.append(self._loop.submit(self._caller.call_all(needed)))
 
-    def _skip_known(self, calls: Sequence[AsyncCall]) -> None:
-        """A retraction needs no call if its row's results will be stored when its turn comes."""
-        started = {call.key for call in self._calls}
-        for call in calls:
-            if call.is_retraction and (call.key in started or (call.key or b"") in self._results):
-                call.outcome = []
-            started.add(call.key)
-
     def _outcome(self, call: AsyncCall) -> list[Any] | Exception | None:
-        if not self._reads_table:
+        if not call.row:
             return call.outcome
-        key = call.key or b""
-        if call.is_retraction:
-            return self._results.pop(key) or call.outcome
+        if call.change < 0:
+            stored = self._results.pop(call.row, call.stream_time)
+            return call.outcome if stored is None else decoded_results(self._serde, decode(stored))
         try:
-            self._results.put(key, call.outcome if isinstance(call.outcome, list) else [])
+            results = list(map(self._serde.encode, call.outcome if isinstance(call.outcome, list) else []))
         except Exception as error:  # noqa: BLE001 - a user's serializer may raise anything
-            self._results.put(key, [])
-            return error
+            results, call.outcome = [], error
+        self._results.put(call.row, encode(results), call.stream_time)
         return call.outcome
 
     def _finished_rows(self, most: int) -> pl.DataFrame:

@@ -13,42 +13,39 @@ from typing import Any
 
 import msgspec
 
+from moldau.streams.columnar.batch import KEY, ColumnBatch
 from moldau.streams.columnar.serde import Broken, ValueSerde
-from moldau.streams.dsl.values.schema import ValueType
+from moldau.streams.operators.row_results import RowResults
 from moldau.streams.operators.table_queries import CommittedStore
-from moldau.streams.state.keyed_store import KeyedStore, prefix_end
+from moldau.streams.state.keyed_store import prefix_end
 
 _RESULTS = b"v"
 _decode = msgspec.msgpack.Decoder(list[bytes]).decode
 
 
-class AsyncResults:
-    def __init__(self, store: KeyedStore, value: ValueType) -> None:
-        self._store = store
-        self._serde = ValueSerde(value)
+class AsyncResults(RowResults):
+    """Stores the results for a table in the order of its keys, so that queries can read them."""
 
-    def __contains__(self, key: bytes) -> bool:
-        return self._store.get(_RESULTS + key) is not None
+    def ids(self, batch: ColumnBatch) -> list[bytes]:
+        return [_RESULTS + (key or b"") for key in batch.frame[KEY]]
 
-    def put(self, key: bytes, results: Sequence[Any]) -> None:
-        """Raises what encoding a result raises."""
-        self._store.put(_RESULTS + key, msgspec.msgpack.encode(list(map(self._serde.encode, results))))
+    def _entry(self, row: bytes) -> dict[bytes, int]:
+        return {stored: 1} if (stored := self._store.get(row)) else {}
 
-    def pop(self, key: bytes) -> list[Any] | None:
-        if (entry := self._store.get(_RESULTS + key)) is None:
-            return None
-        self._store.delete(_RESULTS + key)
-        return self._decoded(entry)
+    def _save(self, row: bytes, entry: dict[bytes, int], stream_time: int) -> None:  # noqa: ARG002
+        self._store.put_or_delete(row, next(iter(entry), None))
 
-    def committed(self, start: bytes, stop: bytes | None) -> Iterator[tuple[bytes, Any]]:
+    def committed(self, serde: ValueSerde, start: bytes, stop: bytes | None) -> Iterator[tuple[bytes, Any]]:
         """Each result with its key, as of the last commit."""
         end = prefix_end(_RESULTS) if stop is None else _RESULTS + stop
         for key, entry in CommittedStore(self._store.view).range(_RESULTS + start, end):
-            for result in self._decoded(entry):
+            for result in decoded_results(serde, _decode(entry)):
                 yield key[1:], result
 
-    def _decoded(self, entry: bytes) -> list[Any]:
-        try:
-            return self._serde.decode(_decode(entry))
-        except Broken:  # a topic accepts a result that lacks its declared type, and that row needs its tombstone too
-            return list(map(msgspec.json.decode, _decode(entry)))
+
+def decoded_results(serde: ValueSerde, stored: Sequence[bytes]) -> list[Any]:
+    """Decode the stored results of a user's function."""
+    try:
+        return serde.decode(stored)
+    except Broken:  # a topic accepts a result that lacks its declared type, and that row needs its retraction too
+        return list(map(msgspec.json.decode, stored))

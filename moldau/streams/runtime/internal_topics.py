@@ -79,6 +79,9 @@ def _partition_counts(cluster: Admin, plan: ExecutionPlan, ensure: EnsureTopic) 
             raise StateMismatch(
                 stage.what.name, f"{stage.changelog} has {found} partitions, but its input has {needed}"
             )
+    for topic, sent in plan.sent.items():
+        if (count := ensure(topic, needed := partitions[sent.source], _CHANGELOG)) != needed:
+            raise StateMismatch(sent.path[0].label, f"{topic} has {count} partitions, but its input has {needed}")
     return partitions
 
 

@@ -16,7 +16,7 @@ from moldau.streams.editing.memory_storage import MemoryStorage
 from moldau.streams.editing.storage import TopicExtent
 from tests.streams.editing.test_cluster_rebuilds import cluster  # noqa: F401
 from tests.streams.editing.test_edits import START, totals
-from tests.streams.editing.test_manifest import as_released
+from tests.streams.editing.test_renames import as_released
 
 HOUR = timedelta(hours=1)
 N, CENTS, KINDS = s.count(), s.sum("cents"), s.count_distinct("cents")

@@ -19,13 +19,14 @@ def as_released(manifest: Manifest) -> Manifest:
     """Return a manifest without what earlier releases did not store."""
     content = msgspec.to_builtins(manifest)
     for entry in (*content["stages"].values(), *content["outputs"].values()):
-        entry.pop("used"), entry.pop("rows", None)
+        for added in ("used", "rows", "layout", "direct"):
+            entry.pop(added, None)
     return msgspec.convert(content, Manifest)
 
 
 def compared(editor: ProgramEditor, stored: Manifest):
     offsets = {("in", 0): TaskProgress(1, "", {})}
-    return editor.compare(MemoryStorage(1, lambda _: [[]], None, None, offsets, set(), stored))
+    return editor.compare(MemoryStorage(1, lambda _: [[]], None, None, offsets, set(), stored, ()))
 
 
 def counts(**limits: int) -> App:

@@ -33,6 +33,9 @@ def map_columns(function: Callable[..., Any], *arguments: str | Expr, returns: A
     Each result must depend only on the arguments in its own row. The function may run in another thread. If it raises,
     it is called again with parts of the batch, until the failing records are found.
 
+    On updated rows, an aggregation, a join or `over` calls it again to retract a row. If its result can change, compute
+    it in `with_columns` first, whose results are stored for retractions.
+
     Args:
         function: Takes a `polars.Series` for each argument. Returns a Series, an array or a list of the same length.
         *arguments: Names of fields, or expressions.

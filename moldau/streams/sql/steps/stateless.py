@@ -61,6 +61,7 @@ class _ItemRows:
 
     __name__ = "unnest"
     keeps_fields = True  # see `column_origin`
+    python_functions = ()  # it calls none, so its results need not be stored for retractions
 
     def __call__(self, value: Any) -> list[Any]:
         *others, items = msgspec.structs.astuple(value)

@@ -1,0 +1,182 @@
+"""Makes a retraction take back what was sent for its row, whatever the user's functions would return now.
+
+A receiver is an operator's input, a lookup or an output. If a function lies between it and a step that emits updates,
+that step's task stores what the receiver got for each row. Each receiver has its own changelog, so that a rebuild can
+replace that changelog and keep the table.
+
+The store holds `RowResults`. A result is a msgpack array with a map for each record, from column names to cells. It has
+only what the receiver needs for a retraction, and is empty if the row was filtered or has failed. A row without a
+result is from an earlier release, and its old value passes through the functions again.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from typing import Any
+
+import msgspec
+import polars as pl
+from msgspec.msgpack import decode, encode
+
+from moldau.streams.columnar.batch import (
+    CHANGE,
+    KEY,
+    ORIGIN,
+    ROW,
+    ROW_HEADERS,
+    ROW_KEY,
+    ROW_TIME,
+    SAME_VALUE,
+    STREAM_TIME,
+    ChangeKind,
+    ColumnBatch,
+    internal_columns,
+    row_numbers,
+    with_keys,
+)
+from moldau.streams.columnar.columns import DTYPES
+from moldau.streams.columnar.serde import ValueSerde
+from moldau.streams.dsl.sent_results import SentPlan
+from moldau.streams.dsl.topology import InputNode
+from moldau.streams.dsl.values.expressions import fields_of
+from moldau.streams.dsl.values.field_types import FieldType
+from moldau.streams.engine.error_handling import DroppedRecords, RecordWriter
+from moldau.streams.engine.removed_rows import TARGET, has_table_keys
+from moldau.streams.errors import StateMismatch
+from moldau.streams.operators.async_results import decoded_results
+from moldau.streams.operators.operator import VALUE
+from moldau.streams.operators.row_results import RowResults
+from moldau.streams.operators.versions.spans import cells
+from moldau.streams.state.changelog import Changelog
+from moldau.streams.state.keyed_store import KeyedStore
+from moldau.streams.state.memory_budget import MemoryBudget
+from moldau.streams.state.snapshot_file import PendingSnapshot
+
+SENT_SHAPE = "the results that were sent for each row"
+
+_KINDS = dict.fromkeys((KEY, ROW_KEY, ROW_HEADERS), FieldType.BYTES) | {ROW_TIME: FieldType.INT, TARGET: FieldType.STR}
+
+Record = dict[str, Any]
+
+
+class SentResults:
+    """Stores what one task has sent to one receiver. `place` is the changelog's partition. Call `restore` first."""
+
+    def __init__(self, plan: SentPlan, place: tuple[str, int], write: RecordWriter, memory: MemoryBudget) -> None:
+        self.plan, self.place, self._write = plan, place, write
+        self.store = KeyedStore(memory)
+        self.results = RowResults(self.store, plan.path[0])
+        self._value, what = plan.path[-2].value, plan.path[-1].what
+        self._serde = ValueSerde(self._value)
+        self._is_input = isinstance(what, InputNode)
+        self._fields: list[str] = []
+        self._stores_values = not has_table_keys(plan.path[-2])  # a tombstone needs no value
+        if isinstance(what, InputNode):
+            self._fields = sorted({*(what.fields or ()), *(name for expr in what.by for name in fields_of(expr))})
+            self._stores_values = what.fields is None
+        self.held: list[tuple[pl.DataFrame, list[Any], list[Record]]] = []
+
+    def restore(self, log: Changelog) -> None:
+        """Load the snapshot, if there is one, and the changelog after it."""
+        self.offset = log.end
+        if log.saved is not None:
+            self.store.load_snapshot(log.saved)
+        for batch in log.batches():
+            self.store.restore(batch)
+
+    def snapshot(self) -> PendingSnapshot:
+        return self.store.snapshot(self.offset, SENT_SHAPE)
+
+    def commit(self, watermark: int) -> None:
+        """Forget the rows that are final, and write the changelog."""
+        self.store.expire(watermark)
+        (topic, partition), changes = self.place, self.store.take_changes()
+        for change in changes:
+            self._write(topic, *change, None, partition, None, self._reached if change is changes[-1] else None)
+
+    def _reached(self, offset: int) -> None:
+        self.offset = offset + 1
+
+    def hold(self, batch: ColumnBatch, rejections: DroppedRecords) -> None:
+        """Keep the records that have reached the receiver, until `release`."""
+        self.held += rejections.attempt(batch, self._prepared)
+
+    def _prepared(self, batch: ColumnBatch) -> tuple[pl.DataFrame, list[Any], list[Record]]:
+        """Return the columns and values to pass on, and the records to store."""
+        frame = batch.with_fields(self._fields)
+        records = frame[[*(name for name in _KINDS if name in frame), *self._fields]].to_dicts()
+        has_values = batch.has_rows or self._stores_values or not self._is_input
+        values = batch.selected() if has_values else [None] * len(batch)
+        for record, value in zip(records, values, strict=True) if self._stores_values else ():
+            record[VALUE] = b"null" if value is None else self._serde.encode(value)
+        return frame[[*internal_columns(frame), *self._fields]], values, records
+
+    def release(self, changes: pl.DataFrame, ids: Sequence[bytes]) -> ColumnBatch:
+        """Store the held records of new rows. Return them together with the stored records of the retracted rows.
+
+        `changes` has the rows as the stateful step has emitted them, and `ids` identifies these rows.
+        """
+        held, self.held = self.held, []
+        changes = changes[internal_columns(changes)]
+        frame = pl.concat([piece for piece, _, _ in held] or [changes.clear()], how="diagonal_relaxed")
+        values = [value for _, piece, _ in held for value in piece]
+        records = [record for _, _, piece in held for record in piece]
+        kept, retracted = self._exchange(changes, ids, frame, records)
+        result = frame.with_columns(row_numbers(ROW, len(values)))[kept]
+        if retracted:
+            indexes, records = map(list, zip(*retracted, strict=True))
+            templates = pl.concat([frame[internal_columns(frame)], changes], how="diagonal_relaxed")[indexes]
+            old = self._restored(templates.with_columns(changes[KEY, CHANGE][templates[ORIGIN]]), records)
+            old = old.with_columns(row_numbers(ROW, len(records)) + len(values))
+            result = pl.concat([result, old], how="diagonal_relaxed").sort(ORIGIN, maintain_order=True)
+            values += self._old_values(records)
+        return ColumnBatch(result.drop(SAME_VALUE, strict=False), self._value, values)
+
+    def _exchange(
+        self, changes: pl.DataFrame, ids: Sequence[bytes], frame: pl.DataFrame, records: Sequence[Record]
+    ) -> tuple[list[int], list[tuple[int, Record]]]:
+        """Update the store. Return the indexes of the held records that pass, and the stored records to retract.
+
+        Each stored record comes with the index of its timestamp and headers, in `frame` followed by `changes`.
+        """
+        by_origin, signs = defaultdict(list), cells(frame, CHANGE, 1)
+        for index, origin in enumerate(frame[ORIGIN].to_list()):
+            by_origin[origin].append(index)
+        kept, retracted = list[int](), list[tuple[int, Record]]()
+        columns = cells(changes, CHANGE, 1), changes[STREAM_TIME].to_list(), cells(changes, SAME_VALUE, False)
+        for origin, (row, change, time, is_same) in enumerate(zip(ids, *columns, strict=True)):
+            own = by_origin[origin]
+            if is_same and not own and not by_origin[origin - change]:
+                continue  # neither half of this update of metadata concerns the receiver
+            if change > 0:
+                self.results.put(row, encode([records[index] for index in own if signs[index] > 0]), time)
+            elif (stored := self.results.pop(row, time)) is not None:
+                old = decode(stored)
+                retracted += zip(own + [len(records) + origin] * len(old), old, strict=False)
+                continue
+            kept += own
+        return kept, retracted
+
+    def _restored(self, frame: pl.DataFrame, records: Sequence[Record]) -> pl.DataFrame:
+        """Give the retractions in `frame` the cells of their stored records."""
+        kinds = {name: _KINDS[name] for name in set().union(*records) & _KINDS.keys()}
+        columns = {}
+        for name, kind in (kinds | {name: self._value.schema[name] for name in self._fields}).items():
+            try:
+                stored = msgspec.convert([record.get(name) for record in records], list[kind.stored | None])  # type: ignore[name-defined]
+            except msgspec.ValidationError as error:
+                raise StateMismatch(self.plan.path[0].label, f"it has sent {name} as another type: {error}") from None
+            columns[name] = pl.Series(stored, dtype=DTYPES[kind])
+        frame = with_keys(frame, columns[KEY]).with_columns(**columns)
+        # Without a key, a new value cannot replace the old one.
+        has_lost_key = frame[KEY].is_null() & self.plan.path[-2].is_rekeyed
+        return frame.with_columns(frame[CHANGE].set(has_lost_key, int(ChangeKind.RETRACT)))
+
+    def _old_values(self, records: Sequence[Record]) -> list[Any]:
+        """Return the values of stored records. An operator gets their exact bytes, by which it may look them up."""
+        if not self._stores_values:
+            return [None] * len(records)
+        stored = [record.get(VALUE, b"null") for record in records]
+        is_json = self._is_input and self._value.type not in (str, bytes)
+        return list(map(msgspec.Raw, stored)) if is_json else decoded_results(self._serde, stored)

@@ -1,0 +1,82 @@
+"""Stores what was computed from each row of an updating stream, until the row is retracted or final.
+
+    "w" + id     a msgpack map from encoded results to the number of rows that have them, oldest first
+
+The id of a table's row is the msgpack array of its key. In a fixed window, the timestamp follows the key. Other rows
+may be equal, and their id is a digest that also covers their value.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from hashlib import blake2b
+
+from msgspec.msgpack import decode, encode
+
+from moldau.streams.aggregation.elements import canonical_json
+from moldau.streams.columnar.batch import KEY, ROW_KEY, TIME, ColumnBatch, internal_columns
+from moldau.streams.dsl.regrouping import StoredAggregationNode
+from moldau.streams.dsl.topology import AggregationNode, Step
+from moldau.streams.operators.versions.spans import OWNER, UNTIL, cells
+from moldau.streams.state.keyed_store import KeyedStore
+from moldau.streams.state.row_timelines import FOREVER
+
+
+class RowResults:
+    """Holds the results for the rows that `step` emits. The store's owner calls `expire` with the watermark."""
+
+    def __init__(self, store: KeyedStore, step: Step) -> None:
+        self._store = store
+        self._is_unique = step.is_table or isinstance(step.what, AggregationNode | StoredAggregationNode)
+        self._is_timed = step.has_event_time and not step.is_table
+
+    def ids(self, batch: ColumnBatch) -> list[bytes]:
+        """Return the store's key for each record. It is empty for a lookup's past version, which is not stored."""
+        frame = batch.frame
+        names = [KEY, *[TIME] * self._is_timed, *[OWNER] * (OWNER in frame)]
+        ids = list(map(encode, frame[names].iter_rows()))
+        if not self._is_unique:
+            # A join of streams emits only the columns that are read.
+            fields = frame.drop(set(internal_columns(frame)) - {KEY})
+            values = map(canonical_json, batch.selected() if batch.has_rows else fields.iter_rows())
+            rows = zip(ids, cells(frame, ROW_KEY, b""), values, strict=True)
+            ids = [blake2b(encode(row), digest_size=16).digest() for row in rows]
+        return [
+            b"w" + row if end == FOREVER else b"" for row, end in zip(ids, cells(frame, UNTIL, FOREVER), strict=True)
+        ]
+
+    def known(self, changes: Iterable[tuple[bytes, int]]) -> set[int]:
+        """Return the indexes of the retractions for which `pop` will have a result. A change is an id and a sign."""
+        counts: dict[bytes, int] = {}
+        indexes = set()
+        for index, (row, change) in enumerate(changes):
+            count = counts[row] if row in counts else sum(self._entry(row).values())
+            counts[row] = count + 1 if change > 0 else max(count - 1, 0)
+            if change < 0 and count and row:
+                indexes.add(index)
+        return indexes
+
+    def put(self, row: bytes, result: bytes, stream_time: int) -> None:
+        """Store the result of a new row."""
+        entry = {} if self._is_unique else self._entry(row)
+        entry[result] = entry.get(result, 0) + 1
+        self._save(row, entry, stream_time)
+
+    def pop(self, row: bytes, stream_time: int) -> bytes | None:
+        """Remove and return the result of a retracted row. Return None if an earlier release has added the row."""
+        entry = self._entry(row)
+        if (result := next(iter(entry), None)) is not None:
+            entry[result] -= 1
+            if not entry[result]:
+                del entry[result]
+            self._save(row, entry, stream_time)
+        return result
+
+    def _entry(self, row: bytes) -> dict[bytes, int]:
+        return decode(stored) if (stored := self._store.get(row)) else {}
+
+    def _save(self, row: bytes, entry: dict[bytes, int], stream_time: int) -> None:
+        if row and entry:
+            self._store.put(row, encode(entry), stream_time + 1 if self._is_timed else None)
+        else:
+            self._store.delete(row)
