@@ -5,10 +5,12 @@ from __future__ import annotations
 from enum import Enum
 
 from moldau.core.base.errors import MoldauError
-from moldau.streams.editing.differences import RECREATED, Comparison, Severity
+from moldau.streams.editing.differences import Comparison, Severity
 from moldau.streams.editing.errors import HistoryMissing, OffsetsLost, ProgramChanged, by_text
+from moldau.streams.editing.program_graph import topic_read_by
 from moldau.streams.editing.rebuild import Rebuild
 from moldau.streams.editing.replay import ReplayResources
+from moldau.streams.editing.scope import RebuildScope
 from moldau.streams.editing.storage import ProgramStorage
 
 
@@ -77,15 +79,30 @@ class Decision:
         try:
             self.rebuild = Rebuild(self.comparison, self._storage, severity, self._resources)
         except HistoryMissing as error:
-            may_keep = not self.comparison.at_least(Severity.UNUSABLE)
-            self.rebuild_less(HistoryMissing(error.reason, kept_losses(self.comparison), may_keep=may_keep))
+            losses = "" if severity is Severity.UNUSABLE else kept_losses(self.comparison)
+            may_keep = bool(losses) or not self.comparison.at_least(Severity.UNUSABLE)
+            self.rebuild_less(HistoryMissing(error.reason, losses, may_keep=may_keep))
 
 
 def kept_losses(comparison: Comparison) -> str:
     """Say what `--keep-state` would lose. Return an empty string if it cannot start the program, or is not needed."""
+    stopping = comparison.at_least(Severity.MEANING)
     if comparison.at_least(Severity.UNUSABLE):
-        return ""
-    return by_text({name: difference.loss for name, difference in comparison.at_least(Severity.MEANING).items()})
+        scope = _after_kept_tables(comparison)
+        stopping = (
+            {} if scope is None else comparison.at_least(Severity.MEANING, {*scope.replaced, *scope.table_outputs})
+        )
+    return by_text({name: difference.loss for name, difference in stopping.items()})
+
+
+def _after_kept_tables(comparison: Comparison) -> RebuildScope | None:
+    """Return the steps whose state cannot be kept, if changed tables can be kept and are enough to compute them.
+
+    Otherwise a table whose history has expired could never gain a field for a new aggregate.
+    """
+    scope = RebuildScope(comparison.graph, *comparison.changed(Severity.UNUSABLE), is_settled=False)
+    has_changed_seed = not scope.seeds.isdisjoint(comparison.changed(Severity.MEANING)[0])
+    return scope if has_changed_seed and not any(map(topic_read_by, scope.running)) else None
 
 
 def _rebuilt_severity(comparison: Comparison, mode: OnEdit) -> Severity | None:
@@ -94,13 +111,13 @@ def _rebuilt_severity(comparison: Comparison, mode: OnEdit) -> Severity | None:
     least = Severity.MEANING if mode is OnEdit.WATCH and not comparison.found else Severity.UNKNOWN
     if mode not in (OnEdit.STOP, OnEdit.KEEP_STATE) and comparison.at_least(least):
         return Severity.UNKNOWN
+    if mode is OnEdit.KEEP_STATE and _after_kept_tables(comparison):
+        return Severity.UNUSABLE
     return Severity.MEANING if comparison.needs_upgrade else None
 
 
 def _has_run(comparison: Comparison) -> bool:
-    """Return whether the steps that differ have the code with which they ran last."""
+    """Return whether the steps that differ have the code with which they ran last, apart from their columns."""
     stored, current = comparison.stored.stages, comparison.current.stages
-    is_same = (
-        step.label in stored and stored[step.label].logic == current[step.label].logic for step in comparison.stages
-    )
-    return all(is_same) and set(comparison.outputs.values()) <= {RECREATED}
+    names = (step.label for step in comparison.stages if step not in comparison.column_edits)
+    return all(name in stored and stored[name].logic == current[name].logic for name in names)

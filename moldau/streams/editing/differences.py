@@ -143,11 +143,16 @@ class Comparison:
             self.stages |= {step: _OUTDATED for step in graph.stages if step in later}
             self.outputs |= {topic: _OUTDATED for topic in graph.sinks if later.intersection(graph.table_sinks(topic))}
 
-    def at_least(self, severity: Severity) -> dict[str, Difference]:
-        """The differences from that severity on, by the description of their step or topic."""
-        named = {f"step {step.label!r}": each for step, each in self.stages.items()}
-        named |= {f"output {topic!r}": each for topic, each in self.outputs.items()}
-        return {name: each for name, each in named.items() if each.severity >= severity}
+    def changed(self, severity: Severity) -> tuple[list[Step], list[str]]:
+        """Return the stages and the outputs whose differences have at least this severity."""
+        stages = [step for step, difference in self.stages.items() if difference.severity >= severity]
+        return stages, [topic for topic, difference in self.outputs.items() if difference.severity >= severity]
+
+    def at_least(self, severity: Severity, without: Collection[Step | str] = ()) -> dict[str, Difference]:
+        """Return the differences from that severity on, by the description of their step or topic."""
+        stages, outputs = self.changed(severity)
+        named = {f"step {step.label!r}": self.stages[step] for step in stages if step not in without}
+        return named | {f"output {topic!r}": self.outputs[topic] for topic in outputs if topic not in without}
 
     def accepted(
         self, cleared: Iterable[Step] = (), filled: Collection[str] = (), replayed: Progress | None = None

@@ -15,7 +15,7 @@ from contextlib import ExitStack
 from msgspec.structs import replace
 
 from moldau.streams.dsl.plan import ExecutionPlan
-from moldau.streams.editing.decision import Decision, OnEdit
+from moldau.streams.editing.decision import Decision, OnEdit, kept_losses
 from moldau.streams.editing.differences import DOWNGRADED, EDITED_STREAM, MIXED, RECREATED, Comparison, Severity
 from moldau.streams.editing.errors import HistoryMissing, ProgramIsRunning
 from moldau.streams.editing.fingerprints import ProgramFingerprints, program_manifest
@@ -52,6 +52,8 @@ class ProgramEditor:
             logger.warning("output %r: %s. For all rows, delete the topic and rebuild", topic, DOWNGRADED)
         if mode is OnEdit.REBUILD and not first.at_least(Severity.UNKNOWN):
             logger.info("no step needs a rebuild")
+        if keeps and decision.rebuild is not None and (losses := kept_losses(first)):
+            logger.warning("because of --keep-state, %s", losses)
         comparison = self._rebuild(decision, storage, mode, resources)
         with ExitStack() as stack:
             if comparison.column_edits:  # the earlier version cannot read the rows that this one writes

@@ -53,7 +53,7 @@ class Rebuild:
         self._is_settled = not self._is_beside and is_settled(comparison)
         self._missing_fields, self._drops = MissingFields(), RecentDrops()
         self._incomplete: dict[Step, int] = {}  # the time up to which each step's results lack expired records
-        saved, changed = self._checkpoints.latest, self._changed()
+        saved, changed = self._checkpoints.latest, comparison.changed(self._severity)
         settled = self._is_settled and (saved is None or saved.is_settled)
         try:
             self._plan(RebuildScope(comparison.graph, *changed, is_settled=settled))
@@ -105,14 +105,6 @@ class Rebuild:
                 self._switch()
         logger.info("the rebuild is complete")
         return True
-
-    def _changed(self) -> tuple[list[Step], list[str]]:
-        """Return the stages and the outputs that must be rebuilt."""
-        stages, outputs, least = self._comparison.stages, self._comparison.outputs, self._severity
-        return (
-            [step for step in stages if stages[step].severity >= least],
-            [topic for topic in outputs if outputs[topic].severity >= least],
-        )
 
     def _continued_streams(self) -> list[str]:
         return sorted(
@@ -167,7 +159,7 @@ class Rebuild:
         if comparison.found != self._comparison.found or (self._comparison.progress and not comparison.progress):
             return False
         self._comparison, self._is_settled, scope = comparison, is_settled(comparison), self.scope
-        stages, outputs = self._changed()
+        stages, outputs = comparison.changed(self._severity)
         is_covered = scope.replaced.issuperset(stages) and (scope.table_outputs | scope.stream_outputs).issuperset(
             outputs
         )

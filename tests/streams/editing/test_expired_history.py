@@ -101,3 +101,22 @@ def test_the_diff_offers_only_options_that_work(before, after, phrases, monkeypa
     with expired(START + 1), pytest.raises(StopIteration):
         driver.restart(after)
     assert all(phrase in note for phrase, note in zip(phrases, notes, strict=True)), notes
+
+
+def test_a_kept_table_gains_a_field_and_an_aggregate_of_it_in_one_start():
+    class WithFee(Account):
+        fee: int = 0
+
+    def banks(row, **columns):
+        app = App("test")
+        app.table("in", value=row).group_by("bank").aggregate("banks", n=count(), **columns).to("out")
+        return app
+
+    driver = started(banks(Account), partitions=1)
+    with expired(START + 1):
+        with pytest.raises(StateMismatch, match=r"--keep-state.*get the default of fee"):
+            driver.restart(banks(WithFee, fees=sum("fee")), rebuild=True)
+        driver.restart(banks(WithFee, fees=sum("fee")), keep_state=True)
+    driver.restart(banks(WithFee, fees=sum("fee")))
+    driver.send("in", WithFee("x", 1, 7), key="a")
+    assert driver.read("out")[-1].json() == {"bank": "x", "n": 2, "fees": 7}
