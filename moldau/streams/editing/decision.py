@@ -101,8 +101,9 @@ def _after_kept_tables(comparison: Comparison) -> RebuildScope | None:
     Otherwise a table whose history has expired could never gain a field for a new aggregate.
     """
     scope = RebuildScope(comparison.graph, *comparison.changed(Severity.UNUSABLE), is_settled=False)
-    has_changed_seed = not scope.seeds.isdisjoint(comparison.changed(Severity.MEANING)[0])
-    return scope if has_changed_seed and not any(map(topic_read_by, scope.running)) else None
+    is_stored = all(seed.label in comparison.stored.stages for seed in scope.seeds)
+    is_changed = not scope.seeds.isdisjoint(comparison.changed(Severity.MEANING)[0])
+    return scope if is_stored and is_changed and not any(map(topic_read_by, scope.running)) else None
 
 
 def _rebuilt_severity(comparison: Comparison, mode: OnEdit) -> Severity | None:

@@ -45,11 +45,11 @@ class ProgramEditor:
     def prepare(self, storage: ProgramStorage, mode: OnEdit, resources: ReplayResources) -> Manifest:
         """Create the program's topics, and store and return its manifest. Raises StateMismatch and TaskFailed."""
         first, keeps = self.compare(storage), mode is OnEdit.KEEP_STATE
+        for topic in first.interrupted_streams:
+            logger.warning("output %r: %s. For all rows, delete the topic and rebuild", topic, DOWNGRADED)
         decision = Decision(first, storage, mode, resources)
         if keeps and first.has_lost_offsets():
             _warn_of_repartitioned_records(self.graph.plan, storage)
-        for topic in first.interrupted_streams:
-            logger.warning("output %r: %s. For all rows, delete the topic and rebuild", topic, DOWNGRADED)
         if mode is OnEdit.REBUILD and not first.at_least(Severity.UNKNOWN):
             logger.info("no step needs a rebuild")
         if keeps and decision.rebuild is not None and (losses := kept_losses(first)):

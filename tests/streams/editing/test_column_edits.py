@@ -227,7 +227,7 @@ def test_a_table_output_that_would_lack_a_name_or_keep_other_rows_stops_the_prog
 
 def test_the_loss_is_named_and_a_step_that_rejects_its_state_keeps_its_layout() -> None:
     driver, editor = started(sales(n=N)), ProgramEditor(sales(cents=CENTS, n=N).plan())
-    storage = MemoryStorage(1, driver._log, None, None, {}, set(), ProgramEditor(driver._plan).manifest)
+    storage = MemoryStorage(1, driver._log, None, None, {}, set(), ProgramEditor(driver._plan).manifest, ())
     comparison = editor.compare(storage)
     assert [difference.loss for difference in comparison.stages.values()] == ["column cents counts only from now on"]
     storage.save(comparison.accepted())

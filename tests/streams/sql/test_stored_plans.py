@@ -11,6 +11,7 @@ import pytest
 from moldau.streams import App
 from moldau.streams.editing.editor import ProgramEditor
 from moldau.streams.editing.manifest import Manifest
+from tests.streams.editing.test_renames import as_released
 
 SAMPLE = Path(__file__).with_name("manifest_1.json")
 SCRIPT = """
@@ -35,7 +36,7 @@ SELECT seller, price FROM bids ASOF JOIN items ON item = id AND placed >= items.
 def manifest():
     app = App("shop")
     app.sql(SCRIPT)
-    return ProgramEditor(app.plan()).manifest
+    return as_released(ProgramEditor(app.plan()).manifest)
 
 
 @pytest.mark.slow
