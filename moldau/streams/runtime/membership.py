@@ -30,7 +30,7 @@ from moldau.streams.engine.engine import Partition, StreamEngine
 from moldau.streams.runtime.assignors import STRATEGY, TaskAssignor
 from moldau.streams.runtime.config import StreamsConfig
 from moldau.streams.runtime.input_partitions import PartitionWatch, keyed_topics, more_partitions
-from moldau.streams.runtime.offset_metadata import OffsetMetadataCodec, start_offset
+from moldau.streams.runtime.offset_metadata import OffsetMetadataCodec, has_ignored, start_offset
 from moldau.streams.runtime.process_identity import ProcessIdentity
 from moldau.streams.runtime.queries.peers import client_id_with_address
 from moldau.streams.runtime.state_restorer import RestoreInterrupted, StateRestorer
@@ -289,7 +289,7 @@ class GroupMembership:
         self._slice_due_s = time.monotonic() + _RESTORE_SLICE_S
         asked = [TopicPartition(topic, partition) for topic, partition in new]
         known = self._consumer.committed(asked, _REQUEST_TIMEOUT_S)
-        times = {place: self.ids.times(place[0], each.metadata or "") for place, each in zip(new, known, strict=True)}
+        metadata = {place: stored.metadata or "" for place, stored in zip(new, known, strict=True)}
         offsets = {place: each.offset for place, each in zip(new, known, strict=True)}
         self._engine.start_offsets |= {(at.topic, at.partition): start_offset(at.metadata or "") for at in known}
         # A fetch that waits at the end of one changelog delays the next one's.
@@ -300,7 +300,7 @@ class GroupMembership:
         )
         try:
             with closing(self._restorer):
-                self._restore(self._restorer, times, offsets)
+                self._restore(self._restorer, metadata, offsets)
             self._restorer.log_result()
         except RestoreInterrupted:
             return
@@ -325,8 +325,11 @@ class GroupMembership:
             for each in self._consumer.committed(firsts, _REQUEST_TIMEOUT_S):
                 self.ids.times(each.topic, each.metadata or "")
 
-    def _restore(self, restorer: StateRestorer, times: dict[Partition, str], committed: dict[Partition, int]) -> None:
+    def _restore(
+        self, restorer: StateRestorer, metadata: dict[Partition, str], committed: dict[Partition, int]
+    ) -> None:
         """Open partitions one after the other. Raises RestoreInterrupted; those that are complete stay open."""
+        times = {place: self.ids.times(place[0], metadata[place]) for place in committed}
         logs = {place: [(log, place[1]) for log in self._engine.logs(place[0])] for place in committed}
         state = restorer.changelogs(
             {log for each in logs.values() for log in each}, self._snapshots, self._engine.shape
@@ -334,6 +337,9 @@ class GroupMembership:
         first = self._runner.earliest(committed)
         for place, offset in committed.items():
             self._engine.open(*place, times[place], {log[0]: state[log] for log in logs[place]})
+            for log in self._engine.sent.keys() & logs[place]:
+                if has_ignored(metadata[place], log[0]):  # its rows have changed meanwhile, as in a rolling upgrade
+                    self._engine.sent[log].store.delete_range(b"")
             start = first[place] if offset == OFFSET_INVALID else offset
             if self._engine.is_replayed(place[0]):
                 start = state[place].end

@@ -47,7 +47,7 @@ class OffsetMetadataCodec:
         """The stream times in stored metadata. Raises SourceTopicRecreated and KeysMoved."""
         times, stored = _parse(metadata)
         for name, (each, id_) in self._of(topic).items():
-            if stored.get(name, id_) != id_:
+            if stored.get(name, "") not in ("", id_):
                 raise SourceTopicRecreated(each)
         if topic in self.keyed and (before := int(stored.get(_PARTITIONS, self.keyed[topic]))) != self.keyed[topic]:
             raise KeysMoved(topic, before, self.keyed[topic])
@@ -69,10 +69,16 @@ def task_progress(offset: int, metadata: str) -> TaskProgress:
     return TaskProgress(offset, times, frontiers, start_offset(metadata), is_foreign=not metadata)
 
 
-def without_ids(metadata: str, topics: Iterable[str]) -> str:
-    """Return metadata that stays valid when these topics are created again."""
+def without_ids(metadata: str, topics: Iterable[str], listed: Iterable[str]) -> str:
+    """Return metadata that stays valid when `topics` are created again. Those in `listed` appear with an empty id."""
     (times, entries), names = _parse(metadata), set(map(_checksum, topics))
-    return f"{times};{','.join(f'{name}={text}' for name, text in entries.items() if name not in names)}"
+    entries = {name: entries[name] for name in entries if name not in names} | dict.fromkeys(map(_checksum, listed), "")
+    return f"{times};{','.join(f'{name}={text}' for name, text in entries.items())}"
+
+
+def has_ignored(metadata: str, topic: str) -> bool:
+    """Return whether a program without this internal topic has committed the offset, as an earlier release does."""
+    return bool(metadata) and _checksum(topic) not in _parse(metadata)[1]
 
 
 def _parse(metadata: str) -> tuple[str, dict[str, str]]:

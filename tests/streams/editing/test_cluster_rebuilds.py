@@ -18,6 +18,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
 from moldau.streams import App, StateMismatch, TaskFailed, col, sum
+from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.editing.decision import OnEdit
 from moldau.streams.editing.errors import ProgramIsRunning
 from moldau.streams.runtime.edits.cluster_storage import ClusterStorage
@@ -263,3 +264,18 @@ def test_a_created_output_is_filled_when_it_is_new_or_was_deleted(cluster, caplo
     assert "--rebuild writes them again" in caplog.text
     cluster.run(program(100), OnEdit.REBUILD)
     assert sorted(cluster.output("cents")) == [("b", 200), ("d", 300), ("e", 1000)]
+
+
+def test_stored_results_of_functions_are_dropped_after_a_release_that_ignores_them(cluster, monkeypatch) -> None:
+    app = App("test")
+    accounts = app.table("in", value=Account).filter(lambda account: account.cents > 100)
+    accounts.group_all().aggregate("large", cents=sum("cents")).to("out")
+    cluster.run(app)
+    with monkeypatch.context() as earlier_release:
+        earlier_release.setattr(ExecutionPlan, "_sent_plans", lambda _: {})
+        earlier_release.setattr(ClusterStorage, "save", lambda *_: None)
+        cluster.put(b=("x", 150))
+        cluster.run(app)
+    cluster.put(b=("x", 1))
+    cluster.run(app)
+    assert cluster.output("cents")[-1] == ("all", 300)

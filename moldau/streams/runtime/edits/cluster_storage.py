@@ -236,18 +236,18 @@ class ClusterStorage:
     def finish(self, manifest: Manifest, progress: Mapping[Partition, TaskProgress]) -> None:
         plan, counts = self._plan, self.partition_counts(())
         keyed = {topic: counts[topic] for topic in keyed_topics(plan)}
-        ids = {name: each for name, each in topic_ids(self._cluster, plan).items() if name not in self.replaced}
-        codec = offset_metadata.OffsetMetadataCodec(plan, ids, keyed)
-        offsets = {
-            place: (offset, offset_metadata.without_ids(metadata, self.replaced))
-            for place, (offset, metadata) in self._committed().items()
-            if place[0] in plan.inputs and place[0] not in self.replaced
-        }
-        for place, each in progress.items():
-            offsets[place] = each.offset, codec.metadata(place[0], each.times, each.start, each.frontiers)
+        codec = offset_metadata.OffsetMetadataCodec(plan, topic_ids(self._cluster, plan), keyed)
+        offsets = {place: stored for place, stored in self._committed().items() if place[0] not in self.replaced}
+        for place, task in progress.items():
+            offsets[place] = task.offset, codec.metadata(place[0], task.times, task.start, task.frontiers)
+        sent = plan.sent.keys() & self.replaced
+        positions = [
+            TopicPartition(*place, offset, metadata=offset_metadata.without_ids(metadata, self.replaced, sent))
+            for place, (offset, metadata) in offsets.items()
+            if place[0] in plan.inputs
+        ]
         self._uncommitted.append((self.manifests.name, MANIFEST_KEY, msgspec.json.encode(manifest), None, 0, None))
         writer = self._send()
-        positions = [TopicPartition(*place, offset, metadata=text) for place, (offset, text) in offsets.items()]
         writer.send_offsets(positions, self._lock.consumer.consumer_group_metadata())
         writer.commit()
 
