@@ -238,3 +238,4 @@ nav:
           - internals/decisions/016-one-process-supervisor.md
           - internals/decisions/017-quickstart-embeds-its-worker.md
           - internals/decisions/018-duckdb-evaluates-scalar-functions.md
+          - internals/decisions/019-rebuild-in-rounds.md

@@ -298,7 +298,7 @@ class TestDriver:
         Args:
             app: The edited program, with the same name. By default, the program stays the same.
             rebuild: As `moldau streams run --rebuild`: compute the state and table outputs again that edits affect.
-            keep_state: As `--keep-state`: declare that the edit kept the meaning.
+            keep_state: As `--keep-state`: keep the stored state, and accept what that loses.
 
         Raises:
             StateMismatch: The stored state does not fit the edited program, or cannot be rebuilt.

@@ -455,7 +455,7 @@ class App:
                 127.0.0.1:8084, or a free port if that one is in use.
             once: Whether to return after the available input has been processed. Open windows stay open.
             rebuild: Whether to first compute the state and the table outputs again that an edit has affected.
-            keep_state: Whether to declare that an edit kept the meaning, so that the stored state stays valid.
+            keep_state: Whether to keep the stored state after an edit. The error without it says what that loses.
 
         Raises:
             TaskFailed: A record cannot be processed, and its stream has neither `errors="skip"` nor `dead_letters`.

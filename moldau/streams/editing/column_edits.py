@@ -9,7 +9,8 @@ These edits of columns need a rebuild:
 - A column is added to an aggregation of updated rows, such as those of a table.
 - An aggregation of a stream gets its first `count_distinct`, `quantile` or `collect`, or loses its last one. Sessions,
   sliding windows and `emit="record"` allow that.
-- A later step, such as a join, stores whole result rows.
+
+A later step that stores whole result rows, such as a join, is rebuilt from the kept table.
 
 Implementation:
 

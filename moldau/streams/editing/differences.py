@@ -1,34 +1,18 @@
 """At each start, a program is compared with the fingerprints in its topic `APP-program-manifest`.
 
-| Change | Without an option | With `--keep-state` |
-|---|---|---|
-| comments, names of steps and in Python, `peek`, logging, error handling, limits | starts | starts |
-| a class gains or loses a field that no step uses | starts | starts |
-| a step uses a field that stored rows or waiting records lack | stops | gives them its default |
-| a function, type or stateless step on a stream; `grace`; the length of `ttl` | warns | warns |
-| a step, function or type after a table or other updated results | stops | continues |
-| a SQL query with state, or anything that it reads | stops | continues |
-| the text of such a query, if it has a join or a union, or where it reads updated rows | stops | stops |
-| the declared type of a column that such a query reads | stops | stops |
-| the columns of a SQL table with a primary key, or of other rows that a query stores | stops | stops |
-| an unused column of a SQL table that skips records gets another type, or is removed | warns | warns |
-| a table's type; an input topic | stops | continues |
-| expired offsets | stops | reads the input from its beginning |
-| a recreated input topic | stops | reads it from its beginning; a stream's aggregation may need a reset |
-| a new output for a table | stops | writes only later changes |
-| a new SQL view without state, or a stream's new output with `create=True` | stops | writes only later results |
-| the query or the steps of such an output | warns | warns |
-| a new stateful step on a stream that was already read | stops | starts the step empty |
-| a new stateful step after a table | stops | stops |
-| a removed, moved or renamed column of an aggregation | warns; stops if a table's output lacks a name | continues |
-| an added column of an aggregation of a stream | stops | counts it from then on |
-| a column's aggregate; groups, windows or join keys; `emit="record"` | stops | stops |
-| such an output becomes a table, or the reverse, and has records | stops until it is deleted | continues |
-| a release without SQL has read the input of a query with state | stops | stops |
-| a removed step | warns | continues |
-| a removed step in which records wait for an output | stops | drops those records |
+Edits that are not in the introduction follow these rules:
 
-After a warning, the change applies from then on. The topics of a removed step stay until a reset.
+- **SQL.** An edit of a query with state, or of anything that it reads, stops the program. `--keep-state` is rejected if
+  the query has a join or a union, reads updated rows, or would store other columns or types.
+- **Outputs.** A new output of a table, a new SQL view and a new output with `create=True` stop the program.
+  `--keep-state` writes only later results. A created topic must be deleted before it changes between stream and table.
+- **Removed steps.** The program warns, or stops if records wait in the step. Its topics stay until a reset.
+- **Inputs.** Expired offsets and a recreated topic stop the program. `--keep-state` reads the topic from its beginning,
+  so records may count twice. After a recreated topic, an aggregation of a stream may need a reset.
+- **Names.** A renamed step keeps its topics, and so their ACLs. A step that is renamed and edited at once counts as
+  new.
+- **Fields.** All fields count as used if the class has hooks, or if a function passes the whole value on. A field
+  without a default always counts as used. A query may show the default of an unused field for older rows.
 """
 
 from __future__ import annotations
@@ -68,7 +52,7 @@ Progress = Mapping[tuple[str, int], TaskProgress]
 class Severity(IntEnum):
     UNKNOWN = 0  # there is no fingerprint to compare
     FORWARD = 1  # the change can apply from now on
-    MEANING = 2  # the program stops, unless its user declares that the change kept the meaning
+    MEANING = 2  # the program stops, unless its user accepts the loss
     UNUSABLE = 3  # only a rebuild helps
 
 
@@ -78,6 +62,12 @@ class Difference(NamedTuple):
     severity: Severity
     reason: str
     loss: str = ""
+
+    def including(self, other: Difference | None) -> Difference:
+        """Add another difference of the same step, if that one stops the program."""
+        if other is None or other.severity < Severity.MEANING:
+            return self
+        return Difference(other.severity, f"{other.reason}, and {self.reason}", f"{other.loss}, and {self.loss}")
 
 
 _REMOVED = "removed"  # in place of a fingerprint
@@ -157,7 +147,7 @@ class Comparison:
     def accepted(
         self, cleared: Iterable[Step] = (), filled: Collection[str] = (), replayed: Progress | None = None
     ) -> Manifest:
-        """Return the manifest with which the program goes on. The steps `cleared` and outputs `filled` count as exact.
+        """Return the manifest with which the program starts. The steps `cleared` and outputs `filled` count as exact.
 
         `replayed`: the offsets that a rebuild commits with it. Without them, the steps `cleared` have kept their state.
         """
@@ -357,7 +347,8 @@ class Comparison:
         remembered = [] if only_waits else self.graph.remembered_inputs(step)
         inputs = zip(self.graph.inputs[step], new.rows, strict=True)
         held = {ANY_FIELD}.union(*(row for sent, row in inputs if sent in remembered)) if remembered else set()
-        if lacking.keys() <= held or self._has_waiting_records(stage):
+        # An old version that still runs may send such records at any time.
+        if lacking.keys() <= held or (gained and self._storage.is_running()) or self._has_waiting_records(stage):
             return lacking
         return {path: lacking[path] for path in lacking if path in held}
 
@@ -371,9 +362,7 @@ class Comparison:
             rows = "its stored rows" if step.is_table else "the records that wait or are stored in it"
             reason = f"{rows} may lack the field {needed}"
             loss = f"{rows} get the default of {needed} instead of their own value, or fail if there is no default"
-            if difference and difference.severity is Severity.MEANING:
-                reason, loss = f"{difference.reason}, and {reason}", f"{difference.loss}, and {loss}"
-            return Difference(Severity.MEANING, reason, loss)
+            return Difference(Severity.MEANING, reason, loss).including(difference)
         if difference not in (None, MIXED) or not step.is_table:
             return difference
         if gained := ", ".join(sorted(lacking.difference(self.stored.lacking.get(step.label, ())))):
@@ -458,17 +447,13 @@ class Comparison:
             return None
         values = f"the stored values of {', '.join(map(repr, lost))}"
         reason, loss = f"its state has no field for {values}. {advice(lost[0])}", f"{values} are dropped"
-        if other.severity is Severity.MEANING:
-            reason, loss = f"{other.reason}, and {reason}", f"{other.loss}, and {loss}"
-        return Difference(Severity.MEANING, reason, loss)
+        return Difference(Severity.MEANING, reason, loss).including(other)
 
     def _add_column_edits(self) -> None:
         """Describe the edits of columns, without hiding another reason to stop."""
         for step, edit in self.column_edits.items():
             own = Difference(Severity.MEANING if edit.added else Severity.FORWARD, str(edit), edit.loss)
-            if (other := self.stages.get(step, MIXED)).severity >= Severity.MEANING:
-                own = Difference(other.severity, f"{edit}, and {other.reason}", f"{edit.loss}, and {other.loss}")
-            self.stages[step] = own
+            self.stages[step] = own.including(self.stages.get(step))
         for step, table in holders_of_rows(self.graph, self.column_edits).items():
             if step.label in self.stored.stages:
                 self.stages[step] = Difference(Severity.UNUSABLE, f"it holds rows with other columns of {table.label}")

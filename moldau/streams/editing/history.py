@@ -1,8 +1,10 @@
 """A rebuild first checks that it can compute the right result. It changes nothing in these cases:
 
-- Retention has deleted records that the state includes, or their topic was recreated.
+- Retention has deleted records that the state includes, or their topic was recreated. Windows other than sessions
+  need only the records from the last closed window on, unless another step before or after them remembers more.
 - Compaction has removed records of a stream, or versions of a table whose lookups feed the state.
-- A step depends on the clock: an aggregation with `ttl=`, `time="processing"`, or wall-clock timers.
+- A step depends on the clock: an aggregation with `ttl=`, `time="processing"`, or wall-clock timers. Those timers
+  show only during the rebuild, so `diff` cannot report them.
 
 A lookup in a computed table whose results feed no state starts from the stored rows instead, with a warning.
 

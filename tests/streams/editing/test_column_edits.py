@@ -170,7 +170,7 @@ def test_an_aggregation_of_a_table_may_lose_a_column_but_gains_one_only_by_a_reb
     assert sell(driver, 4, "cents") == [9]
 
 
-def test_a_later_aggregation_continues_unless_it_stores_whole_rows() -> None:
+def test_a_later_aggregation_continues_or_is_computed_from_the_kept_table() -> None:
     def summed(table):
         return table.group_all().aggregate("all", n=s.sum("n"))
 
@@ -182,7 +182,10 @@ def test_a_later_aggregation_continues_unless_it_stores_whole_rows() -> None:
     assert sell(driver, 2, "n") == [2]
     driver = started(sales(then=ranked, n=N))
     with pytest.raises(StateMismatch, match="'all': it holds rows with other columns of totals"):
-        driver.restart(sales(then=ranked, cents=CENTS, n=N), keep_state=True)
+        driver.restart(sales(then=ranked, cents=CENTS, n=N))
+    driver.restart(sales(then=ranked, cents=CENTS, n=N), keep_state=True)
+    ((best,),) = sell(driver, 2, "best")
+    assert (best["n"], best["cents"]) == (2, 2)
 
 
 @pytest.mark.parametrize(
