@@ -34,10 +34,10 @@ return 5
 """
 
 WAITS = """
-signal.signal(signal.SIGTERM, lambda *_: os._exit(7))
+signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
 print("up", flush=True)
-while True:
-    signal.pause()
+signal.sigwait({signal.SIGTERM})
+os._exit(7)
 """
 
 

@@ -21,7 +21,7 @@ from functools import partial
 from moldau.core.server.process.supervisor import SupervisedBroker as Supervised, supervise
 
 def run(path, code, ready):
-    signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
+    signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})  # a handler misses a signal just before `pause`
     with open(path, "a") as file:
         file.write(f"{os.getpid()}\\n")
     if code:
@@ -29,8 +29,8 @@ def run(path, code, ready):
     ready("an older note")
     ready(f"note of {os.getpid()}")
     open(f"{path}.noted", "w").close()
-    while True:
-        signal.pause()
+    signal.sigwait({signal.SIGTERM})
+    os._exit(0)
 
 runs = [partial(run, path, int(code)) for path, code in (each.split("=") for each in sys.argv[1:])]
 brokers = [Supervised(1, each, partial(print, flush=True)) for each in runs]
