@@ -434,6 +434,7 @@ class TestDriver:
             formats=self._formats,
             memory=self._memory,
         )
+        self._engine.stored_frontiers = self._frontiers
         for topic in inputs:
             for partition in range(self._partitions):
                 logs = {name: self._kept(name, partition) for name in self._engine.logs(topic)}

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 
+from moldau.streams.dsl.final_results import FinalResultsNode
 from moldau.streams.dsl.over.step import OverNode
+from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.topology import Step
-from moldau.streams.dsl.windows import FixedWindow, Session
+from moldau.streams.dsl.windows import Session
 from moldau.streams.editing.differences import Comparison
 from moldau.streams.editing.program_graph import ANY_TOPIC
 from moldau.streams.editing.replay_results import final_results
 from moldau.streams.editing.storage import ProgramStorage, whole_topic
-from moldau.streams.engine.frontiers import frontier_key, grouping_of
+from moldau.streams.engine.frontiers import Frontier, frontier_key, grouping_of
 from moldau.streams.engine.stream_time import UNKNOWN
 
 
@@ -45,8 +47,7 @@ def due_since(topic: str, comparison: Comparison, storage: ProgramStorage, *, se
     for name in [*stored.outputs[topic].writers, *resized]:
         if not name or (is_prompt and name in graph.plan.joins and _follows_joins_only(name, comparison)):
             continue
-        key = frontier_key(stored.stored_name(name))
-        frontiers = [each.frontiers[key] for each in comparison.progress.values() if key in each.frontiers]
+        frontiers = _frontiers([name], comparison)
         if is_prompt and frontiers and all(each.ended for each in frontiers):
             continue
         time = min((each.time for each in frontiers if not (each.idle and each.time == UNKNOWN)), default=UNKNOWN)
@@ -54,48 +55,58 @@ def due_since(topic: str, comparison: Comparison, storage: ProgramStorage, *, se
     return min(times, default=None)
 
 
-def closed_windows(topics: Collection[str], comparison: Comparison, storage: ProgramStorage) -> dict[str, int]:
-    """For the windows that write to these outputs, the time that closes all whose results are there.
+def written_times(topics: Collection[str], comparison: Comparison, storage: ProgramStorage) -> dict[Step, int]:
+    """Return for the steps that lead to these outputs the time before which the old version has emitted their results.
 
-    With a longer grace period, or without an earlier pause, the replay leaves them open, and they would come again.
+    With a longer grace period, or without an earlier pause, the replay holds some back, and they would come again.
     """
-    graph, times = comparison.graph, dict[str, int]()
-    for topic in comparison.stored.outputs.keys() & topics:
-        root, *others = set(map(graph.task_root, graph.stream_sinks(topic)))
-        if others or (grace_ms := _closing_grace_ms(root, comparison)) is None:
-            continue
-        if (newest := _newest_result(topic, storage)) != UNKNOWN:
-            times[root.label] = max(times.get(root.label, UNKNOWN), newest + 1 + grace_ms)
+    graph, stored, times = comparison.graph, comparison.stored, dict[Step, int]()
+    for topic in (topic for topic in topics if any(stored.outputs[topic].writers)):
+        sinks = graph.stream_sinks(topic)
+        for step in graph.before(sinks).intersection(graph.stages) - _around_final_results(comparison):
+            names = [step.label] if step.label in stored.stages else stored.outputs[topic].writers
+            # An unfinished switch may have deleted some of the frontiers.
+            frontiers = [] if stored.unfinished else _frontiers(names, comparison)
+            time = max((frontier.written for frontier in frontiers), default=UNKNOWN)
+            closes_in_order = step.what.is_timed if isinstance(step.what, OverNode) else grouping_of(step)
+            if time == UNKNOWN and closes_in_order and set(map(graph.task_root, sinks)) == {step}:
+                time = _newest_result(topic, storage) + 1
+            if time > times.get(step, 0) and not _has_other_sessions(step, comparison):
+                times[step] = time
     return times
 
 
-def _closing_grace_ms(step: Step, comparison: Comparison) -> int | None:
-    """Return how long after its timestamp a step emits a result, or None if a replay does not close the step."""
-    if isinstance(step.what, OverNode):
-        return step.what.grace_ms if step.what.is_timed else None
-    if (group := grouping_of(step)) is None:
-        return None
-    if isinstance(group.window, Session) and step.label in comparison.graph.plan.sql_stages:
-        return None if _has_other_sessions(step, comparison) else group.grace_ms
-    return group.grace_ms if isinstance(group.window, FixedWindow) else None
-
-
-def inexact_results(topic: str, comparison: Comparison) -> str:
-    """Why the results of the windows that were open may not fit the written ones; empty if they do."""
-    for step in comparison.graph.before(comparison.graph.stream_sinks(topic)):
+def inexact_results(topic: str, comparison: Comparison, replaced: set[Step]) -> Iterator[str]:
+    """Yield why the results that follow a rebuild may not fit the written ones."""
+    graph = comparison.graph
+    for step in sorted(replaced & graph.before(graph.stream_sinks(topic)), key=lambda step: step.number):
+        if isinstance(step.what, ProcessNode) and step in comparison.stages:
+            yield f"if {step.label} now emits later or sooner, its results around the stop may be repeated or missing"
+        if step.is_updating and step.has_event_time and step in _around_final_results(comparison):
+            yield f"the latest results of {step.label} may be repeated, if it waits longer than the old version did"
         if (group := grouping_of(step)) is None or group.window is None:
             continue
         if _has_other_sessions(step, comparison):
-            return f"the sessions of {step.label} that were open may overlap written ones, or lack their results"
-        if _has_other_windows(step, comparison):
-            early = "" if group.early_ms is None else f"the early results of {step.label} stay, and "
-            return (
-                f"{early}the new windows of {step.label} may overlap the written ones, so that records count twice. "
+            yield f"the sessions of {step.label} that were open may overlap written ones, or lack their results"
+        elif _has_other_windows(step, comparison):
+            yield (
+                f"the new windows of {step.label} may overlap the written ones, so that records count twice. "
                 "For consistent results, write to a new topic and rebuild"
             )
         if group.early_ms is not None:
-            return f"the early results of {step.label} stay, also for windows and groups that no longer exist"
-    return ""
+            yield f"the early results of {step.label} stay, also for windows and groups that no longer exist"
+
+
+def _frontiers(names: Collection[str], comparison: Comparison) -> list[Frontier]:
+    """Return the committed frontiers of all tasks of these stored steps."""
+    keys = [frontier_key(comparison.stored.stored_name(name)) for name in names]
+    return [task.frontiers[key] for task in comparison.progress.values() for key in keys if key in task.frontiers]
+
+
+def _around_final_results(comparison: Comparison) -> set[Step]:
+    """Return the steps that must not close early, because the correction of a final result stops the program."""
+    finals = [step for step in comparison.graph.stages if isinstance(step.what, FinalResultsNode)]
+    return comparison.graph.before(finals) | comparison.graph.after(finals)
 
 
 def _has_other_windows(step: Step, comparison: Comparison) -> bool:

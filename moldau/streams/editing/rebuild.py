@@ -20,7 +20,7 @@ from moldau.streams.dsl.table_lookups import TableLookupNode
 from moldau.streams.dsl.topology import Step
 from moldau.streams.editing.checkpoints import CheckpointEnd, Checkpoints
 from moldau.streams.editing.differences import Comparison, Severity
-from moldau.streams.editing.due_results import closed_windows, due_since, inexact_results, is_settled
+from moldau.streams.editing.due_results import due_since, inexact_results, is_settled, written_times
 from moldau.streams.editing.errors import HistoryMissing
 from moldau.streams.editing.expired_windows import incomplete_until, reached_time
 from moldau.streams.editing.history import History, find_history
@@ -77,7 +77,7 @@ class Rebuild:
                 "after it keep the earlier results. Let them read the stream itself instead of the topic"
             )
         for topic in self._continued_streams():
-            if problem := inexact_results(topic, self._comparison):
+            for problem in inexact_results(topic, self._comparison, self.scope.replaced):
                 yield f"check the consumers of {topic}: {problem}"
 
     def run(self, compare: Callable[[], Comparison], logic: str) -> bool:
@@ -136,10 +136,13 @@ class Rebuild:
                 self._incomplete[step] = max(until, self._incomplete.get(step, UNKNOWN))
         return history
 
-    def _since(self) -> dict[str, int | None]:
-        """Return the stream time from which each stream output may lack results. A new one gets only complete ones."""
-        comparison, topics = self._comparison, self.scope.stream_outputs
-        since = {topic: due_since(topic, comparison, self._storage, settled=self._is_settled) for topic in topics}
+    def _since(self, *, with_waiting: bool = False) -> dict[str, int | None]:
+        """Return the stream time from which each stream output may lack results. A new one gets only complete ones.
+
+        `with_waiting` includes the results that a settled program holds back, and that a replay holds back too.
+        """
+        comparison, topics, settled = self._comparison, self.scope.stream_outputs, self._is_settled and not with_waiting
+        since = {topic: due_since(topic, comparison, self._storage, settled=settled) for topic in topics}
         for topic in topics.difference(self._continued_streams()):
             for sink in self._incomplete.keys() & self.scope.graph.sinks[topic]:
                 since[topic] = max(since[topic] or 0, self._incomplete[sink] + 1)
@@ -204,9 +207,8 @@ class Rebuild:
     def _switch(self) -> None:
         comparison, storage, since = self._comparison, self._storage, self._since()
         with self._replayed(since) as replay:
-            progress = replay.finish(
-                comparison.progress, closed_windows(self.scope.stream_outputs, comparison, storage)
-            )
+            written = written_times(self._continued_streams(), comparison, storage)
+            progress = replay.finish(comparison.progress, written, self._since(with_waiting=True))
         self._missing_fields.report(has_seen_all=True)
         Switch(comparison, storage, self.scope).run(replay.results, progress, since)
         if drops := describe_drops(+replay.engine.dropped):

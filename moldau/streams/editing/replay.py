@@ -1,9 +1,10 @@
 """A rebuild has no pauses and reads tables first, so some results differ from those of a program that kept running.
 
 - A record that found no row, because its key was created later, now finds that key's oldest row.
-- Lookups, timers and sessions that idleness completed just before the stop may come again. `idle=None` prevents that.
-- An edit that delays results repeats those within the delay. Examples are a later timer, a join's longer `grace`, and a
-  processor that is added after sessions. An edit that makes a processor emit sooner omits those within the difference.
+- Each step continues after the newest result that it has written. What is due before that time completes at once, as
+  after idleness, even with a longer `grace`.
+- An edit that makes a processor emit later or sooner repeats or omits the results within the difference. Windows whose
+  final results a later step takes, such as a processor, may open again and repeat theirs. The rebuild warns of both.
 - Records that wait in an async step keep what the earlier steps made of them. Drain them with `--once` before you move
   a step across the async step.
 - Early results are not retracted, and sessions with another gap may overlap written ones. The rebuild warns of both.
@@ -28,6 +29,7 @@ from contextlib import closing
 from dataclasses import dataclass, replace
 
 from moldau.core.protocol.partitioner import partition_of
+from moldau.streams.aggregation.stored.stored_aggregation import StoredAggregation
 from moldau.streams.columnar.records import RecordColumns, from_lists
 from moldau.streams.dsl.plan import JoinPlan
 from moldau.streams.dsl.stateless import RouteNode
@@ -97,6 +99,7 @@ class Replay:
         self._writers = {topic: _writing_steps(scope, topic) for topic in since}
         self.engine = self._new_engine(_first_times(self._writers, since))
         self.engine.dropped.update(self._position.dropped)
+        self.engine.stored_frontiers = self._position.frontiers
         self.results = ReplayResults(scope, store)
         self.results.forget_passed(since)
         plan, stages = scope.graph.plan, scope.graph.stages
@@ -136,15 +139,15 @@ class Replay:
                 raise HistoryMissing(f"{name} sets wall-clock timers, and no topic says which of them have fired")
 
     def finish(
-        self, stored: Mapping[Partition, TaskProgress], closed: Mapping[str, int]
+        self, stored: Mapping[Partition, TaskProgress], written: Mapping[Step, int], since: Mapping[str, int | None]
     ) -> dict[Partition, TaskProgress]:
         """End the last round, and return the offsets and metadata that belong to the new state.
 
-        `closed`: the time up to which each of these aggregations must have closed its windows.
+        Each step in `written` first emits its results before that time. Of those, the ones from `since` are kept.
         """
         engine, sources = self.engine, self._history.tables | self._history.streams
         self._on_settled = lambda: None  # what follows is right only if the old version does not run again
-        self._catch_up(closed)
+        self._catch_up(written, _first_times(self._writers, since))
         if stuck := [topic for (topic, _), records in self._queues.items() if records]:
             raise HistoryMissing(f"the records of {stuck[0]} wait for a table that does not catch up")
         progress = {
@@ -228,18 +231,15 @@ class Replay:
             self._settle()
         self._settle()
 
-    def _catch_up(self, closed: Mapping[str, int]) -> None:
-        """Emit what the stopped program had emitted, and only the replay's order holds back. Earlier steps go first."""
-        engine = self.engine
-        for step in self._scope.graph.stages:
-            operators = [task.operator for task in engine.operators.values() if task.plan.step is step]
-            lookups = [each for each in operators if isinstance(each, TableLookupOperator)]
-            for lookup in lookups:
-                lookup.allow_overtaking()
-            if step.label in closed:
-                engine.close_windows(step.label, closed[step.label])
-            if lookups or step.label in closed:
-                self._settle()
+    def _catch_up(self, written: Mapping[Step, int], since: Mapping[Step, int]) -> None:
+        """Emit what the stopped program had emitted, and the replay still holds back. Earlier steps go first."""
+        for step in filter(self._scope.running.__contains__, self._scope.graph.stages):
+            for task in self.engine.operators.values():
+                if task.plan.step is step and isinstance(task.operator, TableLookupOperator | StoredAggregation):
+                    task.operator.finish_replay()
+            if step in written:
+                self.engine.advance(step, written[step], since)
+            self._settle()
 
     def _read(self, ranges: Ranges) -> Iterator[Chunk]:
         reached = {place: offsets.start for place, offsets in ranges.items()}
@@ -277,6 +277,7 @@ class Replay:
                     self._feed(place, from_lists(keys, values, times, offsets, headers), offsets.stop)
         position = self._position
         position.times, position.dropped = engine.task_times(), dict(engine.dropped)
+        position.frontiers = {place: engine.frontiers(*place) for place in position.times}
         for topic, steps in self._writers.items():
             newest = (engine.newest.get(step, UNKNOWN) for step in steps)
             position.newest[topic] = max(position.newest.get(topic, UNKNOWN), *newest)

@@ -9,23 +9,18 @@ from itertools import islice
 import numpy as np
 import polars as pl
 
-from moldau.streams.columnar.batch import (
-    CHANGE,
-    KEY,
-    STREAM_TIME,
-    TIME,
-    ChangeKind,
-    ColumnBatch,
-)
+from moldau.streams.aggregation.dynamic.dynamic_windows import DynamicWindows
+from moldau.streams.columnar.batch import CHANGE, KEY, STREAM_TIME, TIME, ChangeKind, ColumnBatch
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.plan import OperatorPlan, TablePlan
+from moldau.streams.dsl.stream_joins import StreamJoinNode
 from moldau.streams.dsl.topology import Step
 from moldau.streams.editing.replay_store import ReplayStore
 from moldau.streams.editing.seeded_rows import timeless_rows
 from moldau.streams.editing.storage import TaskProgress
 from moldau.streams.engine.engine import Logs, Partition, StreamEngine
 from moldau.streams.engine.error_handling import DroppedRecords, OriginalRecord
-from moldau.streams.engine.frontiers import Frontier, frontier_key
+from moldau.streams.engine.frontiers import Frontier, frontier_key, grouping_of
 from moldau.streams.engine.step_runner import result_batch
 from moldau.streams.engine.stream_time import UNKNOWN, StreamTime, TimeProgress
 from moldau.streams.engine.tasks import SourceTask, StreamReader, Subtopology
@@ -78,12 +73,20 @@ class ReplayEngine(StreamEngine):
             assumed = Frontier(UNKNOWN, is_idle, is_at_end or bool(stored.times))
             reader.time.finish(quiet_ms, stored.frontiers.get(frontier_key(""), assumed))
 
-    def close_windows(self, name: str, time: int) -> None:
-        """Have the next commits close an aggregation's windows as if its input had been idle until `time`."""
+    def advance(self, step: Step, written: int, since: Mapping[Step, int]) -> None:
+        """Have the next commits emit a step's results before `written`, as if its input had been idle for that long.
+
+        `since` replaces that of `restrict`, because results that were waiting in the old version may be among them.
+        """
+        frontiers = (flows[step].frontier for flows in self._flows.values() if step in flows)
+        # Records with the time of the newest result may still have to wait. Windows can have a time for each partition.
+        if grouping_of(step) is None and any(frontier.written >= written for frontier in frontiers):
+            return
+        self._since = since
         for tasks in (self.tables, self.operators):
-            for (own_name, _), task in tasks.items():
-                if own_name == name:
-                    task.least_closing = time
+            for (name, _), task in tasks.items():
+                if name == step.label:
+                    task.least_closing = _closing_time(step, getattr(task, "operator", None), written)
 
     def source_times(self, place: Partition, stored: str) -> str:
         """`times`, with the stored ones for the streams that were not replayed."""
@@ -165,6 +168,16 @@ class ReplayEngine(StreamEngine):
             batch = batch.having(batch.frame.filter(pl.col(STREAM_TIME) >= self._since[step]))
             self.newest[step] = int(batch.frame[STREAM_TIME].to_numpy().max(initial=self.newest.get(step, UNKNOWN)))
         return batch if step in self._running and len(batch) else None
+
+
+def _closing_time(step: Step, operator: object, time: int) -> int:
+    """Return the time of a step's input at which it has emitted all results before `time`."""
+    if isinstance(operator, DynamicWindows):
+        return operator.closing_time(time)
+    if isinstance(join := step.what, StreamJoinNode):
+        waiting = (index for index, side in enumerate(join.sides) if side.is_outer and not join.is_eager)
+        return max((int(join.bound.closing(side, time - 1)) + 1 for side in waiting), default=UNKNOWN)
+    return time + (getattr(grouping_of(step) or step.what, "grace_ms", None) or 0)
 
 
 def _relayed(batch: ColumnBatch) -> pl.DataFrame:

@@ -20,6 +20,7 @@ from msgspec.msgpack import decode, encode
 
 from moldau.core.base.decoding import prepared
 from moldau.streams.engine.engine import Partition
+from moldau.streams.engine.frontiers import Frontiers
 from moldau.streams.state.changelog import Changelog
 from moldau.streams.state.keyed_store import KeyedStore, prefix_end, time_key
 from moldau.streams.state.memory_budget import MemoryBudget
@@ -36,6 +37,7 @@ class ReplayPosition(msgspec.Struct):
         tables: The next offsets of the partitions that are read as tables.
         streams: The next offsets of the partitions that are read as streams.
         times: The stream times of each task.
+        frontiers: The frontiers of each task.
         queues: The records that wait in internal topics.
         outputs: The topics that have results, including those that routes have chosen.
         newest: For each stream output, the highest stream time of its results.
@@ -48,6 +50,7 @@ class ReplayPosition(msgspec.Struct):
     tables: dict[Partition, int] = {}
     streams: dict[Partition, int] = {}
     times: dict[Partition, str] = {}
+    frontiers: dict[Partition, Frontiers] = {}
     queues: dict[Partition, list[Any]] = {}
     outputs: set[str] = set()
     newest: dict[str, int] = {}

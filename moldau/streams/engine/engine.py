@@ -28,7 +28,7 @@ from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, OperatorPlan, Table
 from moldau.streams.dsl.topology import TOTAL, AggregationNode, Step, needs_old_values, needs_retractions, steps
 from moldau.streams.dsl.windowing import early_interval_of
 from moldau.streams.engine.error_handling import BulkWriter, DroppedRecords, ErrorPolicy, OriginalRecord, RecordWriter
-from moldau.streams.engine.frontiers import Frontiers, frontiers_of
+from moldau.streams.engine.frontiers import Frontier, Frontiers, flow_name, frontier_key
 from moldau.streams.engine.join_tables import JoinTables, TableCopier, table_shape
 from moldau.streams.engine.joins import StreamTableJoin
 from moldau.streams.engine.missing_fields import MissingFields
@@ -95,6 +95,7 @@ class StreamEngine:
         self.join_tables = JoinTables(plan, partitions, self.formats, self.memory, write, self._drop)
         self.partitions = partitions
         self.start_offsets: dict[Partition, int] = {}  # streams skip earlier records, tables do not
+        self.stored_frontiers: dict[Partition, Frontiers] = {}  # the committed ones, with which tasks are opened
         self._tasks: dict[Partition, StreamTask] = {}
         self._flows: dict[Partition, dict[Step, Subtopology]] = {}  # of each task, by their roots
         self._merges = {table.repartition: table for table in plan.tables.values() if table.repartition}
@@ -307,8 +308,11 @@ class StreamEngine:
     def frontiers(self, topic: str, partition: int, roots: Collection[Step] | None = None) -> Frontiers:
         """How far the task has written its results, or only those of `roots`, to store with its offset too."""
         flows = self._flows.get((topic, partition), {})
-        progress = ((root, flow.progress) for root, flow in flows.items() if roots is None or root in roots)
-        return frontiers_of(progress, self.plan.stored_name)
+        ordered = sorted(flows, key=lambda root: not root.is_table)  # a topic's stream wins over its table
+        return {self._frontier_key(root): flows[root].frontier for root in ordered if roots is None or root in roots}
+
+    def _frontier_key(self, root: Step) -> str:
+        return frontier_key(self.plan.stored_name(flow_name(root)))
 
     def _source(self, topic: str, partition: int, times: str, logs: Logs) -> SourceTask:
         known = times.split(",")
@@ -326,6 +330,7 @@ class StreamEngine:
     def _flow(self, root: Step, topic: str, partition: int, time: int, logs: Logs) -> Subtopology:
         write = self.write if early_interval_of(root) is None else early_writer(self.write, self.clock)
         flow = Subtopology(root, write, self._policy(root), self.formats, self.missing_fields)
+        flow.frontier = self.stored_frontiers.get((topic, partition), {}).get(self._frontier_key(root), Frontier())
         self._flows.setdefault((topic, partition), {})[root] = flow
         place = (partition, self.partitions[topic])
         ordered = (output for output in self.plan.ordered_outputs if self.partitions[output] == place[1])

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import zlib
-from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
 from moldau.streams.dsl.topology import AggregationNode, Grouping, SourceNode, Step
@@ -12,11 +11,25 @@ from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
 
 
 class Frontier(NamedTuple):
-    """Results before the stream time `time` are written. The flags are those of `TimeProgress`."""
+    """Results before the stream time `time` are written. The flags are those of `TimeProgress`.
 
-    time: int
-    idle: bool
-    ended: bool
+    `time` goes back when idleness ends, but `written` never does. It is the stream time after the newest result that
+    the frontier has ever reached. It is unknown for sources, and in the state of earlier releases.
+    """
+
+    time: int = UNKNOWN
+    idle: bool = False
+    ended: bool = False
+    written: int = UNKNOWN
+
+    def advanced(self, root: Step, progress: TimeProgress, newest: int) -> Frontier:
+        """Return the frontier of `root` after a commit. `newest` is the highest stream time of its results."""
+        time, group = progress.closing, grouping_of(root)
+        if time != UNKNOWN and group is not None and isinstance(group.window, FixedWindow):
+            time = group.window.start(time)  # a rebuild may divide the first open window
+        # Early results and the pairs of a join are ahead of the frontier, and say nothing about earlier results.
+        written = newest + 1 if UNKNOWN < newest <= time else min(newest, time)
+        return Frontier(time, progress.idle, progress.ended, max(self.written, written))
 
 
 Frontiers = dict[str, Frontier]  # by `frontier_key`
@@ -36,14 +49,3 @@ def grouping_of(step: Step) -> Grouping | None:
     """The grouping of a step that aggregates, in any engine."""
     what = getattr(step.what, "aggregation", step.what)
     return what.group if isinstance(what, AggregationNode) else None
-
-
-def frontiers_of(flows: Iterable[tuple[Step, TimeProgress]], stored_name: Callable[[str], str]) -> Frontiers:
-    """The frontiers of one task, from the root and the last progress of each of its flows."""
-    found = {}
-    for root, progress in sorted(flows, key=lambda flow: not flow[0].is_table):  # a topic's stream wins over its table
-        time, group = progress.closing, grouping_of(root)
-        if time != UNKNOWN and group is not None and isinstance(group.window, FixedWindow):
-            time = group.window.start(time)  # a rebuild may divide the first open window
-        found[frontier_key(stored_name(flow_name(root)))] = Frontier(time, progress.idle, progress.ended)
-    return found

@@ -109,7 +109,7 @@ class OperatorTask:
         self._labels = [plan.inputs[index].stored_label for index in sorted(plan.inputs)]
         if stored.labels != self._labels and sorted(stored.labels) == sorted(self._labels):
             raise StateMismatch(plan.what.name, f"its inputs were in another order: {', '.join(stored.labels)}")
-        self.least_closing = UNKNOWN  # a rebuild closes the windows whose results are written already
+        self.least_closing = UNKNOWN  # a rebuild advances the senders, to pass the results that are written
         self.watermark = stored.shown  # of its input
         self.progress = TimeProgress(stored.shown, stored.shown)  # of its input, at the last commit
         self._partitions = stored.partitions
@@ -205,22 +205,24 @@ class OperatorTask:
         return frame
 
     def _progress(self) -> InputProgress:
+        least = self.least_closing  # it applies to silent inputs too
+        partitions = self._partitions if least == UNKNOWN else dict.fromkeys(self.plan.inputs, 1) | self._partitions
         senders = {
             Sender(input, at): self._senders.get(Sender(input, at), TimeProgress())
-            for input, count in self._partitions.items()
+            for input, count in partitions.items()
             for at in range(count)
         }
+        if least != UNKNOWN:
+            senders = {sender: time._replace(closing=max(time.closing, least)) for sender, time in senders.items()}
         inputs = [
             combined_progress([each for sender, each in senders.items() if sender.input == input] or [TimeProgress()])
             for input in range(len(self.plan.inputs))
         ]
         combined = combined_progress(inputs)
         self.watermark = max(self.watermark, combined.shown)
-        combined = combined._replace(
-            shown=self.watermark, closing=max(self.watermark, combined.closing, self.least_closing)
-        )
+        combined = combined._replace(shown=self.watermark, closing=max(self.watermark, combined.closing))
         self.progress = combined
-        return InputProgress(combined, inputs, senders, len(self._partitions) == len(inputs))
+        return InputProgress(combined, inputs, senders, len(partitions) == len(inputs))
 
     # As the operator's context.
 

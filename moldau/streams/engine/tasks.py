@@ -66,6 +66,7 @@ from moldau.streams.engine.error_handling import (
     Places,
     RecordWriter,
 )
+from moldau.streams.engine.frontiers import Frontier, flow_name
 from moldau.streams.engine.join_tables import TableCopier
 from moldau.streams.engine.joins import StreamTableJoin
 from moldau.streams.engine.missing_fields import MissingFields
@@ -111,7 +112,8 @@ class Subtopology:
         self.policy = policy
         self.runner = StepRunner(write, self._forward, formats)
         self.sinks = self.runner.sinks
-        self.progress = TimeProgress()  # of the root's output, at the last commit
+        self.frontier = Frontier()  # of the root's output, at the last commit
+        self._newest = UNKNOWN  # the highest stream time of that output, unless the root is a source
         self._targets: dict[int, Target] = {}  # by the id of their step
         self._places: tuple[Timestamps, Timestamps]
         self._topics: pl.Series | None = None
@@ -137,10 +139,12 @@ class Subtopology:
         An offset of -1 is unknown. By default the topic is that of the policy's stream.
         """
         self._places, self._topics = (partitions, offsets), topics
+        if flow_name(self.root):
+            self._newest = int(batch.frame[STREAM_TIME].to_numpy().max(initial=self._newest))
         self.runner.run(self.root, batch, rejections)
 
     def commit(self, progress: TimeProgress, now_ms: int) -> None:
-        self.progress = progress
+        self.frontier = self.frontier.advanced(self.root, progress, self._newest)
         for sent in self.runner.sent.values():
             sent.commit(progress.shown)
         for target in self._targets.values():

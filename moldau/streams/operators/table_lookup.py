@@ -79,8 +79,8 @@ class TableLookupOperator:
         self._removed: deque[tuple[Offsets, set[bytes]]] = deque()
         self._unsorted = 0  # how many of the first waiting records may overtake each other
 
-    def allow_overtaking(self) -> None:
-        """At the end of a replay, where a partition's old records wait behind the newest ones of another."""
+    def finish_replay(self) -> None:
+        """Let the waiting records overtake each other, because a replay puts old ones after newer ones."""
         self._unsorted = len(self._waiting)
         self._awaited = deque([(self._unsorted, dict(self._context.source_ends))] if self._unsorted else [])
 

@@ -30,7 +30,7 @@ from moldau.streams.engine.engine import Partition, StreamEngine
 from moldau.streams.runtime.assignors import STRATEGY, TaskAssignor
 from moldau.streams.runtime.config import StreamsConfig
 from moldau.streams.runtime.input_partitions import PartitionWatch, keyed_topics, more_partitions
-from moldau.streams.runtime.offset_metadata import OffsetMetadataCodec, has_ignored, start_offset
+from moldau.streams.runtime.offset_metadata import OffsetMetadataCodec, has_ignored, start_offset, stored_frontiers
 from moldau.streams.runtime.process_identity import ProcessIdentity
 from moldau.streams.runtime.queries.peers import client_id_with_address
 from moldau.streams.runtime.state_restorer import RestoreInterrupted, StateRestorer
@@ -292,6 +292,7 @@ class GroupMembership:
         metadata = {place: stored.metadata or "" for place, stored in zip(new, known, strict=True)}
         offsets = {place: each.offset for place, each in zip(new, known, strict=True)}
         self._engine.start_offsets |= {(at.topic, at.partition): start_offset(at.metadata or "") for at in known}
+        self._engine.stored_frontiers |= {(at.topic, at.partition): stored_frontiers(at.metadata or "") for at in known}
         # A fetch that waits at the end of one changelog delays the next one's.
         self._restorer = StateRestorer(
             BulkReader(self._connection, max_wait_ms=10),

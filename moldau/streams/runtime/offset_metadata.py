@@ -3,7 +3,7 @@
 Names and ids are stored as 32-bit checksums, because a broker limits the metadata to 4 KB. If the program relies on
 the topic's partitioning, `#=COUNT` follows, with the number of its partitions. If the partition's streams did not start
 at its beginning, `@=OFFSET` follows, with the offset at which they did. Each frontier of the task follows as
-`>KEY=TIME`, with `i` if it is idle and `e` if it has ended.
+`>KEY=TIME`, with `i` if it is idle and `e` if it has ended. Its `written` time is `<KEY=TIME`, if that is known.
 """
 
 from __future__ import annotations
@@ -14,11 +14,12 @@ from collections.abc import Iterable, Mapping
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.editing.storage import TaskProgress
 from moldau.streams.engine.frontiers import Frontier, Frontiers
+from moldau.streams.engine.stream_time import UNKNOWN
 from moldau.streams.errors import KeysMoved, SourceTopicRecreated
 
 _PARTITIONS = "#"
 _START = "@"
-_FRONTIER = ">"
+_FRONTIER, _WRITTEN = ">", "<"
 
 
 class OffsetMetadataCodec:
@@ -39,8 +40,9 @@ class OffsetMetadataCodec:
 
     def metadata(self, topic: str, times: str, start: int = 0, frontiers: Frontiers | None = None) -> str:
         entries = [self._texts.get(topic, ""), *([f"{_START}={start}"] if start else [])]
-        for key, each in (frontiers or {}).items():
-            entries.append(f"{_FRONTIER}{key}={each.time}{'i' * each.idle}{'e' * each.ended}")
+        for key, (time, idle, ended, written) in (frontiers or {}).items():
+            entries.append(f"{_FRONTIER}{key}={time}{'i' * idle}{'e' * ended}")
+            entries += [] if written == UNKNOWN else [f"{_WRITTEN}{key}={written}"]
         return f"{times};{','.join(entries)}"
 
     def times(self, topic: str, metadata: str) -> str:
@@ -59,14 +61,17 @@ def start_offset(metadata: str) -> int:
     return int(_parse(metadata)[1].get(_START, 0))
 
 
+def stored_frontiers(metadata: str) -> Frontiers:
+    """Return the frontiers in the metadata of an offset."""
+    entries, frontiers = _parse(metadata)[1], {}
+    for key in (name.removeprefix(_FRONTIER) for name in entries if name.startswith(_FRONTIER)):
+        text, written = entries[_FRONTIER + key], int(entries.get(_WRITTEN + key, UNKNOWN))
+        frontiers[key] = Frontier(int(text.rstrip("ie")), "i" in text, "e" in text, written)
+    return frontiers
+
+
 def task_progress(offset: int, metadata: str) -> TaskProgress:
-    times, entries = _parse(metadata)
-    frontiers = {
-        name.removeprefix(_FRONTIER): Frontier(int(text.rstrip("ie")), "i" in text, "e" in text)
-        for name, text in entries.items()
-        if name.startswith(_FRONTIER)
-    }
-    return TaskProgress(offset, times, frontiers, start_offset(metadata), is_foreign=not metadata)
+    return TaskProgress(offset, _parse(metadata)[0], stored_frontiers(metadata), start_offset(metadata), not metadata)
 
 
 def without_ids(metadata: str, topics: Iterable[str], listed: Iterable[str]) -> str:

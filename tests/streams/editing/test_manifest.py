@@ -11,7 +11,7 @@ from moldau.streams import App, col, count, count_distinct, session, sum, tumbli
 from moldau.streams.editing.editor import ProgramEditor
 from moldau.streams.editing.manifest import Manifest
 from moldau.streams.engine.frontiers import Frontier
-from moldau.streams.runtime.offset_metadata import task_progress
+from moldau.streams.runtime.offset_metadata import OffsetMetadataCodec, task_progress
 from tests.streams.editing.test_edits import Account
 from tests.streams.editing.test_renames import as_released
 
@@ -38,6 +38,14 @@ def test_an_unchanged_program_keeps_its_fingerprints() -> None:
     """If this fails, every user's program would stop. Give a new field a default, or raise FINGERPRINT_VERSION."""
     fingerprints = msgspec.structs.replace(sample(), sent=[])  # topics that a start adds without a stop
     assert fingerprints == msgspec.json.decode(Path(__file__).with_name("manifest_1.json").read_bytes(), type=Manifest)
+
+
+def test_the_written_time_is_stored_beside_its_frontier() -> None:
+    app, sample = App("test"), ";,>0=90i,>1f=60,<1f=121"
+    app.stream("in").to("out")
+    frontiers = {"0": Frontier(90, idle=True), "1f": Frontier(60, written=121)}
+    assert task_progress(7, sample).frontiers == frontiers
+    assert OffsetMetadataCodec(app.plan(), {}).metadata("in", "", 0, frontiers) == sample
 
 
 def test_stored_frontiers_are_read() -> None:

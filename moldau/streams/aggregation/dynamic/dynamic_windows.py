@@ -213,6 +213,10 @@ class DynamicWindows(ABC):
         closing = UNKNOWN if time.closing == UNKNOWN else max(shown, until - self._backdated_ms)
         return time._replace(shown=shown, closing=closing)
 
+    def closing_time(self, time: int) -> int:
+        """Return the input's time at which all results before `time` are emitted."""
+        return time + self._backdated_ms + self._group.grace_ms + self._final_delay_ms * self._waits_until_final
+
     @cached_property
     def _waits_until_final(self) -> bool:
         return not self._context.has_idleness or feeds_final_results(self._context.plan.step)

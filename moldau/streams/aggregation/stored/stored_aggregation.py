@@ -114,6 +114,10 @@ class StoredAggregation:
             self._context.in_pieces(partial(self._groups.finalize, self._watermark, expires_ms))
         return times
 
+    def finish_replay(self) -> None:
+        """Give an empty total its row. A replay does not see the deleted rows that have created it."""
+        self._needs_initial_row |= self._node.is_total and not self._what.reduces
+
     def _add_initial_row(self) -> None:
         self._needs_initial_row = False
         total = GroupChange(group_id(0, TOTAL.encode()), 0, (TOTAL,), 0, UNKNOWN)

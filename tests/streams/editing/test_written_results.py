@@ -1,0 +1,176 @@
+"""A rebuild neither repeats nor omits the results of streams, or it warns that it may."""
+
+from datetime import timedelta
+
+import pytest
+
+from moldau.streams import App, TestDriver, col, count, session, tumbling
+from tests.streams.editing.interruptions import rebuild_beside
+from tests.streams.editing.test_edits import MINUTE, START, Account, started, windows, written
+
+pytestmark = pytest.mark.slow
+
+ONE_MINUTE, HOUR = timedelta(minutes=1), timedelta(hours=1)
+
+
+@pytest.fixture(params=["stopped", "beside"])
+def rebuild(request):
+    def run(driver, app):
+        if request.param == "beside":
+            rebuild_beside(driver, app)
+        driver.restart(app, rebuild=True)
+
+    return run
+
+
+def program(steps, limit=0, idle=timedelta(seconds=5), **options):
+    app = App("test")
+    accounts = app.stream("in", value=Account, idle=idle).filter(col("cents") > limit)
+    steps(accounts, lambda: app.stream("other", value=Account, idle=idle), **options).to("out")
+    return app
+
+
+def timers(accounts, _other, minutes=1):
+    def remind(_account, ctx):
+        ctx.set_timer(ctx.time + minutes * MINUTE)
+
+    return accounts.group_by("bank").process("timers", remind, on_timer=lambda ctx: ctx.emit({}), value=dict)
+
+
+def sessions(accounts, _other, grace=0, **options):
+    grouped = accounts.group_by("bank").window(session(ONE_MINUTE, **options), grace * ONE_MINUTE)
+    return grouped.aggregate("sessions", n=count())
+
+
+def processed_sessions(accounts, other, **options):
+    results = sessions(accounts, other, **options).group_by("bank")
+    return results.process("alerts", lambda _row, ctx: ctx.emit({}), value=dict)
+
+
+def left_join(accounts, other, grace=0):
+    return accounts.join(other(), within=ONE_MINUTE, grace=grace * ONE_MINUTE, how="left", prefix="r_")
+
+
+def lookup(accounts, other):
+    return accounts.join(other().group_by("bank").aggregate("counts", n=count()), how="left", prefix="r_")
+
+
+def merged(accounts, other):
+    return other().merge(accounts)
+
+
+def send(driver, key, after_ms=0, topic="in"):
+    driver.send(topic, Account(key, 5), key=key, at=START + after_ms)
+
+
+def all_keys(driver):
+    driver.advance(HOUR)
+    return "".join(sorted(record.key.decode() for record in driver.read("out")))
+
+
+@pytest.mark.parametrize("steps", [timers, sessions, left_join, lookup, merged])
+def test_what_idleness_has_completed_is_written_once(steps, rebuild):
+    driver = TestDriver(program(steps), now_ms=START)
+    send(driver, "a")
+    driver.advance(2 * ONE_MINUTE)
+    driver.restart()
+    send(driver, "b")  # it waits, although its time is that of a written result
+    send(driver, "c", 1000)
+    for limit in 1, 2:
+        rebuild(driver, program(steps, limit))
+        driver.run()
+    assert all_keys(driver) == "abc"
+
+
+@pytest.mark.parametrize(
+    ("steps", "options"),
+    [(left_join, {}), (sessions, {}), (sessions, {"idle": None}), (sessions, {"timestamp": "last_record"})],
+)
+def test_a_longer_grace_repeats_nothing(steps, options, rebuild):
+    driver = TestDriver(program(steps, **options), now_ms=START)
+    for key, minute in ("a", 0), ("b", 5):
+        send(driver, key, minute * MINUTE)
+        send(driver, "z", minute * MINUTE, "other")
+    rebuild(driver, program(steps, grace=10, **options))
+    assert written(driver, "bank") == [("a", "a")]
+    for topic in "in", "other":
+        send(driver, topic, 30 * MINUTE, topic)
+    assert written(driver, "bank") == [("b", "b")]
+
+
+def test_a_pair_does_not_close_the_earlier_rows_of_a_join():
+    driver = TestDriver(program(left_join), now_ms=START)
+    send(driver, "a")
+    for topic in "in", "other":
+        send(driver, "b", 1000, topic)
+    driver.restart(program(left_join, grace=1), rebuild=True)
+    send(driver, "a", 2000, "other")
+    assert all_keys(driver) == "ab"
+
+
+def test_records_with_equal_times_keep_their_order(rebuild):
+    driver = TestDriver(program(merged, idle=None), now_ms=START)
+    send(driver, "a", topic="other")
+    send(driver, "waits")
+    rebuild(driver, program(merged, 1, idle=None))
+    assert written(driver, "cents") == [("a", 5)]
+
+
+def test_without_a_record_the_output_shows_which_windows_are_written():
+    driver = TestDriver(windows(), now_ms=START)
+    for minute, key in enumerate("abc"):
+        send(driver, key, minute * MINUTE)
+    driver._frontiers.clear()
+    driver.restart(windows(grace=10), rebuild=True)
+    assert all_keys(driver) == "abc"
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "options"),
+    [(timers, timers, {"minutes": 10}), (timers, timers, {"minutes": 0}), (sessions, processed_sessions, {})],
+)
+def test_a_rebuild_warns_of_an_edited_processor(old, new, options, caplog):
+    driver = started(program(old), partitions=1)
+    driver.restart(program(new, **options), rebuild=True)
+    assert "may be repeated" in caplog.text
+
+
+def test_a_longer_grace_opens_the_windows_before_a_processor_again(caplog):
+    driver = TestDriver(program(processed_sessions), now_ms=START)
+    send(driver, "a")
+    driver.advance(3 * ONE_MINUTE)
+    driver.restart(program(processed_sessions, grace=10), rebuild=True)
+    send(driver, "a", 1000)  # a revision would stop the program
+    assert all_keys(driver) == "aa"
+    assert "the latest results of sessions may be repeated" in caplog.text
+
+
+@pytest.mark.parametrize("name", ["counts", "renamed"])
+def test_a_window_that_is_added_to_an_aggregate_stays_open(name, rebuild):
+    def windowed(accounts, _other):
+        return accounts.group_by("bank").window(tumbling(ONE_MINUTE)).aggregate(name, n=count())
+
+    plain = program(lambda accounts, _other: accounts.group_by("bank").aggregate("counts", n=count()))
+    driver = TestDriver(plain, now_ms=START + 10 * MINUTE)
+    send(driver, "a")
+    driver.read("out")
+    rebuild(driver, program(windowed))
+    send(driver, "a", 1000)
+    driver.advance(HOUR)
+    assert [(record.json()["n"], list(record.headers)) for record in driver.read("out")] == [(2, [])]
+
+
+def test_an_emptied_total_keeps_its_row(rebuild):
+    def total(limit):
+        app = App("test")
+        app.table("in", value=Account).filter(col("cents") > limit).group_all().aggregate("all", n=count()).to("out")
+        return app
+
+    driver = TestDriver(total(0))
+    send(driver, "a")
+    driver.send("in", None, key="a")
+    assert written(driver, "n") == [("all", 0), ("all", 1)]
+    send(driver, "a")
+    driver.read("out")
+    rebuild(driver, total(100))
+    assert written(driver, "n") == [("all", 0)]
