@@ -25,6 +25,7 @@ from msgspec.msgpack import decode
 from msgspec.structs import replace
 
 from moldau.core.base.errors import ConfigError
+from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.merging import DeduplicationNode
 from moldau.streams.dsl.plan import JoinPlan, OperatorPlan
 from moldau.streams.dsl.processors import ProcessNode
@@ -243,6 +244,12 @@ class Comparison:
         """Those of `ProgramGraph.created_streams` that missed records during a downgrade."""
         continued = sorted(set(self.graph.created_streams) - self.unfilled_streams)
         return [topic for topic in continued if self._was_downgraded(self.graph.sinks[topic])]
+
+    def has_outdated_calls(self, step: Step) -> bool:
+        """Return whether records may wait in an async step after the old code. A rebuild would repeat all calls."""
+        old, new = self.stored.stages.get(step.label), self.current.stages[step.label]
+        is_edited = isinstance(step.what, AsyncNode) and old is not None and old.used[1] not in ("", new.used[1])
+        return is_edited and self._has_waiting_records(self.graph.stages[step])
 
     def check_output_kinds(self) -> None:
         """Raise ConfigError if a topic that the program has created would mix appended and updated rows."""

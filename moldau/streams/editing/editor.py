@@ -54,6 +54,9 @@ class ProgramEditor:
             logger.info("no step needs a rebuild")
         if keeps and decision.rebuild is not None and (losses := kept_losses(first)):
             logger.warning("because of --keep-state, %s", losses)
+        kept = first.graph.stages.keys() - (decision.rebuild.scope.replaced if decision.rebuild else ())
+        for step in filter(first.has_outdated_calls, kept):
+            logger.warning("step %r: any records that wait in it have passed the old steps before it", step.label)
         comparison = self._rebuild(decision, storage, mode, resources)
         with ExitStack() as stack:
             if comparison.column_edits:  # the earlier version cannot read the rows that this one writes

@@ -174,3 +174,17 @@ def test_an_emptied_total_keeps_its_row(rebuild):
     driver.read("out")
     rebuild(driver, total(100))
     assert written(driver, "n") == [("all", 0)]
+
+
+@pytest.mark.parametrize(("limit", "is_drained", "warnings"), [(1, False, 1), (1, True, 0), (0, False, 0)])
+def test_an_edit_warns_of_the_records_that_wait_in_an_async_step(limit, is_drained, warnings, caplog):
+    async def is_known(_account):
+        return True
+
+    def checked(accounts, _other):
+        return accounts.filter(is_known)
+
+    driver = started(program(checked), partitions=1)
+    driver.advance(is_drained * HOUR)
+    driver.restart(program(checked, limit), rebuild=True)
+    assert caplog.text.count("have passed the old steps") == warnings
