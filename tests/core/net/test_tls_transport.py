@@ -60,13 +60,18 @@ def run(loop: str, body: Callable[[Ear, socket.socket], Coroutine[Any, Any, None
         ear = Ear()
 
         def take(accepted: socket.socket) -> None:
-            ear.transport = TlsTransport(
+            transport = TlsTransport(
                 asyncio.get_running_loop(), accepted, server_context(), ear, TlsBuffers(), ear.missing
             )
+            if transport.get_extra_info("peername") != own:  # another test's client, whose server had this port
+                accepted.close()
+                return
+            ear.transport = transport
             ear.transport.begin(lambda problem: ear.events.append(problem or "secured"))
 
         server = await asyncio.get_running_loop().create_server(lambda: TlsAcceptor(take), "127.0.0.1", 0)
         far = socket.create_connection(server.sockets[0].getsockname())
+        own = far.getsockname()
         try:
             await asyncio.wait_for(body(ear, far), 60)
         finally:
