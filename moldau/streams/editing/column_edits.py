@@ -5,7 +5,7 @@ written to an output keeps its columns until it changes. The start waits until t
 
 These edits of columns need a rebuild:
 
-- A name gets another aggregate, or a SQL query gets other aggregates.
+- A name gets another aggregate, or a SQL query both gains and loses aggregates.
 - A column is added to an aggregation of updated rows, such as those of a table.
 - An aggregation of a stream gets its first `count_distinct`, `quantile` or `collect`, or loses its last one. Sessions,
   sliding windows and `emit="record"` allow that.
@@ -69,7 +69,7 @@ class ColumnEdit:
 
     def __str__(self) -> str:
         changes = [f"column {name} is new" for name in self.added]
-        changes += [f"column {name} was removed" for name in self.removed]
+        changes += [f"column {name} was removed with its values" for name in self.removed]
         changes += [f"column {old} is now named {new}" for old, new in self.kept.items() if old != new]
         return ", ".join(changes) or "its columns have another order"
 
@@ -83,8 +83,8 @@ class ColumnEdit:
     def refusal(self, graph: ProgramGraph, has_waiting_records: Callable[[], bool]) -> str:
         """Return why the state cannot be kept, or an empty text if it can."""
         old, new, node = self._old.shape, self._new.shape, self._stage.what
-        # SQL computes one result from several columns, such as a sum and a count, which must cover the same records.
-        if not self._is_comparable or self._stage.step.label in graph.plan.sql_stages:
+        # SQL names a column after its aggregate, so an edited aggregate looks like a removed and an added one.
+        if not self._is_comparable or (self.added and self.removed and self._stage.step.label in graph.plan.sql_stages):
             advice = " (count_distinct, quantile and collect have another kind of state: aggregate them separately)"
             has_moved = bool(_GROWS.search(old)) != bool(_GROWS.search(new))
             return f"it holds {old}, and the program {new}{advice * has_moved}"

@@ -7,7 +7,6 @@ from enum import Enum
 from moldau.core.base.errors import MoldauError
 from moldau.streams.editing.differences import Comparison, Severity
 from moldau.streams.editing.errors import HistoryMissing, OffsetsLost, ProgramChanged, by_text
-from moldau.streams.editing.program_graph import topic_read_by
 from moldau.streams.editing.rebuild import Rebuild
 from moldau.streams.editing.replay import ReplayResources
 from moldau.streams.editing.scope import RebuildScope
@@ -53,12 +52,12 @@ class Decision:
                 raise OffsetsLost(app)
             comparison.check_output_kinds()
         if mode is OnEdit.REBUILD_ALL:
-            comparison.include_all()
+            _include_all(comparison)
         if (severity := _rebuilt_severity(comparison, mode)) is not None:
             self._plan_rebuild(severity)
         elif stopping := comparison.at_least(Severity.UNUSABLE if keeps else Severity.MEANING):
             reasons = {name: difference.reason for name, difference in stopping.items()}
-            raise ProgramChanged(app, reasons, kept_losses(comparison))
+            raise ProgramChanged(app, reasons, kept_losses(comparison), self._obstacle())
 
     def rebuild_less(self, error: MoldauError) -> None:
         """After a failed rebuild, leave out what the start does not need. Raise `error` if that is nothing."""
@@ -66,13 +65,25 @@ class Decision:
         required = comparison.at_least(Severity.MEANING)
         optional = comparison.at_least(self._severity).keys() - required
         # Otherwise one old edit would block every later start that asks for a rebuild.
-        may_omit = lacks_history if required else _has_run(comparison) or (lacks_history and self._mode is OnEdit.WATCH)
+        has_run = not required and self._mode is not OnEdit.REBUILD_ALL and _has_run(comparison)
+        may_omit = has_run or (lacks_history and (required or self._mode is OnEdit.WATCH))
         if not (optional and may_omit):
             raise error
         reason = error.reason if isinstance(error, HistoryMissing) else error
-        self.rebuild, self.omission = None, f"not rebuilt, because {reason}: {', '.join(sorted(optional))}"
+        self.rebuild, self.omission = (
+            None,
+            f"the state of {', '.join(sorted(optional))} is kept and not rebuilt, because {reason}",
+        )
         if required:
             self._plan_rebuild(Severity.MEANING)
+
+    def _obstacle(self) -> HistoryMissing | None:
+        """Return why a rebuild could not start the program either, so that the stop does not advise one."""
+        try:
+            self._plan_rebuild(Severity.MEANING)
+        except MoldauError as error:  # the rebuild itself reports other errors
+            return error if isinstance(error, HistoryMissing) else None
+        return None
 
     def _plan_rebuild(self, severity: Severity) -> None:
         self._severity = severity
@@ -102,8 +113,18 @@ def _after_kept_tables(comparison: Comparison) -> RebuildScope | None:
     """
     scope = RebuildScope(comparison.graph, *comparison.changed(Severity.UNUSABLE), is_settled=False)
     is_stored = all(seed.label in comparison.stored.stages for seed in scope.seeds)
-    is_changed = not scope.seeds.isdisjoint(comparison.changed(Severity.MEANING)[0])
-    return scope if is_stored and is_changed and not any(map(topic_read_by, scope.running)) else None
+    is_changed = not scope.graph.before(scope.seeds).isdisjoint(comparison.changed(Severity.MEANING)[0])
+    return scope if is_stored and is_changed and not scope.reads_topics else None
+
+
+def _include_all(comparison: Comparison) -> None:
+    """Ask for a rebuild of all steps, and require it where stored tables are enough."""
+    graph = comparison.graph
+    stages = (step for step in graph.stages if not RebuildScope(graph, [step], (), is_settled=False).reads_topics)
+    tables = filter(graph.table_sinks, graph.sinks)
+    outputs = (topic for topic in tables if not RebuildScope(graph, (), [topic], is_settled=False).reads_topics)
+    comparison.include(graph.stages, (), Severity.FORWARD)
+    comparison.include(stages, outputs, Severity.UNUSABLE)
 
 
 def _rebuilt_severity(comparison: Comparison, mode: OnEdit) -> Severity | None:

@@ -3,7 +3,8 @@
 Edits that are not in the introduction follow these rules:
 
 - **SQL.** An edit of a query with state, or of anything that it reads, stops the program. `--keep-state` is rejected if
-  the query has a join or a union, reads updated rows, or would store other columns or types.
+  the query has a join or a union, reads updated rows, or would store other types. It is also rejected for other
+  columns of a table with a primary key.
 - **Outputs.** A new output of a table, a new SQL view and a new output with `create=True` stop the program.
   `--keep-state` writes only later results. A created topic must be deleted before it changes between stream and table.
 - **Removed steps.** The program warns, or stops if records wait in the step. Its topics stay until a reset.
@@ -75,8 +76,8 @@ _REMOVED = "removed"  # in place of a fingerprint
 MIXED = Difference(Severity.FORWARD, "it holds results of an earlier version of the program")
 RECREATED = Difference(Severity.FORWARD, "it was deleted, with the rows that it had")
 EDITED_STREAM = (
-    "its query or its steps have changed, but the rows that were written stay, and a longer grace may repeat the "
-    "latest ones. For only the new version's rows, delete the topic or write to another one, and rebuild"
+    "its query or its steps have changed, but the rows that were written stay. For only the new version's rows, "
+    "delete the topic or write to another one, and rebuild"
 )
 DOWNGRADED = "it lacks the records that an earlier release has read meanwhile"
 _UNKNOWN = Difference(Severity.UNKNOWN, "it has no fingerprint yet")
@@ -120,6 +121,10 @@ class Comparison:
             for (topic, partition), offset in self._legacy_offsets(self.progress).items()
             if accepted is not None and accepted.get(f"{topic}-{partition}") != offset
         }
+        complete = set(self.stored.sent).difference(self.stored.partly_sent)
+        self.partly_sent = [
+            log for log in current.sent if log not in complete and self._has_read([graph.plan.sent[log].first])
+        ]
         self.column_edits: dict[Step, ColumnEdit] = {}  # those that can keep the state
         self.stages = {step: found for step, stage in graph.stages.items() if (found := self._of_step(stage))}
         self._dropped_fields: dict[str, list[str]] = {}
@@ -183,16 +188,18 @@ class Comparison:
             output_ids=self._output_ids | ids,
             legacy_offsets=legacy_offsets if self.graph.plan.sql_stages or self.graph.created_streams else None,
             sent=self.current.sent,
+            partly_sent=self.partly_sent,
             declared=self.current.declared,
             skipping=sorted({*self.stored.skipping, *self.current.skipping}),
             names=self.current.names,
             lacking={step.label: fields for step, fields in lacking.items() if fields},
         )
 
-    def include_all(self) -> None:
-        """For changes that no fingerprint shows."""
-        asked = Difference(Severity.UNUSABLE, "everything is rebuilt")
-        self.stages = dict.fromkeys(self.graph.stages, asked)
+    def include(self, stages: Iterable[Step], outputs: Iterable[str], severity: Severity) -> None:
+        """Raise the severity of these stages and outputs, for changes that no fingerprint shows."""
+        asked = Difference(severity, "everything is rebuilt")
+        self.stages |= {step: max(asked, self.stages.get(step, asked)) for step in stages}
+        self.outputs |= {topic: max(asked, self.outputs.get(topic, asked)) for topic in outputs}
 
     @property
     def needs_upgrade(self) -> bool:
@@ -365,10 +372,13 @@ class Comparison:
         if difference and difference.severity is Severity.UNUSABLE:
             return difference
         lacking = {path for path, is_accepted in self._lacking[step].items() if not is_accepted}
+        if step.is_table and (required := ", ".join(sorted(lacking & self._fields.required_by(step)))):
+            return Difference(Severity.UNUSABLE, f"its stored rows lack the field {required} (give it a default)")
         if lacking and (needed := ", ".join(sorted(lacking & self._fields.needed_by(step)))):
             rows = "its stored rows" if step.is_table else "the records that wait or are stored in it"
             reason = f"{rows} may lack the field {needed}"
-            loss = f"{rows} get the default of {needed} instead of their own value, or fail if there is no default"
+            loss = f"{rows} get the default of {needed} instead of their own value"
+            loss += "" if step.is_table else ", or fail if there is no default"
             return Difference(Severity.MEANING, reason, loss).including(difference)
         if difference not in (None, MIXED) or not step.is_table:
             return difference
@@ -543,13 +553,13 @@ class Comparison:
 
     def _loss_after_table(self, receivers: list[Step]) -> str:
         """Say what keeping the state does to these receivers of updated rows, after an edit before them."""
-        stored = {sent.path[-1] for topic, sent in self.graph.plan.sent.items() if topic in self.stored.sent}
-        computed = (
-            step for step in receivers if step.is_updating and self.graph.inputs[step][0] not in self.graph.stages
-        )
-        if stored.issuperset(computed):
+        stored = {sent.path[-1] for topic, sent in self.graph.plan.sent.items() if topic not in self.partly_sent}
+        if stored.issuperset(step for step in receivers if step.is_updating):
             return "it keeps what the earlier code has computed for each row, until that row changes"
-        return "it becomes wrong unless the edit gives the same results, because the new code retracts the old rows"
+        return (
+            "it keeps its rows, and becomes wrong if the steps between a table and it now give other results for "
+            "the same row"
+        )
 
     def _may_hold_records(self, name: str) -> bool:
         """Return whether records may wait in a stored stage, because it was not idle at its last commit."""

@@ -134,6 +134,13 @@ def _log_changes(comparison: Comparison, *, keeps: bool) -> None:
             logger.warning(
                 "%s: %s. That applies from now on; --rebuild applies it to earlier records", name, difference.reason
             )
+    for log in sorted(set(comparison.partly_sent).difference(comparison.stored.sent)):
+        if (table := comparison.graph.plan.sent[log].path[0]).is_table:
+            logger.warning(
+                "the functions after %r have no stored results for its present rows, and run again to retract them. "
+                "If such a function can give another result for the same row, start once with --rebuild-all",
+                table.label,
+            )
     if any(each.severity is Severity.UNKNOWN for each in comparison.stages.values()):
         logger.warning(
             "the stored state has no fingerprints yet, and is taken to be this program's. If the program was edited "

@@ -10,6 +10,10 @@ from moldau.streams.errors import StateMismatch
 REBUILD = "moldau streams run PACKAGE:APP --rebuild"
 KEEP_STATE = "moldau streams run PACKAGE:APP --keep-state"
 RESET = "moldau streams reset PACKAGE:APP"
+NOT_KEPT_ADVICE = (
+    "Several edits may work one at a time. A changed step on a stream can also start empty: give it a new name, and "
+    f"use `{KEEP_STATE}`"
+)
 RESET_ADVICE = (
     f"`{RESET}` deletes all state, so the results then lack the expired records; a captured table can send its rows "
     "again after a snapshot signal"
@@ -19,11 +23,14 @@ RESET_ADVICE = (
 class ProgramChanged(StateMismatch):
     """An edit stops the program. `reasons` are by step or output. `losses` is empty if the state cannot be kept."""
 
-    def __init__(self, app: str, reasons: Mapping[str, str], losses: str) -> None:
+    def __init__(
+        self, app: str, reasons: Mapping[str, str], losses: str, obstacle: HistoryMissing | None = None
+    ) -> None:
         # The rebuild comes first, because keeping the state after a real change leaves wrong results.
         keep = f". Or keep it with `{KEEP_STATE}`; then {losses}" if losses else ""
         text = f"the stored state of {app} does not fit the program: {by_text(reasons)}"
-        MoldauError.__init__(self, f"{text}. Compute it again with `{REBUILD}`{keep}")
+        advice = f"Moldau {obstacle}" if obstacle else f"Compute it again with `{REBUILD}`{keep}"
+        MoldauError.__init__(self, f"{text}. {advice}")
 
 
 class HistoryMissing(StateMismatch):
@@ -33,7 +40,7 @@ class HistoryMissing(StateMismatch):
         self.reason = reason
         keep = f"`{KEEP_STATE}` keeps the state" + (f"; then {losses}" if losses else "")
         if not may_keep:
-            keep = f"A changed step on a stream can start empty: give it a new name, and use `{KEEP_STATE}`"
+            keep = NOT_KEPT_ADVICE
         MoldauError.__init__(
             self,
             f"cannot rebuild, because {reason}. Nothing was changed. {keep}. {RESET_ADVICE}. To compute only a new "

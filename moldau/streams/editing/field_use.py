@@ -112,6 +112,11 @@ class FieldUse:
         fields = (field for fields in self.stored_by(stage) for field in fields)
         return {field.path for field in fields if field.is_required or field.outer in names or is_only_queried}
 
+    def required_by(self, stage: Step) -> set[str]:
+        """Return the top-level fields without which the stage cannot read any stored value."""
+        fields = (field for fields in self.stored_by(stage) for field in fields)
+        return {field.path for field in fields if field.is_required and "." not in field.path} - {ANY_FIELD}
+
     def _fields(self, value: ValueType) -> list[DeclaredField]:
         if value.schema.is_open:
             return [DeclaredField(name, name, "", name == ANY_FIELD) for name in (ANY_FIELD, *value.schema)]

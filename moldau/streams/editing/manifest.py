@@ -101,6 +101,7 @@ class Manifest(msgspec.Struct):
     # By stage, the fields that its rows may lack. True: the user has accepted that they get their defaults.
     lacking: dict[str, dict[str, bool]] = {}
     sent: list[str] = []  # the changelogs of sent results
+    partly_sent: list[str] = []  # those that lack the rows from before they were created
     version: int = FINGERPRINT_VERSION
 
     def stored_name(self, name: str) -> str:

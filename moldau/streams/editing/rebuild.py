@@ -68,9 +68,19 @@ class Rebuild:
     def losses(self) -> Iterator[str]:
         """Yield how the results will differ from those of a program that always had the new code."""
         if self.history.expired:
-            yield "the closed windows whose records have expired are not written, and queries show them incompletely"
+            yield "written windows stay, but queries and new outputs lack the closed ones whose records have expired"
         if not self.scope.has_versions:
             yield "a table's topic has lost its history, so older records look up the rows that it has now"
+        routed = self._storage.routed_topics() if ANY_TOPIC in self.scope.table_outputs else set()
+        for topic in sorted(self.scope.table_outputs - {ANY_TOPIC} | routed):
+            if any(
+                held.start for held in self._storage.extent(topic).partitions
+            ) and not self._storage.is_only_compacted(topic):
+                yield (
+                    f"retention has deleted records of {topic}. If one of those rows is gone now, it gets no tombstone "
+                    "and stays in the topic's copies, such as a SQL table. For a correct copy, write to a new topic "
+                    "with cleanup.policy=compact, rebuild, and copy that topic into an empty table"
+                )
         for topic in self.scope.outputs_read_again():
             yield (
                 f"the program reads its own output {topic}, and a rebuild does not pass through a topic: the steps "

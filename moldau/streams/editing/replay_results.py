@@ -1,7 +1,7 @@
 """After a rebuild, a table's output gets tombstones for the keys that are gone, and then the rows that differ.
 
 They have the present time, and rows from a stored table have no headers. The rebuild finds the old keys in the topic,
-so no other transactional producer may write to it. If a stream of the program does, the rebuild warns and deletes
+and deletes only those that the program wrote last. If one of its streams writes there too, it warns and deletes
 nothing.
 
 The output of a stream or window keeps its results. It gets those that were still due, unless it has one with the same

@@ -7,7 +7,14 @@ from typing import NamedTuple
 
 from moldau.streams.editing.decision import Decision, OnEdit, kept_losses
 from moldau.streams.editing.differences import EDITED_STREAM, Comparison, Severity
-from moldau.streams.editing.errors import KEEP_STATE, REBUILD, RESET_ADVICE, HistoryMissing, ProgramChanged
+from moldau.streams.editing.errors import (
+    KEEP_STATE,
+    NOT_KEPT_ADVICE,
+    REBUILD,
+    RESET_ADVICE,
+    HistoryMissing,
+    ProgramChanged,
+)
 from moldau.streams.editing.replay import ReplayResources
 from moldau.streams.editing.scope import RebuildScope
 from moldau.streams.editing.storage import ProgramStorage
@@ -35,7 +42,8 @@ def edit_report(comparison: Comparison, storage: ProgramStorage, resources: Repl
         decision = Decision(comparison, storage, OnEdit.REBUILD, resources)
     except HistoryMissing as error:
         notes.append(f"A rebuild is not possible, because {error.reason}.")
-        advice += [f"{RESET_ADVICE}."] if comparison.at_least(Severity.MEANING) else []
+        if comparison.at_least(Severity.MEANING):
+            advice = [*(advice or [f"{NOT_KEPT_ADVICE}."]), f"{RESET_ADVICE}."]
     else:
         warnings = [decision.omission] if decision.omission else []
         if (rebuild := decision.rebuild) is not None:

@@ -16,7 +16,7 @@ from moldau.streams.dsl.sinks import OutputKeysNode
 from moldau.streams.dsl.table_lookups import TableLookupNode
 from moldau.streams.dsl.tables import LatestRowsNode
 from moldau.streams.dsl.topology import JoinNode, Step
-from moldau.streams.editing.program_graph import ProgramGraph, topics_of
+from moldau.streams.editing.program_graph import ProgramGraph, topic_read_by, topics_of
 from moldau.streams.operators.factory import OPERATORS
 
 
@@ -63,6 +63,11 @@ class RebuildScope:
     def sent(self) -> set[str]:
         """The changelogs of sent results that are replaced. A seed's other receivers keep theirs."""
         return {topic for topic, sent in self.graph.plan.sent.items() if sent.path[-1] in self.running}
+
+    @property
+    def reads_topics(self) -> bool:
+        """Whether it needs input topics, and not only stored tables."""
+        return any(map(topic_read_by, self.running))
 
     def needing_history(self) -> set[Step]:
         """The steps whose every earlier record leaves a trace in what is rebuilt."""

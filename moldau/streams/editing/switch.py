@@ -42,6 +42,7 @@ class Switch:
         self._write_outputs(results)
         storage.delete_topic(checkpoint_topic(scope.graph.plan.app))  # first, or a later rebuild could continue it
         manifest = comparison.accepted(scope.replaced, filled_outputs(comparison, scope), progress)
+        manifest.partly_sent = sorted(set(manifest.partly_sent) - scope.sent)
         storage.finish(replace(manifest, rebuilds=self._next_number), progress)
 
     @property
@@ -74,13 +75,6 @@ class Switch:
                     "%s has lost keys and gained others, and its partitions are read in any order. If a consumer takes "
                     "an old and a new key for the same row, as a database does with 21 and 21.0, it may delete that "
                     "row. In that case, write the table to a new topic",
-                    topic,
-                )
-            if any(each.start for each in partitions) and not self._storage.is_only_compacted(topic):
-                logger.warning(
-                    "retention has deleted records of %s. If one of those rows is gone now, it gets no tombstone and "
-                    "stays in the topic's copies, such as a SQL table. For a correct copy, write to a new topic with "
-                    "cleanup.policy=compact, rebuild, and copy that topic into an empty table",
                     topic,
                 )
         for topic in sorted(results.streams):

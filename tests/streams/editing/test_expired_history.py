@@ -5,6 +5,8 @@ from datetime import timedelta
 import pytest
 
 from moldau.streams import App, StateMismatch, TestDriver, count, hopping, session, sliding, sum, tumbling
+from moldau.streams.dsl.plan import ExecutionPlan
+from moldau.streams.editing.decision import OnEdit
 from moldau.streams.editing.editor import ProgramEditor
 from moldau.streams.editing.report import edit_report
 from tests.streams.editing.interruptions import expired
@@ -87,7 +89,7 @@ def test_code_that_has_run_starts_although_it_cannot_be_rebuilt(caplog):
         (totals(), totals(), ["starts as it is"]),
         (totals(), totals(100), ["the program starts", "A rebuild is not possible"]),
         (large(0), large(100), ["does not start", "A rebuild reads 0 offsets", "--keep-state`. Then step 'large'"]),
-        (totals(), large(0), ["does not start", "A rebuild is not possible", "deletes all state"]),
+        (totals(), large(0), ["does not start", "A rebuild is not possible", "one at a time", "deletes all state"]),
     ],
 )
 def test_the_diff_offers_only_options_that_work(before, after, phrases, monkeypatch):
@@ -120,3 +122,57 @@ def test_a_kept_table_gains_a_field_and_an_aggregate_of_it_in_one_start():
     driver.restart(banks(WithFee, fees=sum("fee")))
     driver.send("in", WithFee("x", 1, 7), key="a")
     assert driver.read("out")[-1].json() == {"bank": "x", "n": 2, "fees": 7}
+
+
+def test_a_stop_advises_no_rebuild_that_is_impossible():
+    driver = started(totals(), partitions=1)
+    with expired(START + 1), pytest.raises(StateMismatch, match=r"cents is new.*cannot rebuild.*--keep-state") as stop:
+        driver.restart(totals(cents=sum("cents")))
+    assert "--rebuild" not in str(stop.value)
+
+
+def test_a_table_cannot_keep_rows_that_lack_a_field_without_a_default():
+    class WithFee(Account):
+        fee: int
+
+    driver, app = started(large(0), partitions=1), App("test")
+    app.table("in", value=WithFee).to("rows")
+    with pytest.raises(StateMismatch, match="give it a default"):
+        driver.restart(app, keep_state=True)
+
+
+def test_rebuilding_all_stores_the_results_of_older_rows_from_the_stored_table(monkeypatch, caplog):
+    def above(limit):
+        app = App("test")
+        kept = app.table("in", value=Account).filter(lambda account: account.cents > limit)
+        kept.group_all().aggregate("all", cents=sum("cents")).to("out")
+        return app
+
+    with monkeypatch.context() as earlier_release:
+        earlier_release.setattr(ExecutionPlan, "_sent_plans", lambda _: {})
+        driver = started(above(0), partitions=1)
+    driver.restart(above(0))
+    assert "--rebuild-all" in caplog.text
+    with pytest.raises(StateMismatch, match=r"then step 'all'[^;]*becomes wrong"):
+        driver.restart(above(100))
+    with expired(START + 1):
+        driver._edit(above(0).plan(), OnEdit.REBUILD_ALL)
+    driver.restart(above(100), keep_state=True)
+    driver.send("in", None, key="a")
+    assert written(driver, "cents") == [("all", 520)]
+    assert "until that row changes" in caplog.text
+
+
+def test_a_sql_view_gains_and_loses_an_aggregate_without_history():
+    def view(columns):
+        app = App("test")
+        app.sql(f"""CREATE TABLE t (bank TEXT, cents BIGINT) WITH (topic = 'in');
+            CREATE MATERIALIZED VIEW v WITH (topic = 'out') AS SELECT bank, {columns} FROM t GROUP BY bank""")
+        return app
+
+    driver = started(view("count(*) AS n"), partitions=1)
+    for columns, row in ("count(*) AS n, sum(cents) AS c", {"n": 3, "c": 5}), ("sum(cents) AS c", {"c": 10}):
+        with expired(START + 1):
+            driver.restart(view(columns), keep_state=True)
+        driver.send("in", Account("x", 5))
+        assert driver.read("out")[-1].json() == {"bank": "x", **row}
