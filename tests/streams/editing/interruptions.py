@@ -1,4 +1,4 @@
-"""Gives a test driver what only a cluster has: retention, and rebuilds beside the running program."""
+"""Gives a test driver what only a cluster has: retention, `diff`, and rebuilds beside the running program."""
 
 import math
 from contextlib import contextmanager, suppress
@@ -9,11 +9,25 @@ from unittest.mock import patch
 from moldau.streams.editing.editor import ProgramEditor
 from moldau.streams.editing.memory_storage import MemoryStorage
 from moldau.streams.editing.replay import ReplayResources
+from moldau.streams.editing.report import edit_report
 from moldau.streams.editing.storage import TopicExtent
 
 
 class Killed(Exception):
     pass
+
+
+def diff(driver, app):
+    """Return what `moldau streams diff` would report for an edited program."""
+    reports = []
+
+    def report(editor, storage, _mode, resources):
+        reports.append(edit_report(editor.compare(storage), storage, resources))
+        raise Killed
+
+    with patch.object(ProgramEditor, "prepare", report), suppress(Killed):
+        driver.restart(app)
+    return reports[0]
 
 
 def rebuild_beside(driver, app, checkpoints=None):

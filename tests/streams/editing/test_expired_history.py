@@ -7,9 +7,7 @@ import pytest
 from moldau.streams import App, StateMismatch, TestDriver, count, hopping, session, sliding, sum, tumbling
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.editing.decision import OnEdit
-from moldau.streams.editing.editor import ProgramEditor
-from moldau.streams.editing.report import edit_report
-from tests.streams.editing.interruptions import expired
+from tests.streams.editing.interruptions import diff, expired
 from tests.streams.editing.test_edits import MINUTE, START, Account, large, started, totals, written
 
 pytestmark = pytest.mark.slow
@@ -92,16 +90,10 @@ def test_code_that_has_run_starts_although_it_cannot_be_rebuilt(caplog):
         (totals(), large(0), ["does not start", "A rebuild is not possible", "one at a time", "deletes all state"]),
     ],
 )
-def test_the_diff_offers_only_options_that_work(before, after, phrases, monkeypatch):
-    driver, notes = started(before, partitions=1), []
-
-    def diff(editor, storage, _, resources):
-        notes.extend(edit_report(editor.compare(storage), storage, resources).notes)
-        raise StopIteration
-
-    monkeypatch.setattr(ProgramEditor, "prepare", diff)
-    with expired(START + 1), pytest.raises(StopIteration):
-        driver.restart(after)
+def test_the_diff_offers_only_options_that_work(before, after, phrases):
+    driver = started(before, partitions=1)
+    with expired(START + 1):
+        notes = diff(driver, after).notes
     assert all(phrase in note for phrase, note in zip(phrases, notes, strict=True)), notes
 
 

@@ -9,10 +9,11 @@ from typing import Any
 
 import duckdb
 
+from tests.streams.generated.edits import Edit, Outcome
 from tests.streams.generated.operators import INSTANTS, STREAM_TOPICS, Keys, Relation
 from tests.streams.generated.programs import Program
 from tests.streams.generated.runners import Runner
-from tests.streams.generated.scenarios import END_MS, Beside, Check, Event, Record, Scenario
+from tests.streams.generated.scenarios import END_MS, Beside, Check, Event, Expire, Record, Scenario
 
 Row = tuple[Any, int, Any, Any]  # key, time, g, v
 
@@ -39,10 +40,11 @@ class Checker:
         self._tables = defaultdict[str, dict[Any, Any]](dict)
         self._streams = defaultdict[str, _StreamOutput](_StreamOutput)
         self._closed_until = self._drained_until = self._read_until = self._sent_until = -1
-        self._compared = 0
+        self._expired: set[str] = set()
+        self._edits: list[tuple[Edit, Outcome]] = []
 
-    def play(self) -> int:
-        """Return the number of rows that were compared. Raises AssertionError or Stopped."""
+    def play(self) -> list[tuple[Edit, Outcome]]:
+        """Return the edits with their outcomes. Raises AssertionError."""
         for action in self._scenario.actions:
             match action:
                 case Record():
@@ -55,20 +57,28 @@ class Checker:
                         self._read_outputs(is_drained=action is not Event.PARTIAL_COMMIT)
                 case Beside():
                     self._runner.rebuild_beside(*action)
+                case Expire():
+                    self._commit()
+                    self._expired = self._program.by_variable.keys() & action.topics
+                    self._runner.expire(action.time, self._expired)
                 case Program():
-                    self._rebuild(action)
+                    self._deploy(Edit(self._program, action, self._expired))
                 case Check():
                     self._check(action.time)
-        return self._compared
+        return self._edits
 
-    def _rebuild(self, program: Program) -> None:
-        old, self._program = self._program, program
-        for topic, rows in program.topics.items():
+    def _deploy(self, edit: Edit) -> None:
+        old, outcome = edit.old, self._runner.deploy(edit)
+        self._edits.append((edit, outcome))
+        if outcome in (Outcome.STOPPED, Outcome.DECLINED):
+            assert edit.may_stop, f"{outcome}, although the inputs have their history"
+        else:
+            self._program = edit.new
+        for topic, rows in self._program.topics.items():
             if topic not in old.topics:  # it may get all results
                 self._streams[topic] = _StreamOutput(-1, self._read_until + rows.lead_ms)
             elif not rows.is_table and old.topics[topic].sql != rows.sql:
                 self._change_stream(topic, old, rows)
-        self._runner.rebuild(program)
         is_settled = self._closed_until == self._sent_until
         self._read_outputs(only_differences=is_settled)
         if is_settled:
@@ -92,9 +102,12 @@ class Checker:
             for partition in range(self._scenario.partitions):
                 self._runner.send(Record(topic, partition, time, {"is_tick": True}))
         self._closed_until = self._sent_until = time
+        self._commit()
+        self._compare()
+
+    def _commit(self) -> None:
         self._runner.apply(Event.COMMIT)
         self._read_outputs()
-        self._compare()
 
     def _read_outputs(self, *, is_drained: bool = True, only_differences: bool = False) -> None:
         if is_drained:
@@ -114,7 +127,6 @@ class Checker:
         _load(self._records)
         for topic, relation in self._program.topics.items():
             expected = _query(relation)
-            self._compared += len(expected)
             (self._compare_table if relation.is_table else self._compare_stream)(topic, expected)
 
     def _compare_table(self, topic: str, rows: list[Row]) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import timedelta
+from random import Random
 from typing import Any
 
 import msgspec
@@ -12,6 +13,7 @@ import msgspec
 from moldau.streams import Context, StreamRecord
 
 SILENCE_MS = 4500
+DICE = Random(0)  # makes functions impure; each scenario seeds it again
 
 
 class Row(msgspec.Struct):
@@ -20,6 +22,12 @@ class Row(msgspec.Struct):
     g: int | None = None
     v: int | None = None
     is_tick: bool = False
+
+
+class WideRow(Row):
+    """`extra` is true in every record. A filter on it thus drops only the rows that got the default."""
+
+    extra: bool = False
 
 
 class RowWithDefault(Row):
@@ -63,6 +71,14 @@ def seconds(number: float) -> timedelta:
 
 def as_row(row: Any) -> Row:
     return Row(row.g, row.v or 0)
+
+
+def with_random_digit(row: Any) -> Row:
+    return Row(row.g, (row.v or 0) * 10 + DICE.randrange(10))
+
+
+def random_copies(row: Any) -> list[Row]:
+    return [with_random_digit(row) for _ in range(DICE.randint(1, 3))]
 
 
 def asynchronous(function: Callable[[Any], Any]) -> Callable[[Any], Any]:

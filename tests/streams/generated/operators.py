@@ -7,6 +7,7 @@ key, a join sees the one with the greatest `origin`.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 from enum import Enum, auto
@@ -43,6 +44,7 @@ class Relation:
     may_idle: bool = False
     is_revised: bool = False  # records of a stream may be replaced or retracted
     is_immediate: bool = False  # no record waits in a step
+    is_wide: bool = False  # it has the field `extra`
     windows: int = 0  # the longest chain of them
 
     @property
@@ -51,7 +53,8 @@ class Relation:
         return max(self.windows - 1, 0) * 12_000
 
     def then(self, call: str, sql: str, **changes: Any) -> Relation:
-        return replace(self, python=self.python + call, sql=f"({sql})", **changes)
+        is_wide = self.is_wide and not re.search(r"select|map|aggregate|process", call)
+        return replace(self, python=self.python + call, sql=f"({sql})", is_wide=is_wide, **changes)
 
 
 class Operator(NamedTuple):
@@ -63,7 +66,13 @@ class Operator(NamedTuple):
 
 OPERATORS: dict[str, Operator] = {}
 
-_TYPES = {"Row": "v", "RowWithDefault": "coalesce(v, 7)", "RenamedRow": "w", "RowWithHook": "least(coalesce(v, 0), 5)"}
+_TYPES = {
+    "Row": "v",
+    "WideRow": "v",
+    "RowWithDefault": "coalesce(v, 7)",
+    "RenamedRow": "w",
+    "RowWithHook": "least(coalesce(v, 0), 5)",
+}
 _FILTERS = {
     '.filter(col("v") > 2)': "v > 2",
     '.filter(col("v") % 2 == 0)': "v % 2 = 0",
@@ -107,7 +116,14 @@ _AGGREGATES = {  # with the step that makes the result an integer
     'last("v")': ("arg_max(v, record_time)", ""),
     'accumulate(Squares(), "v")': ("coalesce(sum(v * v % 11), 0)", ""),
 }
-_UNRELATED_COLUMNS = ("", ", n=count()", ', n=count_distinct("g")', ', n=approx_count_distinct("v")')
+_UNRELATED_COLUMNS = ("", "n=count(), ", 'm=mean("g"), ', 'd=count_distinct("g"), ', 'a=approx_count_distinct("v"), ')
+_IMPURE = (  # each appends a random digit to `v`
+    ".map(with_random_digit)",
+    ".flat_map(random_copies, value=Row)",
+    '.map(asynchronous(with_random_digit), value=Row, name="{name}-calls")',
+    ".flat_map(lambda row: [Row(row.g, (row.v or 0) * 10 + digit) for digit in range(3)], value=Row)"
+    ".filter(lambda row: row.v % 10 == 0 or DICE.random() < 0.5)",
+)
 _FIXED_WINDOWS = {  # size and distance
     "tumbling(seconds(5))": (5000, 5000),
     "tumbling(seconds(12))": (12000, 12000),
@@ -144,16 +160,29 @@ def require(condition: object) -> None:
         raise Unfit
 
 
-@operator(0, 0, value=["Row", *_TYPES])
+def reading_extra(rows: Relation, inputs: list[Relation], field: str) -> Relation:
+    """Add a filter on the field of `WideRow` to a step. In a join, it may be the field of either side."""
+    call = f'.filter(col("{field}").fill_null(True))'
+    if not rows.python.endswith(_JOINED):
+        require(rows.is_wide and field == "extra")
+        return replace(rows, python=rows.python + call)
+    require(inputs[0].is_wide if field == "extra" else inputs[-1].is_wide and f"({inputs[-1].python}," in rows.python)
+    return replace(rows, python=rows.python.removesuffix(_JOINED) + call + _JOINED)
+
+
+@operator(0, 0, value=[*["Row"] * 4, *_TYPES])
 def source(topic: str, value: str, *, is_ordered: bool = True, may_idle: bool = False) -> Relation:
+    is_wide = value == "WideRow"
     if topic in STREAM_TOPICS:
         python = f'app.stream("{topic}", value={value}{"" if may_idle else ", idle=None"}).filter(~col("is_tick"))'
         sql = f"(select k, t, g, {_TYPES[value]} as v, 0 as origin from records where topic = '{topic}')"
-        return Relation(python, sql, is_ordered=is_ordered and not may_idle, may_idle=may_idle, is_immediate=True)
+        return Relation(
+            python, sql, is_ordered=is_ordered and not may_idle, may_idle=may_idle, is_immediate=True, is_wide=is_wide
+        )
     changes = ', changes="debezium"' if topic == CAPTURED_TOPIC else ""
     sql = f"""(select k, i.t, g, {_TYPES[value]} as v, k as origin from records r join {INSTANTS} i on r.t <= i.t
         where topic = '{topic}' qualify r.t = max(r.t) over (partition by k, i.t) and not is_delete)"""
-    return Relation(f'app.table("{topic}", value={value}{changes})', sql, is_table=True)
+    return Relation(f'app.table("{topic}", value={value}{changes})', sql, is_table=True, is_wide=is_wide)
 
 
 @operator(1, 4, call=_FILTERS)
@@ -196,7 +225,7 @@ def as_table(name: str, a: Relation) -> Relation:
 
 @operator(1, 6, group=_GROUPS, function=_AGGREGATES, unrelated=_UNRELATED_COLUMNS, emit=["", "", ', emit="record"'])
 def aggregate(name: str, a: Relation, group: str, function: str, unrelated: str, emit: str) -> Relation:
-    call = group + _aggregate_call(name, a, group, function, unrelated + emit)
+    call = group + _aggregate_call(name, a, group, function, unrelated, emit)
     return _table(a, call, _GROUPS[group][0], _AGGREGATES[function][0])
 
 
@@ -211,7 +240,16 @@ def aggregate_all(name: str, a: Relation, function: str) -> Relation:
 def aggregate_with_ttl(name: str, a: Relation, function: str) -> Relation:
     """No row expires, but the rows are stored in another way, and a rebuild must stop."""
     require(a.is_immediate and not a.is_table)
-    return aggregate(name, a, '.group_by("g")', function, ", ttl=seconds(1e8)", "")
+    return aggregate(name, a, '.group_by("g")', function, "", ", ttl=seconds(1e8)")
+
+
+@operator(1, 4, call=_IMPURE, function=["min", "max"], unrelated=_UNRELATED_COLUMNS)
+def aggregate_impure(name: str, a: Relation, call: str, function: str, unrelated: str) -> Relation:
+    """The result drops the random digit. But a retraction with another digit would leave its row in the group."""
+    require(a.is_table or a.is_revised)
+    call = call.format(name=name) + f'.group_by("g").aggregate("{name}", {unrelated}v={function}("v"))'
+    rows = _table(a, call + '.with_columns(v=col("v") // 10)', "g", f"{function}(coalesce(v, 0))")
+    return replace(rows, is_ordered=False, is_immediate=False)
 
 
 @operator(1, 1, symbol=["+", "|"])
@@ -377,9 +415,9 @@ def _both(a: Relation, b: Relation) -> Relation:
     )
 
 
-def _aggregate_call(name: str, a: Relation, group: str, function: str, more: str) -> str:
+def _aggregate_call(name: str, a: Relation, group: str, function: str, unrelated: str, more: str = "") -> str:
     require(not function.startswith(("first", "last")) or not (a.is_table or a.has_ties))
-    return f'.aggregate("{name}", v={function}{more}){_AGGREGATES[function][1]}{_GROUPS[group][1]}'
+    return f'.aggregate("{name}", {unrelated}v={function}{more}){_AGGREGATES[function][1]}{_GROUPS[group][1]}'
 
 
 def _table(a: Relation, call: str, group: str, value: str) -> Relation:

@@ -8,7 +8,15 @@ from functools import cached_property
 from random import Random
 from typing import Any, NamedTuple
 
-from tests.streams.generated.operators import OPERATORS, STREAM_TOPICS, TABLE_TOPICS, Relation, Unfit, require
+from tests.streams.generated.operators import (
+    OPERATORS,
+    STREAM_TOPICS,
+    TABLE_TOPICS,
+    Relation,
+    Unfit,
+    reading_extra,
+    require,
+)
 
 MAX_STEPS = 6
 _HEADER = """\
@@ -25,6 +33,7 @@ class Step(NamedTuple):
     operator: str
     inputs: tuple[str, ...]
     options: dict[str, Any]
+    read: str = ""  # the name under which it reads the field of `WideRow`
 
 
 class Output(NamedTuple):
@@ -49,7 +58,8 @@ class Program:
         for step in self.steps:
             inputs = [replace(relations[variable], python=variable) for variable in step.inputs]
             timing = {} if inputs else {"is_ordered": self.is_ordered, "may_idle": self.may_idle}
-            relations[step.variable] = OPERATORS[step.operator].build(step.name, *inputs, **step.options, **timing)
+            rows = OPERATORS[step.operator].build(step.name, *inputs, **step.options, **timing)
+            relations[step.variable] = reading_extra(rows, inputs, step.read) if step.read else rows
         return relations
 
     @property
@@ -66,6 +76,10 @@ class Program:
             if step.variable in used:
                 used.update(step.inputs)
         return [step for step in self.steps if step.variable in used]
+
+    @cached_property
+    def by_variable(self) -> dict[str, Step]:
+        return {step.variable: step for step in self.used_steps}
 
     @property
     def topics(self) -> dict[str, Relation]:
@@ -169,6 +183,23 @@ def _change_option(random: Random, program: Program, step: Step, _: str) -> Prog
     return program.with_step(step._replace(options=step.options | {name: choice}))
 
 
+def _change_columns(random: Random, program: Program, step: Step, _: str) -> Program:
+    require("unrelated" in step.options)
+    columns = random.choice(["", _options(random, step.operator)["unrelated"]])
+    return program.with_step(step._replace(options=step.options | {"unrelated": columns}))
+
+
+def _change_class(_: Random, program: Program, step: Step, _name: str) -> Program:
+    require(value := {"Row": "WideRow", "WideRow": "Row"}.get(step.options.get("value", "")))
+    return program.with_step(step._replace(options=step.options | {"value": value}))
+
+
+def _read_field(random: Random, program: Program, step: Step, name: str) -> Program:
+    require(not step.read)
+    program = program.with_step(step._replace(read=random.choice(["extra", "extra", "r_extra"])))
+    return _change_class(random, program, random.choice(program.used_steps), name) if random.random() < 0.3 else program
+
+
 def _rename_step(_: Random, program: Program, step: Step, name: str) -> Program:
     require(step.inputs)
     return program.with_step(step._replace(name=name))
@@ -201,7 +232,10 @@ def _change_route(random: Random, program: Program, _step: Step, _name: str) -> 
 
 _EDITS: dict[Callable[[Random, Program, Step, str], Program], int] = {
     _change_option: 12,
-    _rename_step: 3,
+    _change_columns: 20,  # these three fit few steps
+    _change_class: 20,
+    _read_field: 30,
+    _rename_step: 6,
     _remove_step: 3,
     _insert_step: 5,
     _add_branch: 2,

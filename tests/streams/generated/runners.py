@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import tempfile
 from collections import Counter
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from datetime import timedelta
 from pathlib import Path
 from random import Random
@@ -16,24 +16,18 @@ from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from moldau.client.config import Connection
 from moldau.streams import App, TestDriver
 from moldau.streams.editing.decision import OnEdit
+from moldau.streams.editing.errors import HistoryMissing
 from moldau.streams.errors import StateMismatch
 from moldau.streams.runtime.edits.edit_guard import EditPolicy
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
-from tests.streams.editing.interruptions import rebuild_beside
+from tests.streams.editing.interruptions import diff, expired, rebuild_beside
+from tests.streams.generated.definitions import DICE
+from tests.streams.generated.edits import Edit, Outcome
 from tests.streams.generated.operators import CAPTURED_TOPIC, STREAM_TOPICS, TABLE_TOPICS
 from tests.streams.generated.programs import Program
 from tests.streams.generated.scenarios import END_MS, START_MS, Event, Record, Scenario
 from tests.support.wire.topic_admin import make_topic
-
-
-class Stopped(Exception):
-    """Moldau rejected a program or a rebuild, and said why."""
-
-    @property
-    def is_justified(self) -> bool:
-        """Only documented combinations are generated, and the inputs keep their history. That leaves one reason."""
-        return "has ttl=" in str(self)
 
 
 class Result(NamedTuple):
@@ -47,8 +41,8 @@ class Runner(Protocol):
 
     def apply(self, event: Event) -> None: ...
 
-    def rebuild(self, program: Program) -> None:
-        """Replace the program, and process the pending records."""
+    def deploy(self, edit: Edit) -> Outcome:
+        """Replace the program if that promises exact results, and process the pending records."""
 
     def read(self, topic: str) -> list[Result]:
         """The records of a topic since the last call, each key's in order."""
@@ -87,7 +81,9 @@ class _LaggingDriver(TestDriver):
 
 class DriverRunner:
     def __init__(self, scenario: Scenario, directory: Path) -> None:
-        self._directory, self._partitions, self._program = directory, scenario.partitions, scenario.program
+        DICE.seed(0)
+        self._directory, self._partitions, self._retention = directory, scenario.partitions, ExitStack()
+        self._prefers_keeping = scenario.prefers_keeping
         self._driver = _LaggingDriver(
             _load(scenario.program, directory),
             partitions=scenario.partitions,
@@ -115,34 +111,54 @@ class DriverRunner:
             case Event.IDLE:
                 self._driver.advance(timedelta(minutes=1))
 
-    def rebuild(self, program: Program) -> None:
-        app = _load(program, self._directory)
-        # Only an edit on a stream may apply from now on. Any other must stop the program, or need no rebuild.
-        has_streams = "app.stream" in self._program.text + program.text
-        if has_streams or not self._starts(app):
-            try:
-                self._driver.restart(app, rebuild=True)
-            except StateMismatch as error:
-                raise Stopped(error) from error
-        self._program = program
+    def expire(self, time: int, topics: set[str]) -> None:
+        self._retention.enter_context(expired(START_MS + time, topics))
+
+    def deploy(self, edit: Edit) -> Outcome:
+        outcome = self._try_options(edit)
+        if outcome in (Outcome.STOPPED, Outcome.DECLINED):
+            self._driver.restart(_load(edit.old, self._directory))
         self._driver.run()
+        return outcome
 
     def read(self, topic: str) -> list[Result]:
         return [_result(record.key, record.timestamp, record.value) for record in self._driver.read(topic)]
 
     def rebuild_beside(self, program: Program, checkpoints: int | None) -> None:
-        with suppress(StateMismatch):  # `rebuild` reports it
+        with suppress(StateMismatch):  # `deploy` reports it
             rebuild_beside(self._driver, _load(program, self._directory), checkpoints)
 
     def close(self) -> None:
+        self._retention.close()
         self._driver.close()
 
-    def _starts(self, app: App) -> bool:
-        try:
-            self._driver.restart(app)
-        except StateMismatch:
-            return False
-        return True
+    def _try_options(self, edit: Edit) -> Outcome:
+        """Try the options that must be exact, and those that the diff rules out. Each must do what the diff says."""
+        app = _load(edit.new, self._directory)
+        notes = " ".join(diff(self._driver, app).notes)
+
+        def starts(is_promised: bool, is_exact: bool, **option: bool) -> bool:
+            if is_promised and not is_exact:
+                return False
+            try:
+                self._driver.restart(app, **option)
+            except StateMismatch as error:
+                if is_promised:
+                    raise AssertionError(f"it stops with {option}: {error}\nbut the diff says: {notes}") from error
+                return False
+            assert is_promised, f"it starts with {option}, but the diff says: {notes}"
+            return True
+
+        needs_option, can_rebuild = "does not start" in notes, "rebuild is not possible" not in notes
+        if starts(not needs_option, not edit.may_apply_from_now):
+            return Outcome.STARTED
+        keeps = edit.may_keep_state and (self._prefers_keeping or not can_rebuild)
+        if needs_option and starts("It starts with" in notes, keeps, keep_state=True):
+            return Outcome.KEPT
+        is_partial = "has lost its history" in notes or ("not rebuilt" in notes and edit.may_apply_from_now)
+        if starts(can_rebuild, not is_partial, rebuild=True):
+            return Outcome.REBUILT
+        return Outcome.DECLINED if can_rebuild else Outcome.STOPPED
 
 
 class BrokerRunner:
@@ -167,9 +183,15 @@ class BrokerRunner:
         assert event is Event.COMMIT
         self._run(OnEdit.STOP)
 
-    def rebuild(self, program: Program) -> None:
-        self._program = program
-        self._run(OnEdit.REBUILD)
+    def deploy(self, edit: Edit) -> Outcome:
+        self._program = edit.new
+        try:
+            self._run(OnEdit.REBUILD)
+        except HistoryMissing:
+            self._program = edit.old
+            self._run(OnEdit.STOP)
+            return Outcome.STOPPED
+        return Outcome.REBUILT
 
     def read(self, topic: str) -> list[Result]:
         settings = {
@@ -205,34 +227,28 @@ class BrokerRunner:
         self._pending.clear()
         connection = Connection.build(self._address, "", overrides={"state.dir": str(self._directory / "state")})
         plan = _load(self._program, self._directory).plan()
-        try:
-            StreamWorker(plan, connection, ShutdownFlag(), once=True, edits=EditPolicy(on_edit)).run()
-        except StateMismatch as error:
-            raise Stopped(error) from error
+        StreamWorker(plan, connection, ShutdownFlag(), once=True, edits=EditPolicy(on_edit)).run()
 
 
 def _load(program: Program, directory: Path) -> App:
     path = Path(tempfile.mkdtemp(dir=directory), "program.py")
     path.write_text(program.text)  # fingerprints read the source
     names: dict[str, Any] = {"__name__": path.stem, "__file__": str(path)}
-    try:
-        exec(compile(program.text, path, "exec", dont_inherit=True), names)
-        names["app"].plan()
-    except ValueError as error:
-        raise Stopped(error) from error
+    exec(compile(program.text, path, "exec", dont_inherit=True), names)
     return names["app"]
 
 
 def _encoded(record: Record) -> list[tuple[bytes, bytes | None]]:
     key: object = record.key
-    values = [record.value]
+    row = None if record.value is None else record.value | {"extra": True}
+    values = [row]
     if record.topic == CAPTURED_TOPIC:
         key = {"id": record.key}
         envelope = {"before": None, "after": None, "source": {"table": record.topic}, "ts_ms": START_MS + record.time}
-        if record.value is None:
+        if row is None:
             values = [envelope | {"op": "d", "before": key}, *[None] * (record.key % 2)]  # tombstones are optional
         else:
-            values = [envelope | {"op": "u" if record.time else "r", "after": {"id": record.key, **record.value}}]
+            values = [envelope | {"op": "u" if record.time else "r", "after": {"id": record.key, **row}}]
     return [(json.dumps(key).encode(), None if value is None else json.dumps(value).encode()) for value in values]
 
 

@@ -1,4 +1,4 @@
-"""What happens to a program: records, commits, restarts and edits."""
+"""What happens to a program: records, commits, restarts, retention and edits."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from enum import Enum
 from random import Random
 from typing import Any, NamedTuple
 
+from tests.streams.generated.edits import Edit
 from tests.streams.generated.operators import GRACE_S, STREAM_TOPICS, TABLE_TOPICS
 from tests.streams.generated.programs import Program, random_edit, random_program
 
@@ -49,7 +50,14 @@ class Beside(NamedTuple):
         return f"rebuild the next version beside this one, with {self.checkpoints or 'all'} checkpoints"
 
 
-Action = Record | Check | Event | Beside | Program  # a program replaces the running one, with a rebuild
+class Expire(NamedTuple):
+    """The program reads all records. Then its inputs among `topics` lose those before `time`."""
+
+    time: int
+    topics: tuple[str, ...]
+
+
+Action = Record | Check | Event | Beside | Expire | Program  # a program replaces the running one, unless it stops
 
 
 @dataclass(frozen=True)
@@ -59,6 +67,7 @@ class Scenario:
     partitions: int
     spills: bool
     lag_seed: int | None  # decides which partitions lag in a commit; None: none does
+    prefers_keeping: bool  # whether the state is kept if that is as exact as a rebuild
 
     @property
     def programs(self) -> list[Program]:
@@ -73,7 +82,7 @@ class Scenario:
         for action in self.actions:
             if isinstance(action, Program):
                 changes = difflib.ndiff(text.splitlines(), action.text.splitlines())
-                lines += ["rebuild with:", *(f"  {line}" for line in changes if line[0] in "+-")]
+                lines += ["edit:", *(f"  {line}" for line in changes if line[0] in "+-")]
                 text = action.text
             else:
                 lines.append(action.value if isinstance(action, Event) else repr(action))
@@ -84,19 +93,29 @@ def random_scenario(seed: int, *, on_broker: bool = False) -> Scenario:
     """On a broker each commit starts the program, so there are few, and the test does not control the clock."""
     random = Random(seed)
     programs = [random_program(random, may_idle=random.random() < 0.15 and not on_broker)]
-    for number in range(1 if on_broker else random.choice([0, 1, 1, 2, 3])):
-        is_undone = number and random.random() < 0.2
-        programs.append(programs[-2] if is_undone else random_edit(random, programs[-1], f"e{number}"))
+    edits = 1 if on_broker else random.choice([0, 1, 2, 3, 3, 4])
+    expires_at = edits + 1 if on_broker or random.random() < 0.5 else random.randint(1, max(edits, 1))
+    for number in range(edits):
+        is_undone = number and random.random() < 0.15
+        has_stopped = number >= expires_at and "logic" in Edit(programs[-2], programs[-1], ()).changes  # most likely
+        running = programs[-2] if has_stopped else programs[-1]
+        programs.append(programs[-2] if is_undone else random_edit(random, running, f"e{number}"))
     text = "".join(program.text for program in programs)
     inputs = _Inputs(random, [topic for topic in STREAM_TOPICS + TABLE_TOPICS if f'"{topic}"' in text])
     events = [Event.RESTART, Event.SNAPSHOT, *[Event.IDLE] * programs[0].may_idle]
     actions: list[Action] = [*inputs.first_rows()]
     for index, program in enumerate(programs):
+        if index == expires_at:
+            actions += [
+                inputs.expire(programs),
+                *inputs.batch(program),
+                random.choice([Event.COMMIT, Event.PARTIAL_COMMIT]),
+            ]
         if index:
             actions += [inputs.check()] if random.random() < 0.5 else []
             actions += inputs.batch(program) if random.random() < 0.2 else []
             actions.append(program)
-        for _ in range(random.randint(2, 4)):
+        for _ in range(random.randint(1, 3) + (edits < 2)):
             actions += inputs.batch(program)
             if not on_broker:
                 commit = Event.PARTIAL_COMMIT if random.random() < 0.3 else Event.COMMIT
@@ -106,7 +125,7 @@ def random_scenario(seed: int, *, on_broker: bool = False) -> Scenario:
         if on_broker and not index:
             actions.append(Event.COMMIT)
     partitions, spills, lag_seed = random.randint(1, 3), random.random() < 0.05, random.choice([None, seed])
-    return Scenario(programs[0], (*actions, inputs.check()), partitions, spills, lag_seed)
+    return Scenario(programs[0], (*actions, inputs.check()), partitions, spills, lag_seed, random.random() < 0.7)
 
 
 class _Inputs:
@@ -131,6 +150,13 @@ class _Inputs:
     def check(self) -> Check:
         self._time += _PAUSE_MS
         return Check(self._time)
+
+    def expire(self, programs: list[Program]) -> Expire:
+        """A topic that a join reads directly is that join's state, so it must keep its rows."""
+        steps = [step for program in programs for step in program.used_steps]
+        joined = {step.inputs[1] if step.operator == "look_up" else step.options.get("topic") for step in steps}
+        time = self._random.choice([2000, self._random.randint(0, self._time), self._time])
+        return Expire(min(time, self._time), tuple(topic for topic in self._topics if topic not in joined))
 
     def _record(self) -> Record:
         random = self._random

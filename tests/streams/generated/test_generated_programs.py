@@ -1,4 +1,6 @@
-"""Random programs give DuckDB's results, whatever the partitions, commits, restarts and edits.
+"""Random programs give DuckDB's results, whatever the partitions, commits, restarts, retention and edits.
+
+If an edited program stops, its old version continues and must stay right. Few stops may be needless.
 
 A failure prints the program and what happened to it. When it is run again with SEED=..., it is also reduced.
 """
@@ -14,8 +16,9 @@ import pytest
 
 from tests.streams.brokers import small_broker
 from tests.streams.generated.checking import Checker
+from tests.streams.generated.edits import Edit, Outcome
 from tests.streams.generated.operators import OPERATORS
-from tests.streams.generated.runners import BrokerRunner, DriverRunner, Stopped
+from tests.streams.generated.runners import BrokerRunner, DriverRunner
 from tests.streams.generated.scenarios import Scenario, random_scenario
 from tests.streams.generated.shrinking import shrink
 from tests.support.simulation.seeds import Seeds
@@ -24,36 +27,40 @@ IN_DRIVER = Seeds("stream_program_seeds", test=1, prove=3000, piece=10)
 ON_BROKER = Seeds("stream_program_broker_seeds", test=1, prove=100, piece=1)
 
 
-def failure_of(scenario: Scenario, directory: Path) -> Exception | None:
+def play_in_driver(scenario: Scenario, directory: Path) -> list[tuple[Edit, Outcome]]:
     try:
         with closing(DriverRunner(scenario, directory)) as runner:
-            Checker(scenario, runner).play()
-    except Exception as error:
-        return error
-    except BaseException as timeout:
-        timeout.add_note(str(scenario))
+            return Checker(scenario, runner).play()
+    except BaseException as error:  # also a timeout
+        error.add_note(str(scenario))
         raise
+
+
+def failure_of(scenario: Scenario, directory: Path) -> type[Exception] | None:
+    try:
+        play_in_driver(scenario, directory)
+    except Exception as error:
+        return type(error)
     return None
 
 
-@pytest.mark.slow
+@pytest.mark.prove
 @pytest.mark.parametrize("first", IN_DRIVER.pieces())
 def test_outputs_equal_duckdb(first: int, tmp_path: Path) -> None:
-    stopped: dict[int, bool] = {}
+    edits: dict[int, list[tuple[Edit, Outcome]]] = {}
 
     def play(seed: int) -> None:
         scenario = random_scenario(seed)
-        failure = failure_of(scenario, tmp_path)
-        stopped[seed] = isinstance(failure, Stopped) and failure.is_justified
-        if failure is not None and not stopped[seed]:
-            if os.environ.get("SEED"):
-                kind = type(failure)
-                scenario = shrink(scenario, lambda smaller: type(failure_of(smaller, tmp_path)) is kind)
-                failure = failure_of(scenario, tmp_path)
-            raise AssertionError(f"{failure!r}\n{scenario}") from failure
+        if os.environ.get("SEED") and (kind := failure_of(scenario, tmp_path)):
+            scenario = shrink(scenario, lambda smaller: failure_of(smaller, tmp_path) is kind)
+        try:
+            edits[seed] = play_in_driver(scenario, tmp_path)
+        except Exception as error:
+            raise AssertionError(repr(error)) from error
 
     IN_DRIVER.run(first, play)
-    assert sum(stopped.values()) <= 2 + len(stopped) // 4, f"too many programs stopped: {stopped}"
+    needless = [seed for seed in edits if any(edit.is_needless(outcome) for edit, outcome in edits[seed])]
+    assert len(needless) <= 2 + len(edits) // 4, f"too many seeds have needless stops: {needless}"
 
 
 @pytest.mark.prove
@@ -65,8 +72,7 @@ def test_outputs_equal_duckdb_on_a_broker(first: int, tmp_path: Path) -> None:
             try:
                 Checker(scenario, BrokerRunner(scenario, tmp_path, f"127.0.0.1:{broker.port}")).play()
             except Exception as error:
-                if not (isinstance(error, Stopped) and error.is_justified):
-                    raise AssertionError(f"{error}\n{scenario}") from error
+                raise AssertionError(f"{error}\n{scenario}") from error
 
     ON_BROKER.run(first, play)
 
