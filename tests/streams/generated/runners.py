@@ -84,6 +84,7 @@ class DriverRunner:
         DICE.seed(0)
         self._directory, self._partitions, self._retention = directory, scenario.partitions, ExitStack()
         self._prefers_keeping = scenario.prefers_keeping
+        self._reads_extra = any(step.read for program in scenario.programs for step in program.used_steps)
         self._driver = _LaggingDriver(
             _load(scenario.program, directory),
             partitions=scenario.partitions,
@@ -152,7 +153,8 @@ class DriverRunner:
         needs_option, can_rebuild = "does not start" in notes, "rebuild is not possible" not in notes
         if starts(not needs_option, not edit.may_apply_from_now):
             return Outcome.STARTED
-        keeps = edit.may_keep_state and (self._prefers_keeping or not can_rebuild)
+        loses_values = self._reads_extra and "get the default" in notes
+        keeps = edit.may_keep_state and not loses_values and (self._prefers_keeping or not can_rebuild)
         if needs_option and starts("It starts with" in notes, keeps, keep_state=True):
             return Outcome.KEPT
         is_partial = "has lost its history" in notes or ("not rebuilt" in notes and edit.may_apply_from_now)

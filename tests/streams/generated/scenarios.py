@@ -162,7 +162,8 @@ class _Inputs:
         random = self._random
         self._time += random.choice([500, 500, 1000, 1000, 3000])
         topic = random.choice(self._topics)
-        key = random.choice(self._keys[topic])
+        keys = self._keys[topic]
+        key = random.choice(keys[1:] if topic in TABLE_TOPICS else keys)  # one row stays as the first version stored it
         is_delete = topic in TABLE_TOPICS and random.random() < 0.25
         return Record(topic, key, self._time, None if is_delete else self._value())
 

@@ -25,6 +25,7 @@ from tests.support.simulation.seeds import Seeds
 
 IN_DRIVER = Seeds("stream_program_seeds", test=1, prove=3000, piece=10)
 ON_BROKER = Seeds("stream_program_broker_seeds", test=1, prove=100, piece=1)
+MAX_NEEDLESS = 5  # seeds of a piece; known limits affect about one seed in twenty
 
 
 def play_in_driver(scenario: Scenario, directory: Path) -> list[tuple[Edit, Outcome]]:
@@ -44,6 +45,23 @@ def failure_of(scenario: Scenario, directory: Path) -> type[Exception] | None:
     return None
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("seed", "feature", "expected"),
+    [
+        (447, "DICE", ["name: started", "columns: rebuilt", "class: started"]),
+        (868, "Expire", ["class: started", "read: stopped", "class, read: stopped"]),
+    ],
+)
+def test_chosen_edits_equal_duckdb(seed: int, feature: str, expected: list[str], tmp_path: Path) -> None:
+    """After a change of the generator, choose new seeds with impure functions, retention and these edits."""
+    scenario = random_scenario(seed)
+    assert feature in str(scenario)
+    edits = play_in_driver(scenario, tmp_path)
+    assert [f"{', '.join(sorted(edit.changes))}: {outcome}" for edit, outcome in edits] == expected
+    assert not any(edit.is_needless(outcome) for edit, outcome in edits)
+
+
 @pytest.mark.prove
 @pytest.mark.parametrize("first", IN_DRIVER.pieces())
 def test_outputs_equal_duckdb(first: int, tmp_path: Path) -> None:
@@ -60,7 +78,7 @@ def test_outputs_equal_duckdb(first: int, tmp_path: Path) -> None:
 
     IN_DRIVER.run(first, play)
     needless = [seed for seed in edits if any(edit.is_needless(outcome) for edit, outcome in edits[seed])]
-    assert len(needless) <= 2 + len(edits) // 4, f"too many seeds have needless stops: {needless}"
+    assert len(needless) <= MAX_NEEDLESS, f"too many seeds have needless stops: {needless}"
 
 
 @pytest.mark.prove
