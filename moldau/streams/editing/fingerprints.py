@@ -22,6 +22,7 @@ from typing import Any, get_origin
 from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
 from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.captured_tables import captured_row
+from moldau.streams.dsl.final_results import FinalResultsNode
 from moldau.streams.dsl.plan import JoinPlan, OperatorPlan
 from moldau.streams.dsl.stateless import BranchArm, BranchNode, PeekNode, SelectNode
 from moldau.streams.dsl.stream_joins import StreamJoinNode
@@ -56,7 +57,7 @@ _IGNORED = frozenset(
 # Fields whose change leaves stored state valid.
 _LOGIC_ONLY = frozenset({"grace_ms", "ttl_ms", "early_ms", "emits_each", "ahead_ms"})
 # In the text of a step, this marks the parts that are filled in later.
-_PLACEHOLDER = re.compile(r"<moldau (name|type) ([^>]*)>")
+_PLACEHOLDER = re.compile(r"<moldau (name|reader|type) ([^>]*)>")
 _PLACE = " in the partitions of "
 
 
@@ -192,6 +193,8 @@ class _Fingerprints:
         kind, text = placeholder.groups()
         if kind == "name":
             return self._names.get(text, text)
+        if kind == "reader":  # the reader's own stored name is chosen later, so take it from READER-final
+            return self._names.get(text, text).rpartition("-final")[0]
         if self._used is None or (cls := self._program.classes.get(text)) is None:
             return text
         fields = [field.fingerprint for field in self._program.fields.declared[cls] if field.outer in self._used]
@@ -268,6 +271,8 @@ def _text(value: Any, ignored: frozenset[str], takes: list[Any]) -> str:
         texts = {each.name: text(getattr(value, each.name)) for each in fields}
         if isinstance(value, AggregationNode | JoinNode | OperatorNode):
             texts["name"] = repr(f"<moldau name {value.name}>")
+        if isinstance(value, FinalResultsNode):
+            texts["reader"] = repr(f"<moldau reader {value.name}>")
         defaults = {each.name: text(each.default) for each in fields if each.default is not dataclasses.MISSING}
         return f"{type(value).__name__}{sorted(texts.items() - defaults.items())}"
     return function_fingerprint(value, takes=takes)

@@ -7,7 +7,7 @@ from datetime import timedelta
 import msgspec
 import pytest
 
-from moldau.streams import App, StateMismatch, TestDriver, col, count
+from moldau.streams import App, StateMismatch, TestDriver, col, count, session, tumbling
 from moldau.streams.editing.editor import ProgramEditor
 from moldau.streams.editing.manifest import Manifest
 from moldau.streams.editing.memory_storage import MemoryStorage
@@ -72,6 +72,17 @@ def test_neither_a_copy_nor_an_edited_step_takes_the_state() -> None:
         ((step, difference),) = comparison.stages.items()
         assert (comparison.renamed, step.label) == ({}, "b")
         assert "starts empty" in difference.loss
+
+
+def test_a_step_that_waits_for_final_results_is_renamed_with_its_reader() -> None:
+    def editor(name: str) -> ProgramEditor:
+        app, minute = App("test"), timedelta(minutes=1)
+        windows = app.stream("in", value=Account).group_by("bank").window(tumbling(minute)).aggregate("w", n=count())
+        windows.group_by("bank").window(session(minute)).aggregate(name, n=count()).to("out")
+        return ProgramEditor(app.plan())
+
+    comparison = compared(editor("new"), as_released(editor("old").manifest))
+    assert (comparison.renamed, comparison.stages) == ({"new": "old", "new-final": "old-final"}, {})
 
 
 def test_default_names_follow_also_in_the_manifest_of_an_earlier_release() -> None:
