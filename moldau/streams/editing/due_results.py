@@ -38,7 +38,9 @@ def due_since(topic: str, comparison: Comparison, storage: ProgramStorage, *, se
     # Records at the frontier itself wait in the replay as they did before, but only in the same steps.
     passes_frontier = is_prompt and stored.outputs[topic].stages == comparison.current.outputs[topic].stages
     # A shorter gap divides the open sessions, which began before the frontier.
-    times = [_newest_result(topic, storage)] if any(_has_other_sessions(step, comparison) for step in leading) else []
+    had_sessions = any(not stage.shape or "session(" in stage.shape for stage in stored.stages.values())
+    is_divided = had_sessions and any(_has_other_sessions(step, comparison) for step in leading)
+    times = [_newest_result(topic, storage)] if is_divided else []
     # So do smaller windows, whose frontier the steps after them do not have.
     known = [step for step in leading if step.has_event_time and grouping_of(step) and step.label in stored.stages]
     resized = [
