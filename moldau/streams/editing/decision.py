@@ -5,11 +5,12 @@ from __future__ import annotations
 from enum import Enum
 
 from moldau.core.base.errors import MoldauError
-from moldau.streams.editing.differences import Comparison, Severity
+from moldau.streams.editing.differences import Comparison
 from moldau.streams.editing.errors import HistoryMissing, OffsetsLost, ProgramChanged, by_text
 from moldau.streams.editing.rebuild import Rebuild
 from moldau.streams.editing.replay import ReplayResources
 from moldau.streams.editing.scope import RebuildScope
+from moldau.streams.editing.severity import Severity
 from moldau.streams.editing.storage import ProgramStorage
 
 

@@ -19,61 +19,34 @@ Edits that are not in the introduction follow these rules:
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
-from enum import IntEnum
-from typing import NamedTuple
 
 from msgspec.msgpack import decode
 from msgspec.structs import replace
 
 from moldau.core.base.errors import ConfigError
 from moldau.streams.dsl.async_steps import AsyncNode
-from moldau.streams.dsl.merging import DeduplicationNode
-from moldau.streams.dsl.plan import JoinPlan, OperatorPlan
-from moldau.streams.dsl.processors import ProcessNode
+from moldau.streams.dsl.plan import JoinPlan
 from moldau.streams.dsl.row_metadata import EVERYTHING, stored_metadata
 from moldau.streams.dsl.row_versions import RowVersionsNode, VersionsNode
 from moldau.streams.dsl.sinks import OutputKeysNode
-from moldau.streams.dsl.topology import SourceNode, Step
+from moldau.streams.dsl.topology import Step
 from moldau.streams.dsl.windowing import DynamicWindowNode, aggregation_of
 from moldau.streams.editing.column_edits import ColumnEdit, holders_of_rows
 from moldau.streams.editing.errors import InputRecreated
-from moldau.streams.editing.field_use import ANY_FIELD
+from moldau.streams.editing.field_edits import FieldEdits
 from moldau.streams.editing.fingerprints import ProgramFingerprints, program_manifest
-from moldau.streams.editing.lost_fields import lost_fields
 from moldau.streams.editing.manifest import FINGERPRINT_VERSION, Manifest, StoredInput, StoredOutput, StoredStage
 from moldau.streams.editing.program_graph import ANY_TOPIC, ProgramGraph, Stage, state_topic, topic_read_by, topics_of
 from moldau.streams.editing.renames import renamed_stages, stored_names, with_new_names
+from moldau.streams.editing.severity import MIXED, Difference, Severity
 from moldau.streams.editing.storage import ProgramStorage, TaskProgress, whole_topic
 from moldau.streams.engine.frontiers import frontier_key
 from moldau.streams.state.formats.shuffle_format import ShuffleChunk
-from moldau.streams.state.processor_state import InvalidState
 
 Progress = Mapping[tuple[str, int], TaskProgress]
 
 
-class Severity(IntEnum):
-    UNKNOWN = 0  # there is no fingerprint to compare
-    FORWARD = 1  # the change can apply from now on
-    MEANING = 2  # the program stops, unless its user accepts the loss
-    UNUSABLE = 3  # only a rebuild helps
-
-
-class Difference(NamedTuple):
-    """How a step or an output differs from the stored one. `loss` says what `--keep-state` would lose."""
-
-    severity: Severity
-    reason: str
-    loss: str = ""
-
-    def including(self, other: Difference | None) -> Difference:
-        """Add another difference of the same step, if that one stops the program."""
-        if other is None or other.severity < Severity.MEANING:
-            return self
-        return Difference(other.severity, f"{other.reason}, and {self.reason}", f"{other.loss}, and {self.loss}")
-
-
 _REMOVED = "removed"  # in place of a fingerprint
-MIXED = Difference(Severity.FORWARD, "it holds results of an earlier version of the program")
 RECREATED = Difference(Severity.FORWARD, "it was deleted, with the rows that it had")
 EDITED_STREAM = (
     "its query or its steps have changed, but the rows that were written stay. For only the new version's rows, "
@@ -94,7 +67,6 @@ class Comparison:
     """
 
     def __init__(self, prints: ProgramFingerprints, storage: ProgramStorage) -> None:
-        self._fields = prints.fields
         self._storage = storage
         # In this order, because another process that starts creates its topics and the manifest before it commits.
         self.progress = storage.progress()
@@ -106,8 +78,7 @@ class Comparison:
         self._consumed = {topic for (topic, _), each in self.progress.items() if each.offset > each.start}
         self.renamed = renamed_stages(self.found or Manifest(), current)
         self.stored = self._known()
-        self._ignore_unused_fields()
-        self._lacking = {step: self._lacking_fields(stage) for step, stage in graph.stages.items()}
+        self._fields = FieldEdits(self, prints.fields, storage)
         known = [(topic, each.id) for topic, each in self.stored.inputs.items() if topic in graph.input_topics]
         self._recreated = {topic for topic, known_id in known if known_id != storage.topic_id(topic)}
         if self._recreated and not self._has_state():
@@ -123,14 +94,13 @@ class Comparison:
         }
         complete = set(self.stored.sent).difference(self.stored.partly_sent)
         self.partly_sent = [
-            log for log in current.sent if log not in complete and self._has_read([graph.plan.sent[log].first])
+            log for log in current.sent if log not in complete and self.has_read([graph.plan.sent[log].first])
         ]
         self.column_edits: dict[Step, ColumnEdit] = {}  # those that can keep the state
-        self.stages = {step: found for step, stage in graph.stages.items() if (found := self._of_step(stage))}
-        self._dropped_fields: dict[str, list[str]] = {}
-        for processor in graph.plan.operators.values():
-            if isinstance(processor.what, ProcessNode) and (difference := self._of_stored_state(processor)):
-                self.stages[processor.step] = difference
+        differences = {
+            step: self._fields.added_to(self._of_stage(stage), stage) for step, stage in graph.stages.items()
+        }
+        self.stages = {step: difference for step, difference in differences.items() if difference}
         self._add_column_edits()
         self.outputs = {topic: found for topic in graph.sinks if (found := self._of_output(topic))}
         for log in () if self.stored.unfinished else self._existing.intersection(self.stored.retired, graph.plan.sent):
@@ -157,11 +127,8 @@ class Comparison:
 
         `replayed`: the offsets that a rebuild commits with it. Without them, the steps `cleared` have kept their state.
         """
-        stages, lacking, cleared = dict(self.current.stages), dict(self._lacking), set(cleared)
-        stages |= {name: replace(stages[name], dropped_fields=paths) for name, paths in self._dropped_fields.items()}
-        for step in filter(lacking.get, cleared):
-            kept = lacking[step] if replayed is None else {}
-            lacking[step] = kept | dict.fromkeys(kept.keys() & self._fields.needed_by(step), True)
+        stages, cleared = dict(self.current.stages), set(cleared)
+        stages |= {name: replace(stages[name], dropped_fields=paths) for name, paths in self._fields.dropped.items()}
         for step in self.stages.keys() - cleared:
             if self.stages[step].severity is Severity.FORWARD:
                 stages[step.label] = replace(stages[step.label], is_mixed=True)
@@ -192,7 +159,7 @@ class Comparison:
             declared=self.current.declared,
             skipping=sorted({*self.stored.skipping, *self.current.skipping}),
             names=self.current.names,
-            lacking={step.label: fields for step, fields in lacking.items() if fields},
+            lacking=self._fields.lacking(cleared, are_rebuilt=replayed is not None),
         )
 
     def include(self, stages: Iterable[Step], outputs: Iterable[str], severity: Severity) -> None:
@@ -256,7 +223,7 @@ class Comparison:
         """Return whether records may wait in an async step after the old code. A rebuild would repeat all calls."""
         old, new = self.stored.stages.get(step.label), self.current.stages[step.label]
         is_edited = isinstance(step.what, AsyncNode) and old is not None and old.used[1] not in ("", new.used[1])
-        return is_edited and self._has_waiting_records(self.graph.stages[step])
+        return is_edited and self.has_waiting_records(self.graph.stages[step])
 
     def check_output_kinds(self) -> None:
         """Raise ConfigError if a topic that the program has created would mix appended and updated rows."""
@@ -324,68 +291,6 @@ class Comparison:
                 del outputs[topic]
         return replace(found or Manifest(), stages=stages, outputs=outputs)
 
-    def _ignore_unused_fields(self) -> None:
-        """Give `stored` the current fingerprints where only unused fields have changed."""
-        graph, stored = self.graph, self.stored
-        for step in (step for step in graph.stages if step.label in stored.stages):
-            old, new = stored.stages[step.label], self.current.stages[step.label]
-            rows = zip(old.rows, new.rows, strict=False)
-            is_retyped = any(was[path] != now[path] for was, now in rows for path in was.keys() & now.keys())
-            if old.used[0] == new.used[0] and old.columns == new.columns and not is_retyped:
-                is_same = old.used == new.used and not self._skips_records([step])
-                stored.stages[step.label] = replace(old, meaning=new.meaning, logic=(new if is_same else old).logic)
-        for topic, output in self.current.outputs.items():
-            earlier = stored.outputs.get(topic, StoredOutput())
-            if earlier.used == output.used and earlier.meaning != "":
-                logic = (earlier if self._skips_records(graph.sinks[topic]) else output).logic
-                stored.outputs[topic] = replace(earlier, meaning=output.meaning, logic=logic)
-
-    def _skips_records(self, ends: list[Step]) -> bool:
-        """Return whether a source skips unreadable records. The type of any field then decides which ones count."""
-        return any(isinstance(step.what, SourceNode) and step.what.tolerant for step in self.graph.before(ends))
-
-    def _lacking_fields(self, stage: Stage) -> dict[str, bool]:
-        """Return the fields that a stage's stored rows or waiting records may lack, as in `Manifest.lacking`."""
-        step = stage.step
-        old, new = self.stored.stages.get(step.label), self.current.stages[step.label]
-        if old is None or not self._has_read([step]):
-            return {}
-        if not old.rows and any(new.rows) and step.is_table and old.meaning not in ("", new.meaning):
-            return {ANY_FIELD: True}  # an earlier release has not recorded the fields
-        rows = zip(old.rows, new.rows, strict=False)
-        gained = {path: False for was, now in rows if was.keys() - {ANY_FIELD} for path in now if path not in was}
-        declared = {ANY_FIELD}.union(*new.rows)
-        earlier = self.stored.lacking.get(step.label, {})
-        lacking = {path: earlier[path] for path in earlier if path in declared} | gained
-        only_waits = isinstance(step.what, ProcessNode | DeduplicationNode)  # their state is not made of their input
-        remembered = [] if only_waits else self.graph.remembered_inputs(step)
-        inputs = zip(self.graph.inputs[step], new.rows, strict=True)
-        held = {ANY_FIELD}.union(*(row for sent, row in inputs if sent in remembered)) if remembered else set()
-        # An old version that still runs may send such records at any time.
-        if lacking.keys() <= held or (gained and self._storage.is_running()) or self._has_waiting_records(stage):
-            return lacking
-        return {path: lacking[path] for path in lacking if path in held}
-
-    def _of_step(self, stage: Stage) -> Difference | None:
-        """Return how a stage differs, by its fingerprints and by the fields that its rows lack."""
-        step, difference = stage.step, self._of_stage(stage)
-        if difference and difference.severity is Severity.UNUSABLE:
-            return difference
-        lacking = {path for path, is_accepted in self._lacking[step].items() if not is_accepted}
-        if step.is_table and (required := ", ".join(sorted(lacking & self._fields.required_by(step)))):
-            return Difference(Severity.UNUSABLE, f"its stored rows lack the field {required} (give it a default)")
-        if lacking and (needed := ", ".join(sorted(lacking & self._fields.needed_by(step)))):
-            rows = "its stored rows" if step.is_table else "the records that wait or are stored in it"
-            reason = f"{rows} may lack the field {needed}"
-            loss = f"{rows} get the default of {needed} instead of their own value"
-            loss += "" if step.is_table else ", or fail if there is no default"
-            return Difference(Severity.MEANING, reason, loss).including(difference)
-        if difference not in (None, MIXED) or not step.is_table:
-            return difference
-        if gained := ", ".join(sorted(lacking.difference(self.stored.lacking.get(step.label, ())))):
-            return Difference(Severity.FORWARD, f"it stores the new field {gained}; older rows may show its default")
-        return MIXED if self._lacking[step] else difference  # so that a rebuild reads the rows again, if it can
-
     def _of_stage(self, stage: Stage) -> Difference | None:
         """Return how a stage's topics and fingerprints differ from the stored ones."""
         name = stage.step.label
@@ -396,7 +301,7 @@ class Comparison:
             return self._of_new_stage(stage)
         if name in self.graph.plan.sql_stages and self._was_downgraded([stage.step]):
             return Difference(Severity.UNUSABLE, DOWNGRADED)
-        has_read = self._has_read([stage.step])
+        has_read = self.has_read([stage.step])
         if has_read and (deleted := sorted(set(old.topics).intersection(new.topics) - self._existing)):
             return Difference(Severity.UNUSABLE, f"its topic {deleted[0]} was deleted")
         if not old.shape:
@@ -433,7 +338,7 @@ class Comparison:
             loss = self._loss_after_table(self.graph.remembered_inputs(stage.step))
             return Difference(Severity.MEANING, "a step, function, type or topic that leads to it has changed", loss)
         if self.graph.remembered_inputs(stage.step) != self.graph.inputs[stage.step]:
-            if old.logic != new.logic and self._has_waiting_records(stage):
+            if old.logic != new.logic and self.has_waiting_records(stage):
                 return Difference(Severity.FORWARD, "the steps before it have changed while records wait in it")
             return None
         if old.logic != new.logic and is_query_edited and self._may_have_moved(old.query, new.query):
@@ -448,23 +353,6 @@ class Comparison:
         if corrected := self._corrected_columns([stage.step]):
             return Difference(Severity.FORWARD, f"records are no longer skipped for the column {corrected[0]}")
         return MIXED if old.is_mixed else None
-
-    def _of_stored_state(self, processor: OperatorPlan) -> Difference | None:
-        """Return the difference of an edited processor that would lose stored values, including its other one."""
-        name, other = processor.step.label, self.stages.get(processor.step, _UNKNOWN)
-        if (old := self.stored.stages.get(name)) is None or other.severity is Severity.UNUSABLE:
-            return None
-        is_edited = old.logic != self.current.stages[name].logic
-        advice = "To keep the values, pass migrate={{{!r}: function}} to process()".format
-        try:
-            self._dropped_fields[name] = lost_fields(processor, self._storage) if is_edited else old.dropped_fields
-        except InvalidState as error:
-            return Difference(Severity.UNUSABLE, f"{error}. {advice('OLD_FIELD')}")
-        if not (lost := [path for path in self._dropped_fields[name] if path not in old.dropped_fields]):
-            return None
-        values = f"the stored values of {', '.join(map(repr, lost))}"
-        reason, loss = f"its state has no field for {values}. {advice(lost[0])}", f"{values} are dropped"
-        return Difference(Severity.MEANING, reason, loss).including(other)
 
     def _add_column_edits(self) -> None:
         """Describe the edits of columns, without hiding another reason to stop."""
@@ -487,7 +375,8 @@ class Comparison:
         own = (step for step in self.graph.stages if self.current.stages[step.label].query == query)
         return query in before or old_query in now or any(len(self.graph.inputs[step]) > 1 for step in own)
 
-    def _has_waiting_records(self, stage: Stage) -> bool:
+    def has_waiting_records(self, stage: Stage) -> bool:
+        """Return whether records may wait in a stage or in its repartition topic."""
         if not isinstance(stage, JoinPlan) and self._may_hold_records(stage.step.label):
             return True
         return self.has_unread_records(filter(None, [stage.repartition]))
@@ -500,7 +389,7 @@ class Comparison:
             topic = stage.what.table.topic
             if stage.copied and stage.table not in self.stored.topics and topic in self._consumed:
                 return Difference(Severity.UNUSABLE, f"it is new, and would miss the rows of {topic} that were read")
-        missed = [each for each in self.graph.remembered_inputs(stage.step) if self._has_read([each])]
+        missed = [each for each in self.graph.remembered_inputs(stage.step) if self.has_read([each])]
         # It would get retractions of rows that it has never had.
         if tables := [each for each in missed if each.is_table or (each.is_updating and not each.has_event_time)]:
             return Difference(Severity.UNUSABLE, f"it is new, and would miss the rows that {tables[0].label} has")
@@ -517,7 +406,7 @@ class Comparison:
             return Difference(Severity.MEANING, "it is new, and would miss the records that were read", loss)
         shape = self.current.stages[stage.step.label].shape
         for name, old in self.stored.stages.items():
-            if name not in self.current.stages and old.shape == shape and self._has_read([stage.step]):
+            if name not in self.current.stages and old.shape == shape and self.has_read([stage.step]):
                 return Difference(
                     Severity.MEANING, f"it is new, and would miss the records that wait in {name}", _DROPPED
                 )
@@ -533,12 +422,12 @@ class Comparison:
                 reason = f"it would miss the records that wait in the removed step {name}"
                 return Difference(Severity.MEANING, reason, _DROPPED)
         is_new_stream = topic not in self.stored.outputs and self.current.outputs[topic].logic
-        if is_new_stream and self._has_read(self.graph.sinks[topic]):
+        if is_new_stream and self.has_read(self.graph.sinks[topic]):
             loss = "it gets only the results of later records"
             return Difference(Severity.MEANING, "it is new, and would miss the records that were read", loss)
         if old == new and topic in self.recreated_outputs:
             return RECREATED
-        if old == new or not self._has_read(self.graph.table_sinks(topic)):
+        if old == new or not self.has_read(self.graph.table_sinks(topic)):
             return None
         if old is None:
             loss = "it gets a row only when that row changes"
@@ -583,7 +472,8 @@ class Comparison:
     def _has_state(self) -> bool:
         return any(map(self._storage.has_records, self._existing.intersection(self.graph.plan.changelogs)))
 
-    def _has_read(self, ends: list[Step]) -> bool:
+    def has_read(self, ends: list[Step]) -> bool:
+        """Return whether the program has read records of a topic that leads to these steps."""
         return not self._consumed.isdisjoint(map(topic_read_by, self.graph.before(ends)))
 
 

@@ -16,12 +16,13 @@ from msgspec.structs import replace
 
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.editing.decision import Decision, OnEdit, kept_losses
-from moldau.streams.editing.differences import DOWNGRADED, EDITED_STREAM, MIXED, RECREATED, Comparison, Severity
+from moldau.streams.editing.differences import DOWNGRADED, EDITED_STREAM, RECREATED, Comparison
 from moldau.streams.editing.errors import HistoryMissing, ProgramIsRunning
 from moldau.streams.editing.fingerprints import ProgramFingerprints, program_manifest
 from moldau.streams.editing.manifest import Manifest, StoredStage
 from moldau.streams.editing.program_graph import ANY_TOPIC, ProgramGraph
 from moldau.streams.editing.replay import ReplayResources
+from moldau.streams.editing.severity import MIXED, Severity
 from moldau.streams.editing.storage import ProgramStorage
 from moldau.streams.errors import TaskFailed
 

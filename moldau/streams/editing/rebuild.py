@@ -19,7 +19,7 @@ from moldau import __version__
 from moldau.streams.dsl.table_lookups import TableLookupNode
 from moldau.streams.dsl.topology import Step
 from moldau.streams.editing.checkpoints import CheckpointEnd, Checkpoints
-from moldau.streams.editing.differences import Comparison, Severity
+from moldau.streams.editing.differences import Comparison
 from moldau.streams.editing.due_results import due_since, inexact_results, is_settled, written_times
 from moldau.streams.editing.errors import HistoryMissing
 from moldau.streams.editing.expired_windows import incomplete_until, reached_time
@@ -28,6 +28,7 @@ from moldau.streams.editing.program_graph import ANY_TOPIC, topic_read_by
 from moldau.streams.editing.replay import Replay, ReplayResources, first_time
 from moldau.streams.editing.replay_store import ReplayPosition, ReplayStore
 from moldau.streams.editing.scope import RebuildScope
+from moldau.streams.editing.severity import Severity
 from moldau.streams.editing.storage import ProgramStorage
 from moldau.streams.editing.switch import Switch, filled_outputs
 from moldau.streams.engine.error_handling import BROKEN

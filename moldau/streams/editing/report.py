@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from moldau.streams.editing.decision import Decision, OnEdit, kept_losses
-from moldau.streams.editing.differences import EDITED_STREAM, Comparison, Severity
+from moldau.streams.editing.differences import EDITED_STREAM, Comparison
 from moldau.streams.editing.errors import (
     KEEP_STATE,
     NOT_KEPT_ADVICE,
@@ -17,6 +17,7 @@ from moldau.streams.editing.errors import (
 )
 from moldau.streams.editing.replay import ReplayResources
 from moldau.streams.editing.scope import RebuildScope
+from moldau.streams.editing.severity import Severity
 from moldau.streams.editing.storage import ProgramStorage
 from moldau.streams.errors import StateMismatch
 

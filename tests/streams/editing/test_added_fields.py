@@ -11,10 +11,10 @@ import pydantic
 import pytest
 
 from moldau.streams import App, StateMismatch, TestDriver, col, count, sum
-from moldau.streams.editing.differences import Severity
 from moldau.streams.editing.editor import ProgramEditor
 from moldau.streams.editing.manifest import Manifest
 from moldau.streams.editing.memory_storage import MemoryStorage
+from moldau.streams.editing.severity import Severity
 from moldau.streams.editing.storage import TopicExtent
 from tests.streams.editing.test_edits import START, Account, started, written
 from tests.streams.editing.test_renames import as_released, compared

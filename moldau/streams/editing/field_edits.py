@@ -1,0 +1,146 @@
+"""Finds what the edits of classes mean for stored values: fields that rows lack, and fields that a state loses."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from moldau.streams.dsl.merging import DeduplicationNode
+from moldau.streams.dsl.plan import OperatorPlan
+from moldau.streams.dsl.processors import ProcessNode
+from moldau.streams.dsl.topology import SourceNode, Step
+from moldau.streams.editing.field_use import ANY_FIELD, FieldUse
+from moldau.streams.editing.manifest import StoredOutput
+from moldau.streams.editing.program_graph import Stage
+from moldau.streams.editing.severity import MIXED, Difference, Severity
+from moldau.streams.editing.storage import ProgramStorage, whole_topic
+from moldau.streams.operators.processor import processor_states
+from moldau.streams.state.keyed_store import KeyedStore
+from moldau.streams.state.memory_budget import MemoryBudget
+from moldau.streams.state.processor_state import InvalidState
+
+if TYPE_CHECKING:
+    from moldau.streams.editing.differences import Comparison
+
+
+class FieldEdits:
+    """Adds the differences of fields to a `Comparison`. `dropped` has each processor's `StoredStage.dropped_fields`."""
+
+    def __init__(self, comparison: Comparison, fields: FieldUse, storage: ProgramStorage) -> None:
+        self._comparison, self._fields, self._storage = comparison, fields, storage
+        self._graph, self._stored, self._current = comparison.graph, comparison.stored, comparison.current
+        self._ignore_unused_fields()
+        self._lacking = {step: self._lacking_fields(stage) for step, stage in self._graph.stages.items()}
+        self.dropped: dict[str, list[str]] = {}
+
+    def added_to(self, difference: Difference | None, stage: Stage) -> Difference | None:
+        """Return how a stage differs, given the difference of its fingerprints."""
+        if difference and difference.severity is Severity.UNUSABLE:
+            return difference
+        difference = self._of_rows(stage.step, difference)
+        if isinstance(stage, OperatorPlan) and isinstance(stage.what, ProcessNode):
+            return self._of_stored_state(stage, difference) or difference
+        return difference
+
+    def lacking(self, cleared: set[Step], *, are_rebuilt: bool) -> dict[str, dict[str, bool]]:
+        """Return `Manifest.lacking`, after the steps `cleared` were rebuilt, or else kept with `--keep-state`."""
+        lacking = dict(self._lacking)
+        for step in filter(lacking.get, cleared):
+            kept = {} if are_rebuilt else lacking[step]
+            lacking[step] = kept | dict.fromkeys(kept.keys() & self._fields.needed_by(step), True)
+        return {step.label: fields for step, fields in lacking.items() if fields}
+
+    def _ignore_unused_fields(self) -> None:
+        """Give `stored` the current fingerprints where only unused fields have changed."""
+        graph, stored = self._graph, self._stored
+        for step in (step for step in graph.stages if step.label in stored.stages):
+            old, new = stored.stages[step.label], self._current.stages[step.label]
+            rows = zip(old.rows, new.rows, strict=False)
+            is_retyped = any(was[path] != now[path] for was, now in rows for path in was.keys() & now.keys())
+            if old.used[0] == new.used[0] and old.columns == new.columns and not is_retyped:
+                is_same = old.used == new.used and not self._skips_records([step])
+                stored.stages[step.label] = replace(old, meaning=new.meaning, logic=(new if is_same else old).logic)
+        for topic, output in self._current.outputs.items():
+            earlier = stored.outputs.get(topic, StoredOutput())
+            if earlier.used == output.used and earlier.meaning != "":
+                logic = (earlier if self._skips_records(graph.sinks[topic]) else output).logic
+                stored.outputs[topic] = replace(earlier, meaning=output.meaning, logic=logic)
+
+    def _skips_records(self, ends: list[Step]) -> bool:
+        """Return whether a source skips unreadable records. The type of any field then decides which ones count."""
+        return any(isinstance(step.what, SourceNode) and step.what.tolerant for step in self._graph.before(ends))
+
+    def _lacking_fields(self, stage: Stage) -> dict[str, bool]:
+        """Return the fields that a stage's stored rows or waiting records may lack, as in `Manifest.lacking`."""
+        step = stage.step
+        old, new = self._stored.stages.get(step.label), self._current.stages[step.label]
+        if old is None or not self._comparison.has_read([step]):
+            return {}
+        if not old.rows and any(new.rows) and step.is_table and old.meaning not in ("", new.meaning):
+            return {ANY_FIELD: True}  # an earlier release has not recorded the fields
+        rows = zip(old.rows, new.rows, strict=False)
+        gained = {path: False for was, now in rows if was.keys() - {ANY_FIELD} for path in now if path not in was}
+        declared = {ANY_FIELD}.union(*new.rows)
+        earlier = self._stored.lacking.get(step.label, {})
+        lacking = {path: earlier[path] for path in earlier if path in declared} | gained
+        only_waits = isinstance(step.what, ProcessNode | DeduplicationNode)  # their state is not made of their input
+        remembered = [] if only_waits else self._graph.remembered_inputs(step)
+        inputs = zip(self._graph.inputs[step], new.rows, strict=True)
+        held = {ANY_FIELD}.union(*(row for sent, row in inputs if sent in remembered)) if remembered else set()
+        # An old version that still runs may send such records at any time.
+        if (
+            lacking.keys() <= held
+            or (gained and self._storage.is_running())
+            or self._comparison.has_waiting_records(stage)
+        ):
+            return lacking
+        return {path: lacking[path] for path in lacking if path in held}
+
+    def _of_rows(self, step: Step, difference: Difference | None) -> Difference | None:
+        """Add the fields that a stage's rows lack to its other difference."""
+        lacking = {path for path, is_accepted in self._lacking[step].items() if not is_accepted}
+        if step.is_table and (required := ", ".join(sorted(lacking & self._fields.required_by(step)))):
+            return Difference(Severity.UNUSABLE, f"its stored rows lack the field {required} (give it a default)")
+        if lacking and (needed := ", ".join(sorted(lacking & self._fields.needed_by(step)))):
+            rows = "its stored rows" if step.is_table else "the records that wait or are stored in it"
+            reason = f"{rows} may lack the field {needed}"
+            loss = f"{rows} get the default of {needed} instead of their own value"
+            loss += "" if step.is_table else ", or fail if there is no default"
+            return Difference(Severity.MEANING, reason, loss).including(difference)
+        if difference not in (None, MIXED) or not step.is_table:
+            return difference
+        if gained := ", ".join(sorted(lacking.difference(self._stored.lacking.get(step.label, ())))):
+            return Difference(Severity.FORWARD, f"it stores the new field {gained}; older rows may show its default")
+        return MIXED if self._lacking[step] else difference  # so that a rebuild reads the rows again, if it can
+
+    def _of_stored_state(self, processor: OperatorPlan, other: Difference | None) -> Difference | None:
+        """Return the difference of an edited processor that would lose stored values, including its other one."""
+        name = processor.step.label
+        if (old := self._stored.stages.get(name)) is None:
+            return None
+        is_edited = old.logic != self._current.stages[name].logic
+        advice = "To keep the values, pass migrate={{{!r}: function}} to process()".format
+        try:
+            self.dropped[name] = _lost_fields(processor, self._storage) if is_edited else old.dropped_fields
+        except InvalidState as error:
+            return Difference(Severity.UNUSABLE, f"{error}. {advice('OLD_FIELD')}")
+        if not (lost := [path for path in self.dropped[name] if path not in old.dropped_fields]):
+            return None
+        values = f"the stored values of {', '.join(map(repr, lost))}"
+        reason, loss = f"its state has no field for {values}. {advice(lost[0])}", f"{values} are dropped"
+        return Difference(Severity.MEANING, reason, loss).including(other)
+
+
+def _lost_fields(processor: OperatorPlan, storage: ProgramStorage) -> list[str]:
+    """Return `ProcessorStates.lost_fields` of all partitions. Raise InvalidState if a state cannot be read at all."""
+    lost: set[str] = set()
+    for place, offsets in whole_topic(storage, processor.changelog).items():
+        with closing(MemoryBudget()) as budget:
+            store = KeyedStore(budget, logged=False)
+            states = processor_states(processor, store)
+            for chunk in storage.read({place: offsets}):
+                store.restore(zip(chunk.records.keys.to_list(), chunk.records.values, strict=True))
+            lost |= states.lost_fields()
+    return sorted(lost)

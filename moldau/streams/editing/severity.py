@@ -1,0 +1,30 @@
+"""Describes how one step or output of an edited program differs from the stored one."""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from typing import NamedTuple
+
+
+class Severity(IntEnum):
+    UNKNOWN = 0  # there is no fingerprint to compare
+    FORWARD = 1  # the change can apply from now on
+    MEANING = 2  # the program stops, unless its user accepts the loss
+    UNUSABLE = 3  # only a rebuild helps
+
+
+class Difference(NamedTuple):
+    """How a step or an output differs from the stored one. `loss` says what `--keep-state` would lose."""
+
+    severity: Severity
+    reason: str
+    loss: str = ""
+
+    def including(self, other: Difference | None) -> Difference:
+        """Add another difference of the same step, if that one stops the program."""
+        if other is None or other.severity < Severity.MEANING:
+            return self
+        return Difference(other.severity, f"{other.reason}, and {self.reason}", f"{other.loss}, and {self.loss}")
+
+
+MIXED = Difference(Severity.FORWARD, "it holds results of an earlier version of the program")
