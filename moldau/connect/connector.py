@@ -175,6 +175,7 @@ class SourceConnector(Connector, ABC):
     gives_same_keys = False  # all batches are `SameKeyRecords`; this implies `prefers_bulk`
     prefers_bulk = False
     loss_events: ClassVar[Mapping[str, str]] = {}  # the counters of input that is not stored, each with its cause
+    wait_reason = ""  # for internal use: what a read waits for. It is shown if it stays the same, or `poll` hangs
     gives_log_keys = False  # a key names only a file or sender, so sinks must not use it as the record's id
     fixed_schemas = False  # set by the worker: a registry checks schemas, so they must not depend on the values
     record_bytes: int | None = None  # set by the worker: room for a key and a value in `split_topic`, if it is small
@@ -210,7 +211,7 @@ class SourceConnector(Connector, ABC):
 
         For internal use.
         """
-        return ()
+        return [self.wait_reason] if self.wait_reason else ()
 
     @property
     def stop_scope(self) -> str:

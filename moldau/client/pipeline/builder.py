@@ -228,7 +228,7 @@ class _GraphBuilder:
         report = max((each for each in reports if each.topic), key=lambda each: sum(each.position), default=None)
         if report is not None:
             node = replace(node, records=sum(each.events for each in reports), detail=", ".join(report.tables))
-            node = replace(node, progress=PartProgress(set_aside=parked_events(report.parked)))
+            node = replace(node, progress=PartProgress(set_aside=parked_events(report.parked, "view parked")))
             # The position lists one topic after the other, so it cannot be read beyond a topic that is hidden.
             topics = list(takewhile(self._topics.__contains__, [report.topic, *report.other_topics]))
             keys = [key for topic in topics for key in self._topics[topic].keys]
@@ -253,7 +253,7 @@ class _GraphBuilder:
             error_count=sum(report.failures for report in reports),
             errors=_recent([*errors, *(error for report in reports for error in report.errors)]),
             group=name,
-            progress=PartProgress(set_aside=parked_events(sum(report.parked for report in reports))),
+            progress=PartProgress(set_aside=parked_events(sum(report.parked for report in reports), "parked")),
         )
         group = self._sample.groups.get(name)
         offsets = {key: owned.offset for key, owned in partitions.items()} | dict(group.committed if group else {})

@@ -73,6 +73,7 @@ def connector_progress(activity: ConnectorActivity) -> PartProgress:
     return PartProgress(tuple(inputs), {(REJECTS, ""): activity.skipped}, unreadable or wrong, hold_ms=hold_ms)
 
 
-def parked_events(count: int) -> str:
-    """Describe a part's parked events. Return an empty string if there are none."""
-    return f"{count} {'event is' if count == 1 else 'events are'} parked" if count else ""
+def parked_events(count: int, command: str) -> str:
+    """Describe a part's parked events, which `command` lists. Return an empty string if there are none."""
+    subject = "1 event is" if count == 1 else f"{count} events are"
+    return f"{subject} parked; see `moldau eventstore {command}`" if count else ""

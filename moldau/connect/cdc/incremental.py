@@ -1,8 +1,11 @@
 """An incremental snapshot reads a table in chunks while the stream of changes continues.
 
 A table that newly matches the include lists is read in this way, without a signal. A row that changes meanwhile may
-arrive only as that change. A table without a key, or with its own SELECT, is read in a blocking snapshot.
-The ORDER BY of such a SELECT is not kept.
+arrive only as that change. If such a table has no key, or has its own SELECT, the connector takes a blocking snapshot
+instead. The ORDER BY of that SELECT is not kept.
+
+An ordinary signal does not read a table without a key: the connector logs an error and counts `skipped_snapshots`. Add
+a `surrogate-key` to the signal, or with PostgreSQL `"type": "blocking"`.
 
 Implementation:
 Incremental snapshots: tables are read in chunks by key while the stream goes on.
@@ -39,6 +42,8 @@ _STATE = "moldau_incremental"
 _TABLES = "moldau_tables"
 _MASKS = "moldau_masks"
 _COLUMN_LISTS = "moldau_column_lists"
+# The count changes the text with each chunk, so a snapshot that advances is not reported.
+_WAITING = "the snapshot of %s waits for the server's open transactions, a lock, or earlier changes (chunks read: %d)"
 
 Key = list[Any]  # JSON values that the reader can bind again
 
@@ -119,6 +124,7 @@ class IncrementalSnapshot:
                 connector.name,
             )
         self._chunk: Chunk | None = None
+        self._chunks_read = 0
         self._awaited: tuple[TableScan, Any] | None = None  # a scan, and the place at which it may begin
         self._carriers: list[SourceRecord] = []
         self.watched: TableId | None = None  # the table whose changes must be passed to `changed`
@@ -302,6 +308,7 @@ class IncrementalSnapshot:
         if after is None or scan.is_carrier:
             self._finish(scan)
         scan.after = after
+        self._chunks_read += 1
         self.discard_chunk()
         return scan.table, rows
 
@@ -342,8 +349,12 @@ class IncrementalSnapshot:
             self._connector.counts["skipped_snapshots"] += 1
             logger.error("%s cannot take a snapshot of %s: %s", name, scan.table, error)
 
-    def complete(self, records: list[SourceRecord]) -> list[SourceRecord]:
+    def complete(self, records: list[SourceRecord], *, is_suspended: bool = False) -> list[SourceRecord]:
         """Call it once with the records of each batch, even none, before taking the position.
+
+        Args:
+            records: The batch.
+            is_suspended: Whether a blocking snapshot is being read, so that no chunk is expected.
 
         Returns:
             Records to append to the batch. They are not encoded.
@@ -357,4 +368,6 @@ class IncrementalSnapshot:
             self._drop(lambda scan: scan.is_carrier and scan.table not in lacking)
             queued = {scan.table for scan in self._state.scans if scan.is_carrier}
             self._state.scans += [TableScan(table, is_carrier=True) for table in lacking if table not in queued]
+        is_due = self.is_running and not is_suspended
+        self._connector.wait_reason = _WAITING % (self._state.scans[0].table, self._chunks_read) if is_due else ""
         return carriers

@@ -400,7 +400,8 @@ class FileSource(FileSettings, SourceConnector):
     def unreadable_inputs(self) -> list[str]:
         problems = []
         places = [_FROM_WILDCARD.sub("/", path) for path in self._paths()]
-        if not any(map(self._is_present, places)):
+        # A directory that was missing at the start is taken for a named file, and so is never read.
+        if not any(os.path.isfile(place) if place in self._named else os.path.exists(place) for place in places):
             problems.append(f"{', '.join(places)} was not found; correct `file`, or create it and restart the task")
         for path, reason in self.left_out.items():
             if reason in _READ_ERRORS and not (self._is_excluded and self._is_excluded(path)):
@@ -410,12 +411,6 @@ class FileSource(FileSettings, SourceConnector):
                     if error.strerror in _READ_ERRORS:
                         problems.append(f"{printable(path)} is not read: {error.strerror}; fix that, or exclude it")
         return problems
-
-    def _is_present(self, path: str) -> bool:
-        """Return whether a configured path can give lines. A file that was there at the start may just be rotated."""
-        if path in self._named:  # it may also be a directory that was missing at the start, and so is never read
-            return os.path.isfile(path) or path not in self.left_out
-        return os.path.exists(path)
 
     def _warn_once(self, message: str, path: str, *details: object) -> None:
         if (message, path) not in self._warned:

@@ -46,6 +46,7 @@ logger = logging.getLogger("moldau.connect")
 
 
 _ONCE_TRIES = 5
+_UNREADABLE_GRACE_S = 10.0  # for the gap in a rotation, or a short transaction
 
 
 class TaskState(StrEnum):
@@ -101,6 +102,7 @@ class WorkerTask:
         self.failure: BaseException | None = None
         self.restarts = 0
         self.progress_s = time.time()  # when a source last committed, or found no input
+        self._unreadable_since_s: dict[str, float] = {}
         self.unreadable_inputs: Sequence[str] = ()  # of a source
         self.differences = ""  # where a sink knows its target to be wrong
         self.records = 0  # stored in topics, or in the target
@@ -218,6 +220,12 @@ class WorkerTask:
         logger.warning("%s continues with its other topics, and %s", self.name, why)
         self.restarts += 1
         return True
+
+    def note_progress(self, now_s: float, unreadable: Sequence[str]) -> None:
+        """Note that a source has committed all that it could read. Unreadable input is reported only if it lasts."""
+        since_s = self._unreadable_since_s = {text: self._unreadable_since_s.get(text, now_s) for text in unreadable}
+        self.unreadable_inputs = [text for text in unreadable if now_s - since_s[text] >= _UNREADABLE_GRACE_S]
+        self.progress_s = now_s
 
     def stored(self, records: int, offsets: Offsets | None = None) -> None:
         """Count committed records. A sink also gives its committed offsets."""

@@ -81,6 +81,8 @@ class ConnectorView:
 
 def task_view(task: WorkerTask, worker_id: str = "") -> TaskView:
     problems = [task.differences] if task.differences else task.unreadable_inputs[:RECENT_MAX]
+    if isinstance(task.connector, SourceConnector) and task.connector.wait_reason and _progress(task).stalled_since_ms:
+        problems = [task.connector.wait_reason]
     lasting = [PipelineError(printable(text)) for text in problems]
     errors = [
         replace(error, message=task.redactor.without_known(error.message), origin=task.redactor(error.origin))

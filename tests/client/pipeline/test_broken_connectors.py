@@ -10,7 +10,7 @@ from moldau.client.admin import tenants
 from moldau.client.config import Connection
 from moldau.client.pipeline.model import Health
 from moldau.client.pipeline.monitor import PipelineMonitor
-from moldau.connect.runtime import views
+from moldau.connect.runtime import tasks, views
 from moldau.connect.runtime.api.rest import RestApi
 from moldau.worker.rest_server import RestServer
 from tests.support.apps.connect_rig import ConnectRig
@@ -74,7 +74,8 @@ def test_a_sink_is_blocked_while_a_remote_object_is_unreadable(tmp_path):
             becomes(Health.OK, lambda node: node.records == 2)
 
 
-def test_a_file_source_is_blocked_while_its_file_is_unreadable(tmp_path):
+def test_a_file_source_is_blocked_while_its_file_is_unreadable(tmp_path, monkeypatch):
+    monkeypatch.setattr(tasks, "_UNREADABLE_GRACE_S", 0)
     path = tmp_path / "app.log"
     path.symlink_to(path)  # root could read a file without permissions
     config = {"name": "logs", "connector.class": "FileStreamSource", "file": str(path), "topic": "lines"}

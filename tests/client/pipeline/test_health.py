@@ -172,6 +172,11 @@ def test_a_part_is_blocked_since_its_last_progress_and_names_the_record():
     assert "offset 7 of a-0" in health.reason
 
 
+def test_parked_events_name_the_command_that_lists_them():
+    _, health = changes(lambda t: projection([1000], parked=2))
+    assert health.reason == "2 events are parked; see `moldau eventstore view parked`"
+
+
 @pytest.mark.parametrize("stable", [5, 1000])
 def test_an_open_transaction_is_named_as_the_cause(stable):
     extents = LogExtents(ends={A: 1000}, scans={(A, 5): RangeScan(A, 5, 5, stable=stable)})

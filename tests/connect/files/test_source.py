@@ -285,6 +285,15 @@ def test_a_source_without_any_of_its_directories_reports_that(tmp_path: Path, en
     assert (source.unreadable_inputs == []) == is_read
 
 
+def test_a_source_whose_only_file_disappears_reports_that(tmp_path: Path) -> None:
+    (path := tmp_path / "a.log").write_text("line\n")
+    MemoryTopics().run(source := FileSource("c", {"file": str(path), "topic": "t"}))
+    path.unlink()
+    assert f"{path} was not found" in source.unreadable_inputs[0]
+    path.touch()
+    assert source.unreadable_inputs == []
+
+
 def test_a_time_without_a_year_gets_the_configured_one(tmp_path: Path) -> None:
     (tmp_path / "a.log").write_text("Feb 29 00:00:00 host app: old\n2021-01-01T00:00:00Z host app: new\n")
     settings = {"file": f"{tmp_path}/a.log", "parser": "syslog", "parser.year": "2020", "timezone": "UTC"}

@@ -350,7 +350,7 @@ class Capture:
         return True
 
     def _batch(self, is_urgent: bool) -> SourceBatch | None:
-        self._records += self._incremental.complete(self._records)
+        self._records += self._incremental.complete(self._records, is_suspended=self._snapshot is not None)
         if not (self._records or is_urgent or time.monotonic() >= self._offset_due_s):
             return None
         position = {**self._place.position, _LISTS: self._lists, **self._incremental.position}

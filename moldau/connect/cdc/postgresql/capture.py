@@ -189,7 +189,7 @@ class Capture:
             return None
         while True:
             records = self._step(max(0.0, deadline - time.monotonic()))
-            if carriers := self._decoder.incremental.complete(records):
+            if carriers := self._decoder.incremental.complete(records, is_suspended=bool(self._pending)):
                 rows, records = records, self._context.new_batch()  # a plain list would be encoded again
                 records += [*rows, *self._context.finished(carriers)]
             self._queue_blocking()

@@ -114,6 +114,7 @@ def create_slot(connections: Connections, settings: PostgresSettings, *, tempora
                 raise ConfigError("slot.failover needs PostgreSQL 17 or later; remove it")
             options = "(SNAPSHOT 'export', FAILOVER)"
         logger.info("%s creates replication slot %s, which waits for the running transactions", settings.name, name)
+        settings.wait_reason = "a snapshot waits for the server's open transactions; end them (see pg_stat_activity)"
         command = f'CREATE_REPLICATION_SLOT "{name}" {"TEMPORARY " * temporary}LOGICAL pgoutput {options}'
         try:
             [(_, lsn, snapshot, _)] = creator.execute(command.encode()).fetchall()
@@ -126,6 +127,7 @@ def create_slot(connections: Connections, settings: PostgresSettings, *, tempora
         reader.execute("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY")
         reader.execute(sql.SQL("SET TRANSACTION SNAPSHOT {}").format(snapshot))
     finally:
+        settings.wait_reason = ""
         creator.close()
     return reader, parse_lsn(lsn)
 

@@ -260,7 +260,7 @@ class SourceTask:
                 self._commit(source)
                 due = time.monotonic() + interval_s
             if not self._new and abs(time.time() - self._task.progress_s) >= _POLL_S:
-                self._task.progress_s, self._task.unreadable_inputs = time.time(), source.unreadable_inputs
+                self._task.note_progress(time.time(), source.unreadable_inputs)
             self._conversion.chain.warn_of_missing_fields(is_last_call=False)
             if batch is None and self._task.once:
                 break

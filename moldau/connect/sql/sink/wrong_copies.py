@@ -27,9 +27,11 @@ _MESSAGES = {  # by cause, which is also the name of a counter
     "skipped_keyless_records": "The copy of %s is wrong: the source has lost its key, so changes are skipped. Give it "
     "a primary key again. Or drop the copy's key, restart this sink, and send a signal for a blocking snapshot.",
     "unmatched_rows": "The copy of %s is wrong: a changed row is missing. If capture does not read the table again, "
-    "send a snapshot signal. If this recurs, give the source a primary key.",
+    "send a signal for a blocking snapshot. If this recurs, give the source a primary key.",
     "unavailable_values": "The copy of %s is wrong: it lacks a large value of a row whose key changed. Give the source "
     "REPLICA IDENTITY FULL, and send a snapshot signal.",
+    "dropped_copies": "The copy of %s is wrong: it was dropped, and lacks its earlier rows. Send a snapshot signal, "
+    "which must be blocking if the source has no key.",
 }
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import random
 from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -18,6 +19,7 @@ from tests.support.apps.postgres_capture import SERVER_SETTINGS, Database, Run, 
 from tests.support.apps.postgresql import PostgreSQL
 from tests.support.apps.record_copy import comparable, copied_rows, rename_steps
 from tests.support.scale import only_in_prove, prove_after_first, seed_range
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.external
 
@@ -589,4 +591,20 @@ def test_the_warning_for_a_table_that_becomes_partitioned_leads_to_an_equal_copy
     run.catch_up()
     source.run(caplog.text.partition("publish.via.partition.root=true, and run ")[2].partition(". ")[0])
     run.catch_up(ONLY_T)
+    assert is_equal(run)
+
+
+@pytest.mark.parametrize("is_blocking", [False, True])
+def test_a_read_that_waits_for_an_open_transaction_says_so(source: Database, is_blocking: bool) -> None:
+    run = started(source, KEYLESS if is_blocking else PLAIN, {"publication.autocreate.mode": "filtered"})
+    if is_blocking:
+        run.settings["snapshot.mode"] = "always"
+    else:
+        source.run("ALTER TABLE t ADD c int DEFAULT 5")
+    with ThreadPoolExecutor(1) as pool, psycopg.connect(source.connection.info.dsn) as writer:
+        writer.execute("SELECT txid_current()")
+        reading = pool.submit(run.catch_up)
+        wait_until(lambda: "open transactions" in "".join(run.source.unreadable_inputs))
+    reading.result()
+    assert not run.source.unreadable_inputs
     assert is_equal(run)

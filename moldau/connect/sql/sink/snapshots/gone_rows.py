@@ -103,6 +103,7 @@ class GoneRows:
         self._obstacle = None if options.deletes or options.truncates else "delete.enabled is false"
         self._copies: set[Copy] = set()  # those that get captured records
         self._sources: dict[Copy, set[object]] = defaultdict(set)  # as far as this task has seen them
+        self._dropped: set[Copy] = set()  # until the commit, because MySQL repeats a batch after creating a table
         self._shared: set[TableName] = set()  # those that were warned of
         self._partitions: dict[str, int] = defaultdict(int)  # how many a topic has at least
         self._followed: dict[Copy, _Followed] = {}
@@ -192,24 +193,29 @@ class GoneRows:
                 logger.warning(message, self._connector, copy.table, reason)
 
     def lock(self, groups: Iterable[tuple[TableName, Sequence[SinkRecord]]]) -> None:
-        """Lock the copies of a batch, all in one order, and read their progress."""
+        """Lock the copies of a batch, all in one order, read their progress, and report those that were dropped."""
         self.counts.clear()
         self._messages.clear()
         self._ignoring.clear()
         self._followed = {}
         if self._obstacle or not self._copies:
             return
-        is_shared: dict[Copy, bool] = {}
+        batches: dict[Copy, list[SinkRecord]] = defaultdict(list)
         for name, records in groups:
             for copy, of_copy in self._by_copy(name, records):
                 if copy in self._copies:
-                    is_shared[copy] = is_shared.get(copy, True) and self._is_settled(copy, of_copy)
-        for copy in sorted(is_shared, key=str):
-            tracking = self._writers.lock(copy, is_shared=is_shared[copy])
+                    batches[copy] += of_copy
+        for copy in sorted(batches, key=str):
+            tracking = self._writers.lock(copy, is_shared=self._is_settled(copy, batches[copy]))
             progress = self._store.load(copy) if tracking is Tracking.STORED else None
             if progress is None and tracking is Tracking.STORED:
                 tracking = Tracking.NONE
             self._followed[copy] = _Followed(copy, tracking, progress, _state(tracking, progress))
+            had_rows = tracking is Tracking.UNMARKED or (progress is not None and bool(progress.keys))
+            if copy in self._dropped or (had_rows and self._tables.get(copy.table) is None):
+                self._dropped.add(copy)
+                # The mark is left out, because a snapshot that begins with this record repairs the copy too.
+                self._rows.wrong.add(copy.table, "dropped_copies", structs.replace(batches[copy][0], headers=[]), 1)
 
     def _by_copy(self, name: TableName, records: Sequence[SinkRecord]) -> Iterable[tuple[Copy, list[SinkRecord]]]:
         for (topic, original), run in groupby(records, _TOPICS):
@@ -493,6 +499,7 @@ class GoneRows:
 
     def committed(self) -> None:
         """Report what the batch has done, and drop the tables that it has made obsolete."""
+        self._dropped.clear()
         for copy, snapshot in self._ignoring.items():
             if snapshot > self._ignored.get(copy, 0):
                 self._ignored[copy] = snapshot

@@ -1,0 +1,31 @@
+"""A source's task shows the input that stays unreadable, and what a call that does not return waits for."""
+
+from __future__ import annotations
+
+import pytest
+
+from moldau.connect.files.source import FileSource
+from moldau.connect.runtime.tasks import WorkerTask
+from moldau.connect.runtime.views import task_view
+from moldau.core.base.backoff import Backoff
+
+
+@pytest.fixture
+def task() -> WorkerTask:
+    return WorkerTask("c", lambda _: None, Backoff(1, 1))
+
+
+def test_only_a_problem_that_lasts_is_shown(task: WorkerTask) -> None:
+    shown = []
+    for now_s, problems in (0, ["gone"]), (2, []), (60, ["gone"]), (62, ["gone"]), (70, ["gone"]), (71, []):
+        task.note_progress(now_s, problems)
+        shown += [(now_s, error.message) for error in task_view(task).errors]
+    assert shown == [(70, "gone")]
+
+
+def test_a_stalled_source_shows_what_it_waits_for(task: WorkerTask) -> None:
+    task.connector = source = FileSource("c", {"file": "a.log", "topic": "t"})
+    source.wait_reason, task.progress_s = "it waits", float("inf")
+    assert task_view(task).errors == []
+    task.progress_s = 1
+    assert [error.message for error in task_view(task).errors] == ["it waits"]
