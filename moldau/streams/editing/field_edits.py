@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import closing
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from msgspec.structs import replace
 
@@ -12,8 +12,8 @@ from moldau.streams.dsl.plan import OperatorPlan
 from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.topology import SourceNode, Step
 from moldau.streams.editing.field_use import ANY_FIELD, FieldUse
-from moldau.streams.editing.manifest import StoredOutput
-from moldau.streams.editing.program_graph import Stage
+from moldau.streams.editing.manifest import Manifest, StoredOutput
+from moldau.streams.editing.program_graph import ProgramGraph, Stage
 from moldau.streams.editing.severity import MIXED, Difference, Severity
 from moldau.streams.editing.storage import ProgramStorage, whole_topic
 from moldau.streams.operators.processor import processor_states
@@ -21,14 +21,23 @@ from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.processor_state import InvalidState
 
-if TYPE_CHECKING:
-    from moldau.streams.editing.differences import Comparison
+
+class ComparedProgram(Protocol):
+    """The part of a `Comparison` that is known before its differences."""
+
+    graph: ProgramGraph
+    stored: Manifest
+    current: Manifest
+
+    def has_read(self, ends: list[Step]) -> bool: ...
+
+    def has_waiting_records(self, stage: Stage) -> bool: ...
 
 
 class FieldEdits:
     """Adds the differences of fields to a `Comparison`. `dropped` has each processor's `StoredStage.dropped_fields`."""
 
-    def __init__(self, comparison: Comparison, fields: FieldUse, storage: ProgramStorage) -> None:
+    def __init__(self, comparison: ComparedProgram, fields: FieldUse, storage: ProgramStorage) -> None:
         self._comparison, self._fields, self._storage = comparison, fields, storage
         self._graph, self._stored, self._current = comparison.graph, comparison.stored, comparison.current
         self._ignore_unused_fields()
