@@ -92,8 +92,11 @@ def _lines(report: Mapping[str, Any]) -> Iterator[str]:
         yield from (
             printable("  {part}: {health} since {health_since}: {health_reason}".format(**row)) for row in explained
         )
-    if errors := [f"  {row['part']}: {row['last_error']}" for row in rows if row["last_error"]]:
-        yield from ("", "Last errors:", *errors)
+    if with_errors := [row for row in rows if row["last_error"]]:
+        yield from ("", "Last errors:")
+        for row in with_errors:
+            when = f" at {row['last_error_time']}" if row.get("last_error_time") else ""
+            yield f"  {row['part']}{when}: {row['last_error']}"
 
 
 def _shown(row: Mapping[str, Any]) -> dict[str, Any]:

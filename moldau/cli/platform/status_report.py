@@ -10,7 +10,7 @@ from moldau.cli.platform.health_watch import observe
 from moldau.cli.platform.parts.messages import PartKind
 from moldau.cli.platform.parts.supervised_part import PartState, SupervisedPart
 from moldau.cli.platform.supervisor import PlatformSupervisor
-from moldau.client.pipeline.model import NodeKind, NodeState, PipelineGraph, PipelineNode
+from moldau.client.pipeline.model import NodeKind, NodeState, PipelineGraph, PipelineNode, utc_text
 
 # A connector is paused or stopped only on request.
 _HEALTHY = (NodeState.RUNNING, NodeState.PAUSED, NodeState.STOPPED, PartState.FINISHED)
@@ -31,6 +31,7 @@ class PartSummary:
     errors: int = 0
     restarts: int = 0
     last_error: str | None = None
+    last_error_time: str | None = None
     health: str | None = None
     health_since: str | None = None
     health_reason: str | None = None
@@ -84,12 +85,9 @@ def _process_summary(part: SupervisedPart) -> PartSummary:
 
 def _with_node(row: PartSummary, node: PipelineNode) -> PartSummary:
     if health := node.health:
-        row = replace(row, health=health.state, health_since=health.since, health_reason=health.reason or None)
-    return replace(
-        row,
-        records=node.records,
-        lag=node.lag,
-        lag_is_exact=node.is_lag_exact,
-        errors=node.error_count,
-        last_error=node.errors[0].message if node.errors else row.last_error,
-    )
+        since = utc_text(health.since_ms)
+        row = replace(row, health=health.state, health_since=since, health_reason=health.reason or None)
+    if node.errors:
+        error = node.errors[0]
+        row = replace(row, last_error=error.message, last_error_time=utc_text(error.time_ms) if error.time_ms else None)
+    return replace(row, records=node.records, lag=node.lag, lag_is_exact=node.is_lag_exact, errors=node.error_count)

@@ -41,6 +41,11 @@ class NodeState(StrEnum):
 DOWN_STATES = (NodeState.FAILED, NodeState.UNREACHABLE)
 
 
+def utc_text(time_ms: int) -> str:
+    """Format a wall-clock time as RFC 3339, in whole seconds."""
+    return f"{datetime.fromtimestamp(time_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"
+
+
 class Health(StrEnum):
     OK = "ok"
     IDLE = "idle"  # nothing is expected of it: it has no members, is paused, or has no input topic
@@ -61,12 +66,8 @@ class PartHealth:
     def is_problem(self) -> bool:
         return self.state in (Health.DEGRADED, Health.BLOCKED)
 
-    @property
-    def since(self) -> str:
-        return f"{datetime.fromtimestamp(self.since_ms // 1000, UTC):%Y-%m-%dT%H:%M:%SZ}"
-
     def __str__(self) -> str:
-        return f"{self.state} since {self.since}{f': {self.reason}' if self.reason else ''}"
+        return f"{self.state} since {utc_text(self.since_ms)}{f': {self.reason}' if self.reason else ''}"
 
 
 class WaitingInput(NamedTuple):

@@ -16,8 +16,8 @@ import pytest
 from moldau.cli.common.errors import Exit
 from moldau.cli.main import run
 from moldau.cli.platform.health_export import HealthExporter
-from moldau.cli.platform.status import _shown
-from moldau.cli.platform.status_report import PartSummary
+from moldau.cli.platform.status import _lines, _shown
+from moldau.cli.platform.status_report import PartSummary, _with_node
 from moldau.client.pipeline.model import Health, NodeKind, PartHealth, PipelineError, PipelineGraph, PipelineNode
 from tests.support.apps.platform_project import BROKER, Project
 from tests.support.brokers.ports import free_port
@@ -192,3 +192,10 @@ def test_a_monitor_that_cannot_read_the_cluster_reports_itself():
 )
 def test_the_table_shows_the_health_where_the_state_would_mislead(part, state, health, shown):
     assert _shown(asdict(PartSummary(part, state, health=health)))["state"] == shown
+
+
+@pytest.mark.parametrize(("time_ms", "when"), [(7000, " at 1970-01-01T00:00:07Z"), (None, "")])
+def test_a_last_error_is_shown_with_its_time_if_it_has_one(time_ms, when):
+    node = PipelineNode(NodeKind.SINK, "db", errors=(PipelineError("it broke", time_ms),))
+    row = asdict(_with_node(PartSummary("connectors.db", "running"), node))
+    assert list(_lines({"parts": [row]}))[-2:] == ["Last errors:", f"  connectors.db{when}: it broke"]

@@ -21,7 +21,7 @@ from moldau.client.model import (
 )
 from moldau.client.pipeline.builder import PipelineSample, build_graph
 from moldau.client.pipeline.health import HealthTracker
-from moldau.client.pipeline.model import NodeKind, NodeState, PipelineError, PipelineNode
+from moldau.client.pipeline.model import NodeKind, NodeState, PipelineError, PipelineNode, utc_text
 from moldau.client.pipeline.parts import ConnectStatus, PartStatus
 from moldau.client.pipeline.read_lag import LogExtents
 from moldau.client.pipeline.reports import (
@@ -168,7 +168,7 @@ def test_health_follows_from_offsets_and_counters(case):
 
 def test_a_part_is_blocked_since_its_last_progress_and_names_the_record():
     _, health = changes(lambda t: sample(group({A: min(t, 7)})))
-    assert health.since == "1970-01-01T00:00:07Z"
+    assert utc_text(health.since_ms) == "1970-01-01T00:00:07Z"
     assert "offset 7 of a-0" in health.reason
 
 
