@@ -55,7 +55,7 @@ from moldau.client.diagnostics.replica_health import (
 )
 from moldau.client.errors import Unreachable, error_text
 from moldau.client.groups.group_admin import find_share_group, share_groups
-from moldau.client.groups.in_flight import BLOCKED_HINT, blocked_dead_letters
+from moldau.client.groups.in_flight import BLOCKED_HINT, records_in_flight
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import MoldauError, some_of
 from moldau.core.placement.config import ENABLE
@@ -349,11 +349,11 @@ def dead_letters(connection: Connection) -> Iterator[CheckResult]:
     try:
         with BrokerPool(connection.with_timeout_at_most(PROBE_TIMEOUT_S)) as brokers:
             groups = [find_share_group(brokers, group.name) for group in share_groups(brokers)]
-            blocked = blocked_dead_letters(brokers, filter(None, groups)) if groups else {}
+            in_flight = records_in_flight(brokers, filter(None, groups))
     except (MoldauError, OSError) as error:
         yield CheckResult("dead letters", CheckStatus.SKIPPED, str(error))
         return
-    if blocked:
+    if blocked := [name for name, held in in_flight.items() if held.blocked]:
         text = f"cannot be written, so these share groups will stall: {some_of(sorted(blocked))}"
         yield CheckResult("dead letters", CheckStatus.FAIL, text, BLOCKED_HINT)
 

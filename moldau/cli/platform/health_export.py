@@ -59,8 +59,9 @@ class HealthExporter:
         from moldau.worker.rest_server import RestServer
 
         metrics = Gauges()
-        for metric, read in ((STATE, self._states), (SINCE, self._times), (PROBLEM, self._problems)):
-            metrics.add(metric, read)
+        metrics.add(STATE, self._states)
+        metrics.add(SINCE, lambda: (_sample(node, health.since_ms // 1000) for node, health in self._parts))
+        metrics.add(PROBLEM, self._problems)
         metrics.add(DEAD_LETTERS, lambda: (_sample(node, node.dead_letters) for node, _ in self._parts))
         try:
             host, port = split_address(listener if ":" in listener else f"127.0.0.1:{listener}")
@@ -77,9 +78,6 @@ class HealthExporter:
     def _states(self) -> Iterator[Sample]:
         for node, health in self._parts:
             yield from (_sample(node, int(health.state is state), state=state) for state in Health)
-
-    def _times(self) -> Iterator[Sample]:
-        return (_sample(node, health.since_ms // 1000) for node, health in self._parts)
 
     def _problems(self) -> Iterator[Sample]:
         for node, health in self._parts:

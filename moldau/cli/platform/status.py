@@ -89,9 +89,8 @@ def _lines(report: Mapping[str, Any]) -> Iterator[str]:
         yield f"--output json lists all {len(groups)} groups"
     if explained := [row for row in rows if row.get("health_reason")]:
         yield from ("", "Health:")
-        yield from (
-            printable("  {part}: {health} since {health_since}: {health_reason}".format(**row)) for row in explained
-        )
+        for row in explained:
+            yield printable("  {part}: {health} since {health_since}: {health_reason}".format(**row))
     if with_errors := [row for row in rows if row["last_error"]]:
         yield from ("", "Last errors:")
         for row in with_errors:

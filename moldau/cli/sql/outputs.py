@@ -29,13 +29,7 @@ _TYPE_WORD = re.compile(r""""[^"]*"|'[^']*'|\w+""")
 
 
 def write_result(
-    result: Result,
-    output: str,
-    file: BinaryIO,
-    zone: str,
-    rows_max: int | None = None,
-    *,
-    escape_formulas: bool = False,
+    result: Result, output: str, file: BinaryIO, zone: str, rows_max: int | None, *, escape_formulas: bool
 ) -> None:
     """Raises CliError if the format cannot hold a value."""
     with duckdb.connect(config={"threads": 1}) as connection:

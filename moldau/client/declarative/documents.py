@@ -69,10 +69,9 @@ def _json(name: str, text: str) -> list[Any]:
 
 
 def _without_duplicates(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    members = dict(pairs)
-    if len(members) < len(pairs):
-        raise ValueError(f"{_repeated(name for name, _ in pairs)[0]} is defined twice")
-    return members
+    if twice := _repeated(name for name, _ in pairs):
+        raise ValueError(f"{twice[0]} is defined twice")
+    return dict(pairs)
 
 
 def _repeated(names: Iterable[str]) -> list[str]:

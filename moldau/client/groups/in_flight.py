@@ -60,11 +60,6 @@ def records_in_flight(
     return result
 
 
-def blocked_dead_letters(brokers: BrokerPool, groups: Iterable[GroupDescription]) -> dict[str, dict[PartitionKey, int]]:
-    """The dead letters that cannot be written, by share group and partition. Groups without any are omitted."""
-    return {name: held.blocked for name, held in records_in_flight(brokers, groups).items() if held.blocked}
-
-
 def _leaders(brokers: BrokerPool, topics: Collection[str]) -> dict[PartitionKey, int]:
     return {
         (topic.name or "", part.partition_index): part.leader_id

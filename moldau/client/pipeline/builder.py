@@ -36,7 +36,7 @@ from moldau.client.pipeline.model import (
     WaitingInput,
     node_id,
 )
-from moldau.client.pipeline.parts import ConnectStatus, PartStatus
+from moldau.client.pipeline.parts import ConnectStatus, PartStatus, R
 from moldau.client.pipeline.progress import (
     REJECTS,
     connector_progress,
@@ -56,7 +56,6 @@ from moldau.client.pipeline.reports import (
 from moldau.security.tenants.tenant import NAME_SEPARATOR
 
 RateOf = Callable[[Hashable, int | None], float | None]
-R = TypeVar("R", ProgramReport, ProjectionReport, SubscriptionReport)
 N = TypeVar("N", int, float)
 
 ERRORS_MAX = 20  # of a node

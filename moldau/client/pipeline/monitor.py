@@ -6,7 +6,7 @@ The order of the requests makes a lag of 0 trustworthy: first what was consumed,
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 
@@ -26,7 +26,7 @@ from moldau.client.pipeline.model import (
     PipelineGraph,
     PipelineNode,
 )
-from moldau.client.pipeline.parts import ConnectPoller, PartAddress, PartPoller
+from moldau.client.pipeline.parts import ConnectPoller, PartAddress, PartPoller, R
 from moldau.client.pipeline.rates import RateTracker
 from moldau.client.pipeline.read_lag import ExtentReader, LogExtents
 from moldau.client.pipeline.reports import ProgramReport, ProjectionReport, SubscriptionReport
@@ -45,23 +45,23 @@ class PipelineSampler:
         self,
         settings: Mapping[str, str],
         connect_url: str | None,
-        programs: Iterable[PartAddress],
-        projections: Iterable[PartAddress],
-        subscriptions: Iterable[PartAddress] = (),
+        programs: _Addresses,
+        projections: _Addresses,
+        subscriptions: _Addresses = (),
         *,
         health_timeout_ms: int = HEALTH_TIMEOUT_MS,
         status_dir: str | None = None,
         timeout_s: float = TIMEOUT_S,
         now: Callable[[], float] = time.monotonic,
     ) -> None:
+        def pollers(addresses: _Addresses, kind: type[R]) -> list[PartPoller[R]]:
+            listed = map(PartAddress._make, addresses.items()) if isinstance(addresses, Mapping) else addresses
+            return [PartPoller(address, kind, settings, timeout_s, status_dir) for address in listed]
+
         self._connect = ConnectPoller(ConnectClient(connect_url, settings, timeout_s)) if connect_url else None
-        self._programs = [PartPoller(each, ProgramReport, settings, timeout_s, status_dir) for each in programs]
-        self._projections = [
-            PartPoller(each, ProjectionReport, settings, timeout_s, status_dir) for each in projections
-        ]
-        self._subscriptions = [
-            PartPoller(address, SubscriptionReport, settings, timeout_s, status_dir) for address in subscriptions
-        ]
+        self._programs = pollers(programs, ProgramReport)
+        self._projections = pollers(projections, ProjectionReport)
+        self._subscriptions = pollers(subscriptions, SubscriptionReport)
         self._health = HealthTracker(health_timeout_ms)
         self._now = now
         self._extents = ExtentReader()
@@ -105,10 +105,6 @@ class PipelineSampler:
         return self._health.assess(graph, time.time_ns() // 1_000_000)
 
 
-def _listed(addresses: _Addresses) -> Iterable[PartAddress]:
-    return map(PartAddress._make, addresses.items()) if isinstance(addresses, Mapping) else addresses
-
-
 def empty_sample() -> PipelineSample:
     return PipelineSample(ClusterState("", -1, (), ()))
 
@@ -135,9 +131,9 @@ class PipelineMonitor:
         self._sampler = PipelineSampler(
             connection.settings,
             connect_url,
-            _listed(programs),
-            _listed(projections),
-            _listed(subscriptions),
+            programs,
+            projections,
+            subscriptions,
             health_timeout_ms=health_timeout_ms,
             status_dir=status_dir,
             timeout_s=timeout_s,

@@ -59,8 +59,7 @@ _JAVA_TIME = (
     r"(?P<month>[A-Z][a-z]{2})t? (?P<day>\d\d), (?P<year>\d{4}) (?P<clock>\d\d?:\d\d):(?P<second>[0-5]\d) "
     r"(?P<half>[AP]M) "
 )
-JAVA_HEADER = re.sub(r"\?P<\w+>", "?:", _JAVA_TIME)  # the first of the two lines of java.util.logging
-_JAVA_HEADER = re.compile(JAVA_HEADER)
+JAVA_HEADER = re.compile(re.sub(r"\?P<\w+>", "?:", _JAVA_TIME))  # the first of the two lines of java.util.logging
 # structlog pads the level to 9 characters, and the event to 30.
 _STRUCTLOG = re.compile(r"\[(?=[a-z ]{9}\])(?P<level>[a-z]++) ++\] .{30}(?P<pairs>.*)")
 
@@ -148,7 +147,7 @@ def after_time(timestamp: int, text: str) -> ParsedLine:
 
 def has_fields_in_next_lines(line: str) -> bool:
     """Return whether a record that begins with this line must be parsed as a whole."""
-    return _JAVA_HEADER.match(line) is not None or (line[:1].isdigit() and "statement" in query_fields_of_line(line))
+    return JAVA_HEADER.match(line) is not None or (line[:1].isdigit() and "statement" in query_fields_of_line(line))
 
 
 class LayoutParser:

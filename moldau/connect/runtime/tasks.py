@@ -135,12 +135,6 @@ class WorkerTask:
         stall, held = self.stall, [failure.trace for failure in self.held.failures.values()][-RECENT_MAX:]
         return (stall and stall.message) or self._trace or "\n".join(held) or self._streak.note
 
-    @property
-    def current_errors(self) -> list[PipelineError]:
-        """The errors that keep records from moving now."""
-        held = [failure.reported for failure in reversed(self.held.failures.values())]
-        return list(filter(None, [self.fatal_error, self.stall, *held[:RECENT_MAX]]))
-
     def restart(self) -> None:
         """Restart a failed task without waiting for the backoff."""
         self._woken.set()

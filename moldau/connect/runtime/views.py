@@ -83,10 +83,11 @@ def task_view(task: WorkerTask, worker_id: str = "") -> TaskView:
     problems = [task.differences] if task.differences else task.unreadable_inputs[:RECENT_MAX]
     if isinstance(task.connector, SourceConnector) and task.connector.wait_reason and _progress(task).stalled_since_ms:
         problems = [task.connector.wait_reason]
+    held = [failure.reported for failure in reversed(task.held.failures.values())][:RECENT_MAX]
     lasting = [PipelineError(printable(text)) for text in problems]
     errors = [
         replace(error, message=task.redactor.without_known(error.message), origin=task.redactor(error.origin))
-        for error in [*task.current_errors, *lasting, *reversed(task.recent_errors.copy())]
+        for error in filter(None, [task.fatal_error, task.stall, *held, *lasting, *reversed(task.recent_errors.copy())])
     ]
     causes = task.connector.loss_events if isinstance(task.connector, SourceConnector) else {}
     losses = {event: count for event in causes if (count := task.counts[event])}

@@ -75,13 +75,9 @@ class NodeCard:
         return "Subscription" if self.subscription else KIND_TITLES[self.node.kind]
 
     @property
-    def is_blocked(self) -> bool:
-        return self.node.health is not None and self.node.health.state is Health.BLOCKED
-
-    @property
     def tone(self) -> str:
         """The colour: bad or warn for a problem, idle, or good."""
-        if self.node.state in DOWN_STATES or self.is_blocked:
+        if self.node.shown_state in (*DOWN_STATES, Health.BLOCKED):
             return "bad"
         node = self.node
         if node.problem or node.error_count or node.dead_letters or node.is_waiting or self.lagging or self.parked:
@@ -93,7 +89,7 @@ class NodeCard:
     def status(self) -> str:
         """The most important thing to know about it, in a word or two; empty if it runs without problems."""
         count, state = self.node.error_count, self.node.state
-        if self.is_blocked and state not in DOWN_STATES:
+        if self.node.shown_state == Health.BLOCKED:
             return Health.BLOCKED
         if self.node.is_waiting and state not in DOWN_STATES:
             return "waiting"
@@ -101,7 +97,7 @@ class NodeCard:
             return f"{compact(count)} error{'' if count == 1 else 's'}"
         if self.parked:
             return f"{compact(self.parked)} parked"
-        if self.node.problem and state not in DOWN_STATES:
+        if self.node.shown_state == Health.DEGRADED:
             return Health.DEGRADED
         if self.node.dead_letters and state not in DOWN_STATES:
             return "dead letters"

@@ -5,7 +5,7 @@ The functions raise AttributeError, LookupError, TypeError and ValueError for a 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import cache, lru_cache
 from typing import Any
@@ -99,26 +99,22 @@ def from_avro(schema: AvroType, depth: int = _DEPTH) -> ColumnType:
 
     @cache
     def convert(part: AvroType, depth: int) -> ColumnType:
-        return _from_avro(part, depth, convert)
+        if isinstance(part, AvroUnion):
+            branches = [branch for branch in part.branches if branch.kind != "null"]
+            return convert(branches[0], depth) if len(branches) == 1 else UNKNOWN_TYPE
+        properties = part.properties
+        logical = _AVRO_NAMES.get((part.logical or "").removeprefix("local-"))
+        columns = part.fields if depth and isinstance(part, AvroRecord) else ()
+        items = part.items if isinstance(part, AvroArray) else part.values if isinstance(part, AvroMap) else None
+        return ColumnType(
+            logical or _semantic(properties.get("connect.name", part.label)) or part.kind,
+            properties.get("scale", 0) if logical else _scale(properties.get("connect.parameters")),
+            {column.name: convert(column.type, depth - 1) for column in columns},
+            convert(items, depth - 1) if depth and items is not None else None,
+            _is_local(properties.get("connect.name")),
+        )
 
     return convert(schema, depth)
-
-
-def _from_avro(schema: AvroType, depth: int, convert: Callable[[AvroType, int], ColumnType]) -> ColumnType:
-    if isinstance(schema, AvroUnion):
-        branches = [branch for branch in schema.branches if branch.kind != "null"]
-        return convert(branches[0], depth) if len(branches) == 1 else UNKNOWN_TYPE
-    properties = schema.properties
-    logical = _AVRO_NAMES.get((schema.logical or "").removeprefix("local-"))
-    columns = schema.fields if depth and isinstance(schema, AvroRecord) else ()
-    items = schema.items if isinstance(schema, AvroArray) else schema.values if isinstance(schema, AvroMap) else None
-    return ColumnType(
-        logical or _semantic(properties.get("connect.name", schema.label)) or schema.kind,
-        properties.get("scale", 0) if logical else _scale(properties.get("connect.parameters")),
-        {column.name: convert(column.type, depth - 1) for column in columns},
-        convert(items, depth - 1) if depth and items is not None else None,
-        _is_local(properties.get("connect.name")),
-    )
 
 
 def from_json_schema(node: Any, depth: int = _DEPTH) -> ColumnType:

@@ -88,7 +88,7 @@ _CONTINUATIONS: dict[str, Sequence[tuple[Sequence[str], str, str]]] = {
 }
 # The first lines of a record that set a state other than TEXT, besides those that could also continue one.
 _BEGINNINGS = {
-    "java": [('Exception in thread "', "message"), (JAVA_HEADER, "java_header")],
+    "java": [('Exception in thread "', "message"), (JAVA_HEADER.pattern, "java_header")],
     "python": [(r'  File ".*", line \d+$', "python"), ("Fatal Python error: ", "python_message")],
     "node": [(r"(?:node:\S+|(?:file:|/)\S+\.[cm]?[jt]s):\d+$", "node_source")],
     "go": [(rf"{GO_CRASH}|SIG[A-Z]+: ", "go_panic")],

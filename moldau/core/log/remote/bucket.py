@@ -28,7 +28,7 @@ from moldau.core.log.remote.manifest import (
     RemoteSegment,
     SegmentIndex,
     decode,
-    decode_index,
+    decode_json,
     encode,
     writer_of,
 )
@@ -214,7 +214,7 @@ class Bucket:
     def index(self, path: str, segment: RemoteSegment) -> SegmentIndex:
         """Raises DamagedObject."""
         content = self.get(f"{path}/{segment.name}", INDEX, segment.key, segment.index_crc32c)
-        return decode_index(content, f"{path}/{segment.name}")
+        return decode_json(content, SegmentIndex, f"{path}/{segment.name}/{INDEX}")
 
     def _cipher(self, folder: str, key: str) -> Cipher:
         try:

@@ -211,20 +211,17 @@ def encode(content: Claim | Manifest) -> bytes:
 
 def decode(data: bytes, kind: type[T], key: str) -> T:
     """The reverse of `encode`. Raises DamagedObject."""
+    envelope = decode_json(data, _Envelope, key)
+    if envelope.format != FORMAT:
+        raise DamagedObject(f"{key} has format {envelope.format}, but this release reads {FORMAT}: upgrade it")
+    if crc32c(bytes(envelope.content)) != envelope.crc32c:
+        raise DamagedObject(f"{key} does not match its checksum: restore an earlier version of it")
+    return decode_json(bytes(envelope.content), kind, key)
+
+
+def decode_json(data: bytes, kind: type[T], key: str) -> T:
+    """Decode JSON that has no envelope, such as a segment's index. Raise DamagedObject if it is invalid."""
     try:
-        envelope = load_struct(data, _Envelope)
-        if envelope.format != FORMAT:
-            raise DamagedObject(f"{key} has format {envelope.format}, but this release reads {FORMAT}: upgrade it")
-        if crc32c(bytes(envelope.content)) != envelope.crc32c:
-            raise DamagedObject(f"{key} does not match its checksum: restore an earlier version of it")
-        return load_struct(bytes(envelope.content), kind)
+        return load_struct(data, kind)
     except ValueError as error:
         raise DamagedObject(f"{key} cannot be read ({error}): restore an earlier version of it") from None
-
-
-def decode_index(data: bytes, folder: str) -> SegmentIndex:
-    """Decode the index of the segment in `folder`. Raises DamagedObject."""
-    try:
-        return load_struct(data, SegmentIndex)
-    except ValueError as error:
-        raise DamagedObject(f"{folder}/{INDEX} cannot be read ({error}): restore an earlier version of it") from None

@@ -16,7 +16,7 @@ from google_crc32c import value as crc32c
 from msgspec.structs import replace
 
 from moldau.core.log.remote.bucket import Bucket
-from moldau.core.log.remote.manifest import INDEX, Manifest, RemoteSegment, decode_index, writer_of
+from moldau.core.log.remote.manifest import INDEX, Manifest, RemoteSegment, SegmentIndex, decode_json, writer_of
 from moldau.core.log.remote.object_store import DamagedObject
 from moldau.core.offline.remote.catalog import StoredTopic
 from moldau.core.protocol.batch import NO_TIMESTAMP
@@ -87,7 +87,7 @@ def _abandoned_segments(manifest: Manifest, abandoned: list[Manifest]) -> dict[i
 def _lost_segment(bucket: Bucket, path: str, name: str) -> RemoteSegment | None:
     """None for a stream index, or an upload that did not finish. Raises DamagedObject."""
     stored = bucket.store.get(f"{path}/{name}/{INDEX}")
-    if stored is None or not (chunks := decode_index(stored.content, f"{path}/{name}").chunks):
+    if stored is None or not (chunks := decode_json(stored.content, SegmentIndex, f"{path}/{name}/{INDEX}").chunks):
         return None
     return RemoteSegment(
         name,
