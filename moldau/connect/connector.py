@@ -176,6 +176,7 @@ class SourceConnector(Connector, ABC):
     prefers_bulk = False
     loss_events: ClassVar[Mapping[str, str]] = {}  # the counters of input that is not stored, each with its cause
     wait_reason = ""  # for internal use: what a read waits for. It is shown if it stays the same, or `poll` hangs
+    began_without_input = False  # for internal use: nothing matched its settings, which may be mistyped
     gives_log_keys = False  # a key names only a file or sender, so sinks must not use it as the record's id
     fixed_schemas = False  # set by the worker: a registry checks schemas, so they must not depend on the values
     record_bytes: int | None = None  # set by the worker: room for a key and a value in `split_topic`, if it is small

@@ -70,10 +70,12 @@ def connector_progress(activity: ConnectorActivity) -> PartProgress:
         inputs.append(WaitingInput("unreadable", unreadable, work=activity.records))
     hold_ms = max((task.hold_ms for task in activity.tasks), default=0)
     wrong = "its copy differs from the source" if any(task.has_differences for task in activity.tasks) else ""
-    return PartProgress(tuple(inputs), {(REJECTS, ""): activity.skipped}, unreadable or wrong, hold_ms=hold_ms)
+    empty = "it has found no input yet; check its paths" if any(task.lacks_input for task in activity.tasks) else ""
+    rejections = {(REJECTS, ""): activity.skipped}
+    return PartProgress(tuple(inputs), rejections, unreadable or wrong, unmeasured=empty, hold_ms=hold_ms)
 
 
 def parked_events(count: int, command: str) -> str:
     """Describe a part's parked events, which `command` lists. Return an empty string if there are none."""
     subject = "1 event is" if count == 1 else f"{count} events are"
-    return f"{subject} parked; see `moldau eventstore {command}`" if count else ""
+    return f"{subject} parked; see `moldau eventstore {command} --help`" if count else ""

@@ -33,13 +33,14 @@ class TaskProgress(msgspec.Struct, frozen=True, omit_defaults=True):
 
     `stalled_since_ms`: when a source last committed or found no input, unless that was just now. `has_unreadable`: a
     source skips input that it cannot read. `hold_ms`: how long the task may collect records before it commits them.
-    `has_differences`: a sink knows that its target differs from its source.
+    `has_differences`: a sink knows that its target differs from its source. `lacks_input`: a source has found none.
     """
 
     stalled_since_ms: int | None = None
     has_unreadable: bool = False
     hold_ms: int = 0
     has_differences: bool = False
+    lacks_input: bool = False
 
 
 class ConnectorActivity(msgspec.Struct, frozen=True):

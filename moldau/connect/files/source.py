@@ -78,6 +78,7 @@ _LONG_RECORD = (
     "record. Check the multiline settings or the quotes of CSV, or raise that limit. "
     "The counter long_records has further ones."
 )
+_MISSING_ADVICE = "correct `file`, or end it with * if it may be absent. A new directory needs a restart of the task"
 _FROM_WILDCARD = re.compile(r"/[^/]*[*?[{\\].*")
 _READ_ERRORS = frozenset(os.strerror(code) for code in errno.errorcode if code != errno.ENOENT)
 _SLASHES = (
@@ -393,6 +394,7 @@ class FileSource(FileSettings, SourceConnector):
         self._left_out &= notices.left_out.keys()
         for path in notices.left_out.keys() - self._left_out:
             self._left_out.add(path)
+            self.began_without_input |= self._left_out.issuperset(self._paths())
             if self._is_excluded is None or not self._is_excluded(path):
                 logger.warning("%s: %s is not read: %s", self.name, printable(path), notices.left_out[path])
 
@@ -402,7 +404,7 @@ class FileSource(FileSettings, SourceConnector):
         places = [_FROM_WILDCARD.sub("/", path) for path in self._paths()]
         # A directory that was missing at the start is taken for a named file, and so is never read.
         if not any(os.path.isfile(place) if place in self._named else os.path.exists(place) for place in places):
-            problems.append(f"{', '.join(places)} was not found; correct `file`, or create it and restart the task")
+            problems.append(f"{', '.join(places)} was not found; {_MISSING_ADVICE}")
         for path, reason in self.left_out.items():
             if reason in _READ_ERRORS and not (self._is_excluded and self._is_excluded(path)):
                 try:  # the follower keeps a reason after the file has become readable

@@ -101,8 +101,9 @@ def task_view(task: WorkerTask, worker_id: str = "") -> TaskView:
 def _progress(task: WorkerTask) -> TaskProgress:
     if isinstance(task.connector, SinkConnector):
         return TaskProgress(hold_ms=task.connector.commit_delay_ms, has_differences=bool(task.differences))
-    is_stalled = time.time() - task.progress_s > _STALLED_S
-    return TaskProgress(int(task.progress_s * 1000) if is_stalled else None, bool(task.unreadable_inputs))
+    stalled_since_ms = int(task.progress_s * 1000) if time.time() - task.progress_s > _STALLED_S else None
+    is_empty = isinstance(task.connector, SourceConnector) and task.connector.began_without_input and not task.records
+    return TaskProgress(stalled_since_ms, bool(task.unreadable_inputs), lacks_input=is_empty)
 
 
 def connector_class(name: str, worker: WorkerSettings) -> type[Connector] | None:

@@ -174,7 +174,7 @@ def test_a_part_is_blocked_since_its_last_progress_and_names_the_record():
 
 def test_parked_events_name_the_command_that_lists_them():
     _, health = changes(lambda t: projection([1000], parked=2))
-    assert health.reason == "2 events are parked; see `moldau eventstore view parked`"
+    assert health.reason == "2 events are parked; see `moldau eventstore view parked --help`"
 
 
 @pytest.mark.parametrize("stable", [5, 1000])

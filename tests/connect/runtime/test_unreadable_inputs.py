@@ -7,6 +7,7 @@ import pytest
 from moldau.connect.files.source import FileSource
 from moldau.connect.runtime.tasks import WorkerTask
 from moldau.connect.runtime.views import task_view
+from moldau.connect.testing import MemoryTopics
 from moldau.core.base.backoff import Backoff
 
 
@@ -29,3 +30,13 @@ def test_a_stalled_source_shows_what_it_waits_for(task: WorkerTask) -> None:
     assert task_view(task).errors == []
     task.progress_s = 1
     assert [error.message for error in task_view(task).errors] == ["it waits"]
+
+
+@pytest.mark.parametrize(("pattern", "lacks_input"), [("*.txt", True), ("*.log", False)])
+def test_a_pattern_without_a_match_is_shown_until_the_first_record(task, tmp_path, pattern, lacks_input) -> None:
+    (tmp_path / "a.log").touch()
+    task.connector = FileSource("c", {"file": f"{tmp_path}/{pattern}", "topic": "t"})
+    MemoryTopics().run(task.connector)
+    assert task_view(task).progress.lacks_input is lacks_input
+    task.stored(1)
+    assert not task_view(task).progress.lacks_input

@@ -29,12 +29,16 @@ from moldau.client.consumer.fingerprints import fetch_fingerprints, fingerprint
 from moldau.client.errors import TlsFailed, UnsupportedApi
 from moldau.client.model import LATEST, PartitionKey
 from moldau.client.net.authentication import can_log_in
+from moldau.client.pipeline.model import PipelineError
 from moldau.connect.fingerprinting import LOST, FingerprintingSink, LastRecord
 from moldau.connect.records import Offsets, TopicPartition
 from moldau.connect.runtime.tasks import ConnectorTaskFailed
 from moldau.core.base.errors import CorruptData, MoldauError
+from moldau.worker.failures import reported_error
 
 logger = logging.getLogger("moldau.connect")
+
+_NEW_TARGET = "its target has no offsets; if that is new, it lacks all earlier records: see `moldau connector offsets`"
 
 _LISTED_MAX = 5
 
@@ -78,6 +82,16 @@ class SinkHistoryCheck:
             if lost := self._lost(sink):
                 sink.mark_lost(lost)  # the log grows, and retention or compaction may remove the evidence
                 raise SinkHistoryLost(self._explanation(sink.name, lost))
+
+    def check_new_target(self, name: str, places: Sequence[TopicPartition]) -> Iterator[PipelineError]:
+        """Yield an error if the group has read these partitions, of which the target has no offsets.
+
+        The sink does not start over, because it may have taken over its group and target from Kafka Connect.
+        """
+        with suppress(KafkaException, MoldauError):  # a report must not fail the task
+            if any(map(Admin(self._connection).committed(self._group).get, places)):
+                logger.warning("%s: %s", name, _NEW_TARGET)
+                yield reported_error(_NEW_TARGET)
 
     def read(self, name: str, last_messages: Mapping[TopicPartition, Message]) -> None:
         """Take note of a poll. After a lost connection, raises SinkLogWentBack if the records before it are lost."""

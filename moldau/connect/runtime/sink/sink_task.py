@@ -583,6 +583,8 @@ class SinkTask:
             self._target.failed(error)
         if isinstance(self._sink, FingerprintingSink):
             self._history.assign(self._sink, own)
+            if places and not (own or self._unopened or self._ever_assigned):
+                self._task.recent_errors.extend(self._history.check_new_target(self._sink.name, places))
         self._consumer.assign([KafkaPartition(*place, own.get(place, OFFSET_INVALID)) for place in places])
         self._assigned = set(places)
         self._ever_assigned |= self._assigned

@@ -324,3 +324,12 @@ def test_the_offsets_of_a_group_that_is_as_far_are_not_advised(node: Node) -> No
     node.restore("data")
     node.produce(101, 102, 103)
     assert "So would its group" in str(node.run_sink())
+
+
+def test_a_target_that_has_lost_its_offsets_is_reported(node: Node, sqlite: Target) -> None:
+    for number in 1, 2:
+        node.produce(number)
+        assert not node.rig.once(node.config).recent_errors
+    sqlite.sql("DROP TABLE moldau_connect_offsets")
+    [error] = node.rig.once(node.config).recent_errors
+    assert "lacks all earlier records" in error.message
