@@ -29,7 +29,7 @@ from moldau.streams.aggregation.columns import sole_field
 from moldau.streams.aggregation.partial.partial_aggregates import REMAINDER, UPDATED, Aggregator
 from moldau.streams.dsl.plan import OperatorPlan, TablePlan
 from moldau.streams.dsl.regrouping import StoredAggregationNode
-from moldau.streams.dsl.topology import AggregationNode, Step
+from moldau.streams.dsl.topology import AggregationNode, SinkNode, Step
 from moldau.streams.dsl.windowing import aggregation_of
 from moldau.streams.editing.manifest import StoredStage
 from moldau.streams.editing.program_graph import ProgramGraph, Stage
@@ -77,6 +77,8 @@ class ColumnEdit:
     def loss(self) -> str:
         """What keeping the state loses."""
         losses = [f"column {name} counts only from now on" for name in self.added]
+        if self.added and not all(isinstance(step.what, SinkNode) for step in self._stage.step.next):
+            losses.append("which makes any later filter, HAVING or formula that uses it wrong for older rows")
         losses += [f"the values of column {name} are dropped" for name in self.removed]
         return ", ".join(losses) or "rows that were written keep their columns until they change"
 

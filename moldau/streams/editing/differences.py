@@ -3,15 +3,15 @@
 Edits that are not in the introduction follow these rules:
 
 - **SQL.** An edit of a query with state, or of anything that it reads, stops the program. `--keep-state` is rejected if
-  the query has a join or a union, reads updated rows, or would store other types. It is also rejected for other
-  columns of a table with a primary key.
+  the query has a join or a union, reads updated rows, or would store other types. A table with a primary key can keep
+  its rows if it only gains columns. They are NULL until a row changes, or until `--rebuild-all`.
 - **Outputs.** A new output of a table, a new SQL view and a new output with `create=True` stop the program.
   `--keep-state` writes only later results. A created topic must be deleted before it changes between stream and table.
 - **Removed steps.** The program warns, or stops if records wait in the step. Its topics stay until a reset.
 - **Inputs.** Expired offsets and a recreated topic stop the program. `--keep-state` reads the topic from its beginning,
   so records may count twice. After a recreated topic, an aggregation of a stream may need a reset.
-- **Names.** A renamed step keeps its topics, and so their ACLs. A step that is renamed and edited at once counts as
-  new.
+- **Names.** A renamed step keeps its topics and their ACLs, although `describe` shows the new name in them. A step that
+  is renamed and edited at once counts as new. If it starts empty, the tables after it lose its earlier rows.
 - **Fields.** All fields count as used if the class has hooks, or if a function passes the whole value on. A field
   without a default always counts as used. A query may show the default of an unused field for older rows.
 """
@@ -25,10 +25,12 @@ from msgspec.structs import replace
 
 from moldau.core.base.errors import ConfigError
 from moldau.streams.dsl.async_steps import AsyncNode
+from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.plan import JoinPlan
 from moldau.streams.dsl.row_metadata import EVERYTHING, stored_metadata
 from moldau.streams.dsl.row_versions import RowVersionsNode, VersionsNode
 from moldau.streams.dsl.sinks import OutputKeysNode
+from moldau.streams.dsl.tables import LatestRowsNode
 from moldau.streams.dsl.topology import Step
 from moldau.streams.dsl.windowing import DynamicWindowNode, aggregation_of
 from moldau.streams.editing.column_edits import ColumnEdit, holders_of_rows
@@ -56,6 +58,7 @@ DOWNGRADED = "it lacks the records that an earlier release has read meanwhile"
 _UNKNOWN = Difference(Severity.UNKNOWN, "it has no fingerprint yet")
 _DROPPED = "the waiting records are dropped"
 _OUTDATED = Difference(Severity.UNUSABLE, "the results that were stored for an earlier function before it are outdated")
+_REPLACED = Difference(Severity.UNUSABLE, "it was computed from another table than the one that it reads now")
 _UNFINISHED = Difference(Severity.UNUSABLE, "its rebuild has not finished")
 
 
@@ -102,6 +105,7 @@ class Comparison:
         }
         self.stages = {step: difference for step, difference in differences.items() if difference}
         self._add_column_edits()
+        self.stages |= dict.fromkeys(filter(self._reads_new_table, graph.stages), _REPLACED)
         self.outputs = {topic: found for topic in graph.sinks if (found := self._of_output(topic))}
         for log in () if self.stored.unfinished else self._existing.intersection(self.stored.retired, graph.plan.sent):
             root, *_, receiver = graph.plan.sent[log].path
@@ -333,7 +337,7 @@ class Comparison:
         if retyped and old.logic != new.logic:  # stored values would neither equal new ones, nor sort among them
             return Difference(Severity.UNUSABLE, f"the type of the column {retyped[0]} has changed")
         if old.columns and new.columns and old.columns != new.columns and old.logic != new.logic:
-            return Difference(Severity.UNUSABLE, "its stored rows have other columns")
+            return _of_sql_columns(stage.step, set(old.columns[-1]), set(new.columns[-1]))
         if old.meaning != new.meaning:
             loss = self._loss_after_table(self.graph.remembered_inputs(stage.step))
             return Difference(Severity.MEANING, "a step, function, type or topic that leads to it has changed", loss)
@@ -353,6 +357,13 @@ class Comparison:
         if corrected := self._corrected_columns([stage.step]):
             return Difference(Severity.FORWARD, f"records are no longer skipped for the column {corrected[0]}")
         return MIXED if old.is_mixed else None
+
+    def _reads_new_table(self, step: Step) -> bool:
+        """Return whether a stored table follows a new aggregation, which would never retract the earlier rows."""
+        known = self.stored.stages
+        senders = (sent for each in self.graph.inputs[step] for sent in self.graph.inputs[each] if sent.is_table)
+        new = [root for root in map(self.graph.task_root, senders) if aggregation_of(root) and root.label not in known]
+        return step.is_table and step.label in known and self.has_read(new)
 
     def _add_column_edits(self) -> None:
         """Describe the edits of columns, without hiding another reason to stop."""
@@ -475,6 +486,16 @@ class Comparison:
     def has_read(self, ends: list[Step]) -> bool:
         """Return whether the program has read records of a topic that leads to these steps."""
         return not self._consumed.isdisjoint(map(topic_read_by, self.graph.before(ends)))
+
+
+def _of_sql_columns(step: Step, old: set[str], new: set[str]) -> Difference:
+    """Only the rows of a declared table can gain columns. Other steps may identify a row by its content."""
+    reason = "its stored rows have other columns"
+    if isinstance(step.what, LatestRowsNode | CapturedRowsNode) and old < new:
+        return Difference(
+            Severity.MEANING, reason, f"its rows have NULL in {', '.join(sorted(new - old))} until they change"
+        )
+    return Difference(Severity.UNUSABLE, reason)
 
 
 def _may_start_empty(step: Step) -> bool:

@@ -133,7 +133,9 @@ def _log_changes(comparison: Comparison, *, keeps: bool) -> None:
             logger.warning("%s: %s; it is accepted because of --keep-state%s", name, difference.reason, loss)
         elif difference not in (MIXED, RECREATED):
             logger.warning(
-                "%s: %s. That applies from now on; --rebuild applies it to earlier records", name, difference.reason
+                "%s: %s. That applies from now on; --rebuild applies it to earlier records, if they still exist",
+                name,
+                difference.reason,
             )
     for log in sorted(set(comparison.partly_sent).difference(comparison.stored.sent)):
         if (table := comparison.graph.plan.sent[log].path[0]).is_table:

@@ -15,6 +15,7 @@ from moldau.streams.editing.errors import (
     HistoryMissing,
     ProgramChanged,
 )
+from moldau.streams.editing.program_graph import ANY_TOPIC
 from moldau.streams.editing.replay import ReplayResources
 from moldau.streams.editing.scope import RebuildScope
 from moldau.streams.editing.severity import Severity
@@ -50,6 +51,8 @@ def edit_report(comparison: Comparison, storage: ProgramStorage, resources: Repl
         if (rebuild := decision.rebuild) is not None:
             scope, warnings = rebuild.scope, [*warnings, *rebuild.losses()]
             notes.append(f"A rebuild reads {rebuild.history.size:,} offsets of the input topics: {REBUILD}")
+            if outputs := sorted((scope.table_outputs | scope.stream_outputs) - {ANY_TOPIC}):
+                notes.append(f"With ACLs, it needs read on {', '.join(outputs)}.")
         notes += [f"With --rebuild: {warning}." for warning in warnings]
     return EditReport([*_step_rows(comparison, scope), *_output_rows(comparison, scope)], notes + advice)
 

@@ -86,7 +86,11 @@ def test_code_that_has_run_starts_although_it_cannot_be_rebuilt(caplog):
     [
         (totals(), totals(), ["starts as it is"]),
         (totals(), totals(100), ["the program starts", "A rebuild is not possible"]),
-        (large(0), large(100), ["does not start", "A rebuild reads 0 offsets", "--keep-state`. Then step 'large'"]),
+        (
+            large(0),
+            large(100),
+            ["does not start", "A rebuild reads 0 offsets", "read on out", "--keep-state`. Then step 'large'"],
+        ),
         (totals(), large(0), ["does not start", "A rebuild is not possible", "one at a time", "deletes all state"]),
     ],
 )
@@ -168,3 +172,42 @@ def test_a_sql_view_gains_and_loses_an_aggregate_without_history():
             driver.restart(view(columns), keep_state=True)
         driver.send("in", Account("x", 5))
         assert driver.read("out")[-1].json() == {"bank": "x", **row}
+
+
+def test_the_steps_after_a_table_that_starts_empty_lose_its_old_rows():
+    def banks(name, **columns):
+        app = App("test")
+        table = app.stream("in", value=Account).group_by("bank").aggregate(name, **columns)
+        table.group_all().aggregate("all", banks=count()).to("out")
+        return app
+
+    driver = started(banks("counts", n=count()), partitions=1)
+    with expired(START + 1):
+        driver.restart(banks("sums", cents=sum("cents")), keep_state=True)
+    driver.send("in", Account("x", 5))
+    assert written(driver, "banks")[-1] == ("all", 1)
+
+
+@pytest.mark.parametrize("option", ["", ", changes = 'debezium'"])
+def test_a_sql_table_with_a_key_gains_a_column_without_history(option, caplog):
+    def view(column, total):
+        app = App("test")
+        app.sql(f"""CREATE TABLE t (id TEXT PRIMARY KEY, {column} n INT) WITH (topic = 'in'{option});
+            CREATE MATERIALIZED VIEW v WITH (topic = 'out') AS SELECT sum({total}) AS total FROM t""")
+        return app
+
+    def total_after(key, n):
+        row = {"id": key, "n": n, "tax": 100}
+        driver.send("in", {"op": "u", "before": None, "after": row, "source": {}} if option else row, key=key)
+        driver.advance(timedelta(seconds=10))
+        return driver.read("out")[-1].json()["total"]
+
+    driver = TestDriver(view("", "n"), partitions=1, now_ms=START)
+    assert [total_after("a", 1), total_after("b", 2)] == [1, 3]
+    with expired(START + MINUTE):
+        driver.restart(view("tax INT,", "n"), keep_state=True)
+    assert "its rows have NULL in tax" in caplog.text
+    assert total_after("a", 10) == 12
+    with expired(START + MINUTE):
+        driver.restart(view("tax INT,", "tax"), rebuild=True)
+    assert total_after("b", 2) == 200

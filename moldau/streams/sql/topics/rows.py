@@ -65,7 +65,7 @@ class SqlRows:
         self.key_columns = key_columns
         self.required = required
         annotations = {column: field_type(kind).python for column, kind in columns.items()}
-        self.value = row_type(name, annotations, has_defaults=schema is not None and bool(key_columns))
+        self.value = row_type(name, annotations, has_defaults=bool(key_columns))
         self.attributes: Mapping[str, str] = dict(zip(columns, self.value.schema, strict=True))
         self.has_plain_names = list(columns) == [field.encode_name for field in self.value.fields]
         self.is_plain = self.has_plain_names and all(map(is_plain, columns.values()))
