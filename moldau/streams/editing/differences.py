@@ -279,11 +279,11 @@ class Comparison:
 
     def _known(self) -> Manifest:
         """Return what is known about the stored state, under the current names of its steps."""
-        found = self.found and with_new_names(self.found, self.renamed)
-        if found is not None and not (self.progress or found.unfinished or self._storage.existing(found.topics)):
-            return Manifest(retired=found.retired)  # its topics and offsets were deleted by hand
-        if found is not None and (found.version == FINGERPRINT_VERSION or found.unfinished):
-            return found
+        known = self.found and with_new_names(self.found, self.renamed)
+        if known is not None and not (self.progress or known.unfinished or self._storage.existing(known.topics)):
+            return Manifest(retired=known.retired)  # its topics and offsets were deleted by hand
+        if known is not None and (known.version == FINGERPRINT_VERSION or known.unfinished):
+            return known
         stages = {
             step.label: StoredStage(list(self._existing.intersection(topics_of(stage))))
             for step, stage in self.graph.stages.items()
@@ -293,7 +293,7 @@ class Comparison:
         for topic in self.graph.created_streams:
             if not any(offsets.stop for offsets in self._storage.extent(topic).partitions):
                 del outputs[topic]
-        return replace(found or Manifest(), stages=stages, outputs=outputs)
+        return replace(known or Manifest(), stages=stages, outputs=outputs)
 
     def _of_stage(self, stage: Stage) -> Difference | None:
         """Return how a stage's topics and fingerprints differ from the stored ones."""
@@ -361,7 +361,7 @@ class Comparison:
     def _reads_new_table(self, step: Step) -> bool:
         """Return whether a stored table follows a new aggregation, which would never retract the earlier rows."""
         known = self.stored.stages
-        senders = (sent for each in self.graph.inputs[step] for sent in self.graph.inputs[each] if sent.is_table)
+        senders = (sent for port in self.graph.inputs[step] for sent in self.graph.inputs[port] if sent.is_table)
         new = [root for root in map(self.graph.task_root, senders) if aggregation_of(root) and root.label not in known]
         return step.is_table and step.label in known and self.has_read(new)
 
@@ -400,7 +400,7 @@ class Comparison:
             topic = stage.what.table.topic
             if stage.copied and stage.table not in self.stored.topics and topic in self._consumed:
                 return Difference(Severity.UNUSABLE, f"it is new, and would miss the rows of {topic} that were read")
-        missed = [each for each in self.graph.remembered_inputs(stage.step) if self.has_read([each])]
+        missed = [sent for sent in self.graph.remembered_inputs(stage.step) if self.has_read([sent])]
         # It would get retractions of rows that it has never had.
         if tables := [each for each in missed if each.is_table or (each.is_updating and not each.has_event_time)]:
             return Difference(Severity.UNUSABLE, f"it is new, and would miss the rows that {tables[0].label} has")

@@ -97,7 +97,7 @@ class StoredGroups:
     def prepare_changes(self, groups: Sequence[GroupChange], changes: list[Mapping[int, Any]]) -> PreparedBatch:
         """With `changes`, all that may raise because of a record. It changes nothing."""
         stored = self._store.get_many([_GROUP + each.group for each in groups])
-        old = [None if each is None else self._decode(each) for each in stored]
+        old = [None if data is None else self._decode(data) for data in stored]
         empty = [None] * len(self._tallies)
         new: list[list[Any]] = [
             [_encode(each.cells), each.rows, each.final_at, *empty]
