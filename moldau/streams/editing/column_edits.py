@@ -7,6 +7,8 @@ These edits of columns need a rebuild:
 
 - A name gets another aggregate, or a SQL query both gains and loses aggregates.
 - A column is added to an aggregation of updated rows, such as those of a table.
+- An expression filters by the new column, as HAVING does, or combines it with an old one. Without history, add the
+  column first, and use it once it has counted long enough.
 - An aggregation of a stream gets its first `count_distinct`, `quantile` or `collect`, or loses its last one. Sessions,
   sliding windows and `emit="record"` allow that.
 
@@ -29,7 +31,9 @@ from moldau.streams.aggregation.columns import sole_field
 from moldau.streams.aggregation.partial.partial_aggregates import REMAINDER, UPDATED, Aggregator
 from moldau.streams.dsl.plan import OperatorPlan, TablePlan
 from moldau.streams.dsl.regrouping import StoredAggregationNode
-from moldau.streams.dsl.topology import AggregationNode, SinkNode, Step
+from moldau.streams.dsl.stateless import SelectNode
+from moldau.streams.dsl.topology import AggregationNode, FilterNode, SinkNode, Step
+from moldau.streams.dsl.values.expressions import Expr, fields_of
 from moldau.streams.dsl.windowing import aggregation_of
 from moldau.streams.editing.manifest import StoredStage
 from moldau.streams.editing.program_graph import ProgramGraph, Stage
@@ -38,6 +42,7 @@ _TAKES_VALUES = "first|last|top|bottom|collect|accumulate"
 _COLUMN = re.compile(rf"(?:^|, )([^=,]+)=(?=(?:count|sum|min|max|mean|quantile|approx|{_TAKES_VALUES})\w*\()")
 _SCALE = re.compile(r", ([^=,]+) as (decimal\[\d+\])")
 _GROWS = re.compile(r"=(count_distinct|quantile|collect)\(")
+_SQL_SUFFIX = re.compile(r"_[0-9a-f]{8}\b")  # SQL names a column after its function and a hash of the arguments
 _CALLS_FUNCTION = re.compile(r"(accumulate|map_columns)\(")  # equal texts may then stand for different aggregates
 
 
@@ -71,16 +76,16 @@ class ColumnEdit:
         changes = [f"column {name} is new" for name in self.added]
         changes += [f"column {name} was removed with its values" for name in self.removed]
         changes += [f"column {old} is now named {new}" for old, new in self.kept.items() if old != new]
-        return ", ".join(changes) or "its columns have another order"
+        return _SQL_SUFFIX.sub("", ", ".join(changes)) or "its columns have another order"
 
     @property
     def loss(self) -> str:
         """What keeping the state loses."""
         losses = [f"column {name} counts only from now on" for name in self.added]
         if self.added and not all(isinstance(step.what, SinkNode) for step in self._stage.step.next):
-            losses.append("which makes any later filter, HAVING or formula that uses it wrong for older rows")
+            losses.append("also in later steps that use it")
         losses += [f"the values of column {name} are dropped" for name in self.removed]
-        return ", ".join(losses) or "rows that were written keep their columns until they change"
+        return _SQL_SUFFIX.sub("", ", ".join(losses)) or "rows that were written keep their columns until they change"
 
     def refusal(self, graph: ProgramGraph, has_waiting_records: Callable[[], bool]) -> str:
         """Return why the state cannot be kept, or an empty text if it can."""
@@ -95,6 +100,8 @@ class ColumnEdit:
                 return f"it holds {name}={text}, and the program {self._now[name]} (a new name starts a new column)"
         if self.added and isinstance(node, StoredAggregationNode) and node.takes_retractions:
             return f"{self}, and it would retract input rows that it has not added"
+        if _misuses_added(self._stage.step, set(self.added), set(self.kept.values())):
+            return f"{self}, and a filter, HAVING or formula would be wrong without its earlier records"
         if not self._stored_cells():
             return f"{self}, and the type of a removed sum is unknown (start the unedited program once to record it)"
         if isinstance(self._stage, OperatorPlan) and not self._reads_earlier_records() and has_waiting_records():
@@ -152,6 +159,23 @@ def holders_of_rows(graph: ProgramGraph, edited: Collection[Step]) -> dict[Step,
     """Return the stages that may store whole rows of edited aggregations, each with such an aggregation."""
     roots = ((step, graph.task_root(source)) for step in graph.stages for source in graph.inputs[step])
     return {step: root for step, root in roots if root in edited and _takes_whole_rows(aggregation_of(step))}
+
+
+def _misuses_added(step: Step, added: set[str], kept: set[str]) -> bool:
+    """Return whether an expression after a step filters by an added column, or combines one with a kept column."""
+    for following in step.next:
+        what, columns = following.what, [added, kept]
+        if isinstance(what, SelectNode):
+            read = {name: {given} for name, given in what.passed.items()}
+            read |= {name: set(fields_of(expression)) for name, expression in what.computed.items()}
+            columns = [{name for name in read if read[name] & names} for names in columns]
+        elif not isinstance(what, FilterNode):
+            continue
+        elif isinstance(what.predicate, Expr) and added.intersection(fields_of(what.predicate)):
+            return True
+        if set.intersection(*columns) or _misuses_added(following, *columns):
+            return True
+    return False
 
 
 def _takes_whole_rows(what: AggregationNode | None) -> bool:

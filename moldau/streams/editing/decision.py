@@ -5,7 +5,6 @@ from __future__ import annotations
 from enum import Enum
 
 from moldau.core.base.errors import MoldauError
-from moldau.streams.dsl.windowing import aggregation_of
 from moldau.streams.editing.differences import Comparison
 from moldau.streams.editing.errors import HistoryMissing, OffsetsLost, ProgramChanged, by_text
 from moldau.streams.editing.rebuild import Rebuild
@@ -109,15 +108,8 @@ def kept_losses(comparison: Comparison) -> str:
 
 
 def _after_kept_tables(comparison: Comparison) -> RebuildScope | None:
-    """Return the steps whose state cannot be kept, if changed tables can be kept and are enough to compute them.
-
-    Otherwise a table whose history has expired could never gain a field for a new aggregate. A new aggregation
-    counts as a kept table without rows.
-    """
-    scope = RebuildScope(comparison.graph, *comparison.changed(Severity.UNUSABLE), is_settled=False)
-    is_known = all(seed.label in comparison.stored.stages or aggregation_of(seed) for seed in scope.seeds)
-    is_changed = not scope.graph.before(scope.seeds).isdisjoint(comparison.changed(Severity.MEANING)[0])
-    return scope if is_known and is_changed and not scope.reads_topics else None
+    """Return the rebuild of the steps whose state cannot be kept, if the kept tables are enough for it."""
+    return comparison.from_stored_tables(*comparison.changed(Severity.UNUSABLE))
 
 
 def _include_all(comparison: Comparison) -> None:

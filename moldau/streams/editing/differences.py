@@ -2,9 +2,11 @@
 
 Edits that are not in the introduction follow these rules:
 
-- **SQL.** An edit of a query with state, or of anything that it reads, stops the program. `--keep-state` is rejected if
-  the query has a join or a union, reads updated rows, or would store other types. A table with a primary key can keep
-  its rows if it only gains columns. They are NULL until a row changes, or until `--rebuild-all`.
+- **After a table**, `--keep-state` computes the steps that it cannot safely keep from the table's stored rows. After
+  windows, or without the rights for a rebuild, it only warns that the edited steps must give the same results.
+- **SQL.** An edit of a query with state, or of anything that it reads, stops the program. A query of a stream
+  cannot keep its state if it has a join or a union, or would store other types. The declared columns of a table with a
+  primary key follow the rules for fields, and their default is NULL.
 - **Outputs.** A new output of a table, a new SQL view and a new output with `create=True` stop the program.
   `--keep-state` writes only later results. A created topic must be deleted before it changes between stream and table.
 - **Removed steps.** The program warns, or stops if records wait in the step. Its topics stay until a reset.
@@ -25,12 +27,10 @@ from msgspec.structs import replace
 
 from moldau.core.base.errors import ConfigError
 from moldau.streams.dsl.async_steps import AsyncNode
-from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.plan import JoinPlan
 from moldau.streams.dsl.row_metadata import EVERYTHING, stored_metadata
 from moldau.streams.dsl.row_versions import RowVersionsNode, VersionsNode
 from moldau.streams.dsl.sinks import OutputKeysNode
-from moldau.streams.dsl.tables import LatestRowsNode
 from moldau.streams.dsl.topology import Step
 from moldau.streams.dsl.windowing import DynamicWindowNode, aggregation_of
 from moldau.streams.editing.column_edits import ColumnEdit, holders_of_rows
@@ -38,8 +38,19 @@ from moldau.streams.editing.errors import InputRecreated
 from moldau.streams.editing.field_edits import FieldEdits
 from moldau.streams.editing.fingerprints import ProgramFingerprints, program_manifest
 from moldau.streams.editing.manifest import FINGERPRINT_VERSION, Manifest, StoredInput, StoredOutput, StoredStage
-from moldau.streams.editing.program_graph import ANY_TOPIC, ProgramGraph, Stage, state_topic, topic_read_by, topics_of
+from moldau.streams.editing.program_graph import (
+    ANY_TOPIC,
+    ProgramGraph,
+    Stage,
+    clock_option,
+    is_updated,
+    state_topic,
+    stores_topic_rows,
+    topic_read_by,
+    topics_of,
+)
 from moldau.streams.editing.renames import renamed_stages, stored_names, with_new_names
+from moldau.streams.editing.scope import RebuildScope
 from moldau.streams.editing.severity import MIXED, Difference, Severity
 from moldau.streams.editing.storage import ProgramStorage, TaskProgress, whole_topic
 from moldau.streams.engine.frontiers import frontier_key
@@ -57,6 +68,8 @@ EDITED_STREAM = (
 DOWNGRADED = "it lacks the records that an earlier release has read meanwhile"
 _UNKNOWN = Difference(Severity.UNKNOWN, "it has no fingerprint yet")
 _DROPPED = "the waiting records are dropped"
+_OLD_RESULTS = "it keeps what the earlier code has computed for each row, until that row changes"
+_WRONG_RETRACTIONS = "it keeps its rows, and becomes wrong if the steps between a table and it now give other results"
 _OUTDATED = Difference(Severity.UNUSABLE, "the results that were stored for an earlier function before it are outdated")
 _REPLACED = Difference(Severity.UNUSABLE, "it was computed from another table than the one that it reads now")
 _UNFINISHED = Difference(Severity.UNUSABLE, "its rebuild has not finished")
@@ -112,6 +125,8 @@ class Comparison:
             later = set() if root.has_event_time else graph.after([receiver])  # the results of windows expire
             self.stages |= {step: _OUTDATED for step in graph.stages if step in later}
             self.outputs |= {topic: _OUTDATED for topic in graph.sinks if later.intersection(graph.table_sinks(topic))}
+        self.stages = {step: self._without_risk(change, [step], []) for step, change in self.stages.items()}
+        self.outputs = {topic: self._without_risk(change, [], [topic]) for topic, change in self.outputs.items()}
 
     def changed(self, severity: Severity) -> tuple[list[Step], list[str]]:
         """Return the stages and the outputs whose differences have at least this severity."""
@@ -448,18 +463,31 @@ class Comparison:
         ):
             severity = Severity.MEANING if edit.has_new_names else Severity.FORWARD
             return Difference(severity, "its rows have other columns", "each row keeps its columns until it changes")
-        loss = self._loss_after_table(self.graph.table_sinks(topic))
+        is_direct = self.stored.outputs[topic].direct and self.current.outputs[topic].direct
+        loss = _OLD_RESULTS if is_direct else self._loss_after_table(self.graph.table_sinks(topic))
         return Difference(Severity.MEANING, "its rows were computed in another way", loss) if old else _UNKNOWN
 
     def _loss_after_table(self, receivers: list[Step]) -> str:
         """Say what keeping the state does to these receivers of updated rows, after an edit before them."""
         stored = {sent.path[-1] for topic, sent in self.graph.plan.sent.items() if topic not in self.partly_sent}
-        if stored.issuperset(step for step in receivers if step.is_updating):
-            return "it keeps what the earlier code has computed for each row, until that row changes"
-        return (
-            "it keeps its rows, and becomes wrong if the steps between a table and it now give other results for "
-            "the same row"
-        )
+        return _OLD_RESULTS if all(step in stored for step in receivers if step.is_updating) else _WRONG_RETRACTIONS
+
+    def _without_risk(self, difference: Difference, stages: list[Step], outputs: list[str]) -> Difference:
+        """Require a rebuild of a stage or an output that keeping could make wrong, if stored tables are enough."""
+        scope = self.from_stored_tables(stages, outputs) if _WRONG_RETRACTIONS in difference.loss else None
+        if scope is None or not self._storage.has_rights(scope.outputs, scope.topics):
+            return difference
+        return difference._replace(severity=Severity.UNUSABLE)
+
+    def from_stored_tables(self, stages: list[Step], outputs: list[str]) -> RebuildScope | None:
+        """Return the scope of a rebuild if stored tables are enough. A new aggregation counts as an empty table."""
+        scope = RebuildScope(self.graph, stages, outputs, is_settled=False)
+        if scope.reads_topics or not scope.seeds or any(map(clock_option, scope.replaced)):
+            return None
+        is_known = all(seed.label in self.stored.stages or aggregation_of(seed) for seed in scope.seeds)
+        # A step on a stream of changes has seen values that the current rows no longer show.
+        inputs = (sent for step in scope.replaced for sent in self.graph.remembered_inputs(step))
+        return scope if is_known and all(map(is_updated, inputs)) else None
 
     def _may_hold_records(self, name: str) -> bool:
         """Return whether records may wait in a stored stage, because it was not idle at its last commit."""
@@ -489,13 +517,11 @@ class Comparison:
 
 
 def _of_sql_columns(step: Step, old: set[str], new: set[str]) -> Difference:
-    """Only the rows of a declared table can gain columns. Other steps may identify a row by its content."""
-    reason = "its stored rows have other columns"
-    if isinstance(step.what, LatestRowsNode | CapturedRowsNode) and old < new:
-        return Difference(
-            Severity.MEANING, reason, f"its rows have NULL in {', '.join(sorted(new - old))} until they change"
-        )
-    return Difference(Severity.UNUSABLE, reason)
+    """Describe an edit of stored columns. Only a table can keep its rows: other steps may identify them by content."""
+    gained = ", ".join(sorted(new - old))
+    loss = f"its rows have NULL in {gained} until they change" if gained else "its rows keep their other columns"
+    severity = Severity.MEANING if stores_topic_rows(step) else Severity.UNUSABLE
+    return Difference(severity, "its stored rows have other columns", loss)
 
 
 def _may_start_empty(step: Step) -> bool:

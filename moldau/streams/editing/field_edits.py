@@ -13,7 +13,7 @@ from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.topology import SourceNode, Step
 from moldau.streams.editing.field_use import ANY_FIELD, FieldUse
 from moldau.streams.editing.manifest import Manifest, StoredOutput
-from moldau.streams.editing.program_graph import ProgramGraph, Stage
+from moldau.streams.editing.program_graph import ProgramGraph, Stage, stores_topic_rows
 from moldau.streams.editing.severity import MIXED, Difference, Severity
 from moldau.streams.editing.storage import ProgramStorage, whole_topic
 from moldau.streams.operators.processor import processor_states
@@ -68,7 +68,8 @@ class FieldEdits:
             old, new = stored.stages[step.label], self._current.stages[step.label]
             rows = zip(old.rows, new.rows, strict=False)
             is_retyped = any(was[path] != now[path] for was, now in rows for path in was.keys() & now.keys())
-            if old.used[0] == new.used[0] and old.columns == new.columns and not is_retyped:
+            has_same_rows = old.columns == new.columns or stores_topic_rows(step)
+            if old.used[0] == new.used[0] and has_same_rows and not is_retyped:
                 is_same = old.used == new.used and not self._skips_records([step])
                 stored.stages[step.label] = replace(old, meaning=new.meaning, logic=(new if is_same else old).logic)
         for topic, output in self._current.outputs.items():

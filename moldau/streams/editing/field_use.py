@@ -27,6 +27,7 @@ from moldau.streams.dsl.tables import LatestRowsNode, MatchNode, TableJoinNode
 from moldau.streams.dsl.topology import AggregationNode, FilterNode, InputNode, JoinNode, MapNode, SourceNode, Step
 from moldau.streams.dsl.values.expressions import Expr, fields_of
 from moldau.streams.dsl.values.field_types import TYPE_MARK
+from moldau.streams.dsl.values.row_formats import RowFormat, row_format
 from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.editing.program_graph import ProgramGraph
 from moldau.worker.class_fields import resolved
@@ -59,6 +60,9 @@ def declared_fields(annotation: Any, seen: list[Any], *, is_nested: bool = False
     seen.append(cls)
     for argument in get_args(cls):
         yield from declared_fields(argument, seen, is_nested=is_nested)
+    if form := _declared_table(cls):
+        for column, name in form.attributes.items():
+            yield DeclaredField(name, name, f"{column} {form.columns[column]}", is_required=False)
     for name, options in field_options(cls).items() if _is_record(cls) else ():
         path = f"{class_options(cls).get('tag', '')}.{options.get('key', name)}".removeprefix(".")
         is_stated = getattr(cls, SCHEMA_DEFAULTS, {}).get(name, NODEFAULT) is not NODEFAULT and not is_nested
@@ -68,12 +72,20 @@ def declared_fields(annotation: Any, seen: list[Any], *, is_nested: bool = False
             yield inner._replace(outer=name, path=f"{path}.{inner.path}")
 
 
+def _declared_table(cls: Any) -> RowFormat | None:
+    """Return the format of a SQL table with a key and declared columns. Others leave unused columns out themselves."""
+    form = row_format(cls)
+    return form if form and form.key_columns and form.schema is None else None
+
+
 def _is_record(cls: Any) -> bool:
     return isinstance(cls, type) and has_structure(cls) and not issubclass(cls, Enum)
 
 
 def has_independent_fields(cls: Any) -> bool:
     """Return whether a class has fields, and no hook or option through which one of them could affect the others."""
+    if _declared_table(cls):
+        return True
     if not _is_record(cls) or issubclass(cls, tuple) or class_options(cls).keys() - _HARMLESS_OPTIONS:
         return False
     bases = (base for base in cls.__mro__ if base.__module__.partition(".")[0] not in ("builtins", "pydantic"))

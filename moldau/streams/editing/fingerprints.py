@@ -43,7 +43,7 @@ from moldau.streams.dsl.windowing import aggregation_of
 from moldau.streams.editing.column_edits import new_layout
 from moldau.streams.editing.field_use import FieldUse, has_independent_fields, renamed_fields
 from moldau.streams.editing.manifest import Manifest, StoredOutput, StoredStage
-from moldau.streams.editing.program_graph import ProgramGraph, Stage, topics_of
+from moldau.streams.editing.program_graph import ProgramGraph, Stage, is_updated, topics_of
 from moldau.streams.engine.frontiers import flow_name
 from moldau.worker.fingerprints.code_fingerprints import function_fingerprint, type_fingerprint
 from moldau.worker.fingerprints.type_structure import class_options
@@ -151,7 +151,7 @@ class _Fingerprints:
     def stage(self, stage: Stage) -> StoredStage:
         step, shape = stage.step, _shape(stage)
         inputs = self._graph.remembered_inputs(step)
-        own = self._own(step, _IGNORED | _LOGIC_ONLY) if any(map(_is_updated, inputs)) else ""
+        own = self._own(step, _IGNORED | _LOGIC_ONLY) if any(map(is_updated, inputs)) else ""
         if isinstance(stage, JoinPlan) and stage.copied:
             own = self._program.copy_text(stage.what)
         meaning = _digest([own, *map(self.meaning, inputs)])
@@ -176,11 +176,11 @@ class _Fingerprints:
             return self._own(step, _IGNORED | _LOGIC_ONLY) if step.is_table else step.what.topic
         if isinstance(step.what, PeekNode):
             return self.meaning(inputs[0])
-        if not _is_updated(step):
+        if not is_updated(step):
             while inputs:
                 step, inputs = inputs[0], self._graph.inputs[inputs[0]]
             return step.label
-        if any(map(_is_updated, inputs)):
+        if any(map(is_updated, inputs)):
             return _digest([self._own(step, _IGNORED | _LOGIC_ONLY), *map(self.meaning, inputs)])
         return self._names.get(step.label, step.label)  # it retracts what it has stored, whatever has computed that
 
@@ -198,7 +198,7 @@ class _Fingerprints:
         if self._used is None or (cls := self._program.classes.get(text)) is None:
             return text
         fields = [field.fingerprint for field in self._program.fields.declared[cls] if field.outer in self._used]
-        return f"{fields}{sorted(class_options(cls).items())}"
+        return f"{fields}{form.options if (form := row_format(cls)) else sorted(class_options(cls).items())}"
 
 
 def _copy_text(join: JoinNode) -> str:
@@ -212,11 +212,6 @@ def _column_types(steps: Iterable[Step]) -> dict[str, str]:
     return dict(
         sorted((f"{label}.{name}", str(kind)) for label, form in formats for name, kind in form.columns.items())
     )
-
-
-def _is_updated(step: Step) -> bool:
-    is_sent_table = isinstance(step.what, InputNode) and step.previous is not None and step.previous.is_table
-    return step.is_updating or step.is_table or is_sent_table
 
 
 def _shape(stage: Stage) -> str:

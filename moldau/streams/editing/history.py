@@ -25,12 +25,11 @@ from moldau.streams.dsl.table_lookups import TableLookupNode
 from moldau.streams.dsl.topology import FilterNode, JoinNode, Step
 from moldau.streams.editing.differences import Comparison
 from moldau.streams.editing.errors import HistoryMissing
-from moldau.streams.editing.program_graph import topic_read_by
+from moldau.streams.editing.program_graph import clock_option, topic_read_by
 from moldau.streams.editing.replay_store import ReplayPosition
 from moldau.streams.editing.scope import RebuildScope
 from moldau.streams.editing.storage import Chunk, ProgramStorage, TaskProgress
 from moldau.streams.engine.engine import Partition
-from moldau.streams.engine.frontiers import grouping_of
 
 Ranges = dict[Partition, range]
 
@@ -125,7 +124,5 @@ def _has_effect(step: Step) -> bool:
 
 def _reject_clocks(scope: RebuildScope) -> None:
     for step in scope.replaced:
-        group = grouping_of(step)
-        if group is not None and (group.ttl_ms is not None or (group.window is not None and group.window.by_clock)):
-            option = "ttl=" if group.window is None else 'time="processing"'
+        if option := clock_option(step):
             raise HistoryMissing(f"{step.label} has {option}, and no topic says when its records were processed")

@@ -95,6 +95,9 @@ class MemoryStorage:
     def require_rights(self, outputs: Collection[str], replaced: Collection[str]) -> None:
         """A test driver has no ACLs."""
 
+    def has_rights(self, outputs: Collection[str], replaced: Collection[str]) -> bool:  # noqa: ARG002
+        return True
+
     def open_writer(self, topics: Collection[str]) -> None:
         """A test driver has no transactions."""
 

@@ -5,11 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from moldau.streams.dsl.async_steps import AsyncNode
+from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.merging import MergeNode
 from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, OperatorPlan, TablePlan
 from moldau.streams.dsl.stateless import RouteNode
 from moldau.streams.dsl.table_lookups import TableLookupNode
+from moldau.streams.dsl.tables import LatestRowsNode
 from moldau.streams.dsl.topology import InputNode, JoinNode, SinkNode, SourceNode, Step
+from moldau.streams.engine.frontiers import grouping_of
 
 Stage = TablePlan | JoinPlan | OperatorPlan
 
@@ -90,6 +93,25 @@ def topic_read_by(step: Step) -> str:
     if isinstance(step.what, JoinNode):
         return step.what.table.topic
     return step.what.topic if isinstance(step.what, SourceNode) else ""
+
+
+def stores_topic_rows(step: Step) -> bool:
+    """Return whether a step stores the current row of each key in an input topic."""
+    return isinstance(step.what, LatestRowsNode | CapturedRowsNode)
+
+
+def is_updated(step: Step) -> bool:
+    """Return whether the records of a step can be replaced or retracted later."""
+    is_sent_table = isinstance(step.what, InputNode) and step.previous is not None and step.previous.is_table
+    return step.is_updating or step.is_table or is_sent_table
+
+
+def clock_option(step: Step) -> str:
+    """Return the option through which an aggregation depends on the clock, or an empty text."""
+    group = grouping_of(step)
+    if group is not None and group.window is not None and group.window.by_clock:
+        return 'time="processing"'
+    return "" if group is None or group.ttl_ms is None else "ttl="
 
 
 def _reachable(starts: Iterable[Step], neighbours: Callable[[Step], list[Step]]) -> set[Step]:

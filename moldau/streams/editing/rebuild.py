@@ -97,8 +97,7 @@ class Rebuild:
         `logic` is its `output_logic`. Raises HistoryMissing, ProgramIsRunning and TaskFailed before any change.
         """
         storage, scope, manifest = self._storage, self.scope, self._comparison.found
-        outputs = (scope.table_outputs | scope.stream_outputs) - {ANY_TOPIC}
-        storage.require_rights(outputs, scope.topics)
+        storage.require_rights(scope.outputs, scope.topics)
         names = [step.label for step in scope.graph.stages if step in scope.replaced]
         names += [f"output {topic}" for topic in sorted(filled_outputs(self._comparison, scope))]
         logger.info("rebuilding %s", ", ".join(names))
@@ -112,7 +111,7 @@ class Rebuild:
             with storage.exclusive(lambda: storage.manifest() == manifest):
                 if not self._follow(compare()) or self._identity != self._digest(logic):
                     return False
-                storage.open_writer([*outputs, *scope.topics])
+                storage.open_writer([*scope.outputs, *scope.topics])
                 self._switch()
         logger.info("the rebuild is complete")
         return True

@@ -15,7 +15,6 @@ from moldau.streams.editing.errors import (
     HistoryMissing,
     ProgramChanged,
 )
-from moldau.streams.editing.program_graph import ANY_TOPIC
 from moldau.streams.editing.replay import ReplayResources
 from moldau.streams.editing.scope import RebuildScope
 from moldau.streams.editing.severity import Severity
@@ -51,7 +50,7 @@ def edit_report(comparison: Comparison, storage: ProgramStorage, resources: Repl
         if (rebuild := decision.rebuild) is not None:
             scope, warnings = rebuild.scope, [*warnings, *rebuild.losses()]
             notes.append(f"A rebuild reads {rebuild.history.size:,} offsets of the input topics: {REBUILD}")
-            if outputs := sorted((scope.table_outputs | scope.stream_outputs) - {ANY_TOPIC}):
+            if outputs := sorted(scope.outputs):
                 notes.append(f"With ACLs, it needs read on {', '.join(outputs)}.")
         notes += [f"With --rebuild: {warning}." for warning in warnings]
     return EditReport([*_step_rows(comparison, scope), *_output_rows(comparison, scope)], notes + advice)

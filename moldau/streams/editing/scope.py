@@ -9,14 +9,12 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from moldau.streams.dsl.async_steps import AsyncNode
-from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.plan import JoinPlan, OperatorPlan
 from moldau.streams.dsl.row_metadata import stored_metadata
 from moldau.streams.dsl.sinks import OutputKeysNode
 from moldau.streams.dsl.table_lookups import TableLookupNode
-from moldau.streams.dsl.tables import LatestRowsNode
 from moldau.streams.dsl.topology import JoinNode, Step
-from moldau.streams.editing.program_graph import ProgramGraph, topic_read_by, topics_of
+from moldau.streams.editing.program_graph import ANY_TOPIC, ProgramGraph, stores_topic_rows, topic_read_by, topics_of
 from moldau.streams.operators.factory import OPERATORS
 
 
@@ -60,6 +58,11 @@ class RebuildScope:
         return sorted({topic for step in self.replaced for topic in topics_of(self.graph.stages[step])} | self.sent)
 
     @property
+    def outputs(self) -> set[str]:
+        """The declared output topics that the rebuild reads and writes."""
+        return (self.table_outputs | self.stream_outputs) - {ANY_TOPIC}
+
+    @property
     def sent(self) -> set[str]:
         """The changelogs of sent results that are replaced. A seed's other receivers keep theirs."""
         return {topic for topic, sent in self.graph.plan.sent.items() if sent.path[-1] in self.running}
@@ -96,11 +99,7 @@ class RebuildScope:
         self.running = needed - self.seeds
         # A lookup needs the earlier versions of rows too.
         versioned = graph.before(step for step in needed if isinstance(step.what, TableLookupNode))
-        self._versioned |= {
-            each
-            for each in versioned
-            if self.has_versions or not isinstance(each.what, LatestRowsNode | CapturedRowsNode)
-        }
+        self._versioned |= {step for step in versioned if self.has_versions or not stores_topic_rows(step)}
         topics = set(self.topics)
         for step, stage in graph.stages.items():
             owes_nothing = self.is_settled and isinstance(step.what, JoinNode)

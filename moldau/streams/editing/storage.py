@@ -91,6 +91,9 @@ class ProgramStorage(Protocol):
     def require_rights(self, outputs: Collection[str], replaced: Collection[str]) -> None:
         """Raise unless the outputs may be read and written, and the internal topics deleted and created."""
 
+    def has_rights(self, outputs: Collection[str], replaced: Collection[str]) -> bool:
+        """Return whether `require_rights` would pass."""
+
     def open_writer(self, topics: Collection[str]) -> None:
         """Prepare `write` for these topics, during `exclusive`. That aborts what a killed rebuild has left open."""
 

@@ -157,7 +157,7 @@ def test_the_first_release_has_not_recorded_the_type_of_a_removed_sum() -> None:
     assert sell(driver, 3, "avg") == [2]
 
 
-def test_an_aggregation_of_a_table_may_lose_a_column_but_gains_one_only_by_a_rebuild() -> None:
+def test_an_aggregation_of_a_table_may_lose_a_column_but_computes_a_new_one_from_the_rows() -> None:
     driver = started(sales("stored", source=App.table, n=N, low=s.min("cents")))
     sell(driver, 2)
     driver.restart(sales("stored", source=App.table, low=s.min("cents")), keep_state=True)
@@ -165,8 +165,8 @@ def test_an_aggregation_of_a_table_may_lose_a_column_but_gains_one_only_by_a_reb
     assert sell(driver, 3, "low kinds") == [2, 2]
     added = sales("stored", source=App.table, cents=CENTS)
     with pytest.raises(StateMismatch, match="would retract"):
-        driver.restart(added, keep_state=True)
-    driver.restart(added, rebuild=True)
+        driver.restart(added)
+    driver.restart(added, keep_state=True)
     assert sell(driver, 4, "cents") == [9]
 
 

@@ -70,7 +70,7 @@ def written(driver: TestDriver, field: str, topic: str = "out") -> list:
 def test_an_edited_filter_of_a_table_stops_until_a_rebuild_writes_the_differences() -> None:
     calls = []
     driver = started(large(0, calls))
-    with pytest.raises(StateMismatch, match=r"step 'large'.*--rebuild.*--keep-state"):
+    with pytest.raises(StateMismatch, match=r"step 'large'.*--rebuild`$"):
         driver.restart(large(100))
     driver.restart(large(100, calls), rebuild=True)
     assert (written(driver, "cents"), len(calls)) == ([("x", 200), ("y", None)], 4)
@@ -99,9 +99,11 @@ def test_keep_state_accepts_an_edit_for_good_but_no_other_layout() -> None:
     assert written(driver, "n") == []
 
 
-def test_rebuilding_all_repairs_state_that_was_kept_by_mistake() -> None:
+def test_rebuilding_all_repairs_state_that_was_kept_by_mistake(monkeypatch, caplog) -> None:
     driver = started(large(0), partitions=1)
+    monkeypatch.setattr("moldau.streams.editing.memory_storage.MemoryStorage.has_rights", lambda *_: False)
     driver.restart(large(100), keep_state=True)
+    assert (driver.read("out"), "becomes wrong" in caplog.text) == ([], True)
     driver._edit(large(100).plan(), OnEdit.REBUILD_ALL)
     driver.restart()
     assert written(driver, "cents") == [("x", 200), ("y", None)]
@@ -126,7 +128,7 @@ def test_a_step_after_a_stored_table_starts_from_its_rows() -> None:
     driver = started(program(lambda app: build(app, regroups=False)))
     edited = program(lambda app: build(app, regroups=True))
     with pytest.raises(StateMismatch, match="would miss the rows that counts has"):
-        driver.restart(edited, keep_state=True)
+        driver.restart(edited)
     for records in driver._log("in"):
         records[:] = [each._replace(value=b"unreadable") for each in records]
     driver.restart(edited, rebuild=True)

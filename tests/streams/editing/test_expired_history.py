@@ -4,7 +4,7 @@ from datetime import timedelta
 
 import pytest
 
-from moldau.streams import App, StateMismatch, TestDriver, count, hopping, session, sliding, sum, tumbling
+from moldau.streams import App, StateMismatch, TestDriver, col, count, hopping, session, sliding, sum, tumbling
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.editing.decision import OnEdit
 from tests.streams.editing.interruptions import diff, expired
@@ -86,10 +86,11 @@ def test_code_that_has_run_starts_although_it_cannot_be_rebuilt(caplog):
     [
         (totals(), totals(), ["starts as it is"]),
         (totals(), totals(100), ["the program starts", "A rebuild is not possible"]),
+        (large(0), large(100), ["does not start", "A rebuild reads 0 offsets", "read on out"]),
         (
-            large(0),
-            large(100),
-            ["does not start", "A rebuild reads 0 offsets", "read on out", "--keep-state`. Then step 'large'"],
+            totals(),
+            totals(cents=sum("cents")),
+            ["does not start", "not possible", "--keep-state`. Then", "deletes all"],
         ),
         (totals(), large(0), ["does not start", "A rebuild is not possible", "one at a time", "deletes all state"]),
     ],
@@ -149,7 +150,7 @@ def test_rebuilding_all_stores_the_results_of_older_rows_from_the_stored_table(m
         driver = started(above(0), partitions=1)
     driver.restart(above(0))
     assert "--rebuild-all" in caplog.text
-    with pytest.raises(StateMismatch, match=r"then step 'all'[^;]*becomes wrong"):
+    with pytest.raises(StateMismatch, match=r"step 'all'.*--rebuild`$"):
         driver.restart(above(100))
     with expired(START + 1):
         driver._edit(above(0).plan(), OnEdit.REBUILD_ALL)
@@ -189,7 +190,7 @@ def test_the_steps_after_a_table_that_starts_empty_lose_its_old_rows():
 
 
 @pytest.mark.parametrize("option", ["", ", changes = 'debezium'"])
-def test_a_sql_table_with_a_key_gains_a_column_without_history(option, caplog):
+def test_a_sql_table_with_a_key_gains_and_loses_a_column_without_history(option):
     def view(column, total):
         app = App("test")
         app.sql(f"""CREATE TABLE t (id TEXT PRIMARY KEY, {column} n INT) WITH (topic = 'in'{option});
@@ -205,9 +206,52 @@ def test_a_sql_table_with_a_key_gains_a_column_without_history(option, caplog):
     driver = TestDriver(view("", "n"), partitions=1, now_ms=START)
     assert [total_after("a", 1), total_after("b", 2)] == [1, 3]
     with expired(START + MINUTE):
-        driver.restart(view("tax INT,", "n"), keep_state=True)
-    assert "its rows have NULL in tax" in caplog.text
-    assert total_after("a", 10) == 12
-    with expired(START + MINUTE):
-        driver.restart(view("tax INT,", "tax"), rebuild=True)
-    assert total_after("b", 2) == 200
+        driver.restart(view("tax INT,", "n"))
+        assert total_after("a", 10) == 12
+        with pytest.raises(StateMismatch, match="its stored rows get the default of tax"):
+            driver.restart(view("tax INT,", "tax"), rebuild=True)
+        driver.restart(view("tax INT,", "tax"), keep_state=True)
+    assert total_after("c", 4) == 200
+    driver.restart(rebuild=True)
+    assert total_after("d", 0) == 400
+    with expired(START + 2 * MINUTE):
+        driver.restart(view("tax INT,", "n"), rebuild=True)
+        driver.restart(view("", "n"))
+    assert total_after("a", 1) == 7
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [(col("cents") > 100, col("cents") > 15), (None, lambda row: row.cents > 15), (lambda row: row.cents > 100, None)],
+)
+def test_kept_state_never_retracts_a_row_that_it_has_not_added(before, after):
+    def total(condition):
+        app = App("test")
+        rows = app.table("in", value=Account)
+        (rows if condition is None else rows.filter(condition)).group_all().aggregate("all", n=count()).to("out")
+        return app
+
+    driver = started(total(before), partitions=1)
+    with expired(START + 1):
+        driver.restart(total(after), keep_state=True)
+    for key in "abc":
+        driver.send("in", None, key=key)
+    assert driver.read("out")[-1].json()["n"] == 1
+
+
+@pytest.mark.parametrize(
+    "use", [", sum(cents) // count(*) AS mean FROM t GROUP BY 1", "FROM t GROUP BY 1 HAVING count(*) > 1"]
+)
+def test_an_aggregate_that_counts_from_now_on_is_not_used_in_a_formula_or_filter(use):
+    def view(rest):
+        app = App("test")
+        app.sql(f"""CREATE TABLE t (bank TEXT, cents BIGINT) WITH (topic = 'in');
+            CREATE MATERIALIZED VIEW v WITH (topic = 'out') AS SELECT bank, sum(cents) AS c {rest}""")
+        return app
+
+    driver = started(view("FROM t GROUP BY 1"), partitions=1)
+    with pytest.raises(StateMismatch, match="column count is new, and a filter, HAVING or formula"):
+        driver.restart(view(use), keep_state=True)
+    driver.restart(view(", count(*) * 2 AS n FROM t GROUP BY 1"), keep_state=True)
+    driver.send("in", Account("x", 5))
+    assert driver.read("out")[-1].json() == {"bank": "x", "c": 215, "n": 2}

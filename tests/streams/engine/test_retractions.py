@@ -252,8 +252,8 @@ def test_results_that_missed_updates_are_not_used_again() -> None:
     driver.restart(filtered(col("cents") > 0), keep_state=True)
     driver.send("rows", Row("a", 1), key="a")
     with pytest.raises(StateMismatch, match="outdated"):
-        driver.restart(filtered(lambda row: row.cents > 0), keep_state=True)
-    driver.restart(filtered(lambda row: row.cents > 0), rebuild=True)
+        driver.restart(filtered(lambda row: row.cents > 0))
+    driver.restart(filtered(lambda row: row.cents > 0), keep_state=True)
     driver.send("rows", Row("a", 2), key="a")
     assert total(driver) == (1, 2)
 

@@ -217,15 +217,14 @@ def test_state_cannot_be_kept_after_a_column_has_changed_its_type(query, kind, a
 
 @pytest.mark.filterwarnings("ignore:.*grows without bound")
 @pytest.mark.parametrize(
-    ("old", "new", "key", "query", "rows"),
+    ("old", "new", "query", "rows"),
     [
-        ("n INT, m INT", "n INT", "PRIMARY KEY", "SELECT count(*) AS c FROM t", 1),
-        ("n INT", "m INT", "", "FROM t QUALIFY row_number() OVER (PARTITION BY id ORDER BY _offset DESC) = 1", 1),
-        ("n INT", "n INT, m INT", "", "SELECT a.* FROM t a LEFT JOIN t b USING (id)", 4),
+        ("n INT", "m INT", "FROM t QUALIFY row_number() OVER (PARTITION BY id ORDER BY _offset DESC) = 1", 1),
+        ("n INT", "n INT, m INT", "SELECT a.* FROM t a LEFT JOIN t b USING (id)", 4),
     ],
 )
-def test_state_cannot_be_kept_after_its_rows_have_gained_or_lost_a_column(old, new, key, query, rows):
-    script = f"CREATE TABLE t (id TEXT {key}, {{}}); CREATE MATERIALIZED VIEW v AS {query}"
+def test_state_cannot_be_kept_after_its_rows_have_gained_or_lost_a_column(old, new, query, rows):
+    script = f"CREATE TABLE t (id TEXT, {{}}); CREATE MATERIALIZED VIEW v AS {query}"
     driver = TestDriver(app_of(script.format(old)))
     driver.send("t", {"id": "a", "n": 1, "m": 1}, key="a")
     with pytest.raises(StateMismatch, match=r"--rebuild`$"):

@@ -38,6 +38,7 @@ class RowFormat(Protocol):
     columns: Mapping[str, Any]  # with their SQL types
     text_column: str | None  # it gets the whole value as text, whatever the format is
     schema: CachedSchema | None  # the registered one that the columns are from
+    options: tuple[object, ...]  # the part of the fingerprint that does not list the columns
 
     def key(self, payload: Payload) -> list[Any]:
         """Return the values of `key_columns`. A key without a format is a `msgspec.Raw`."""

@@ -15,7 +15,13 @@ from confluent_kafka import KafkaException, TopicPartition
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition
-from moldau.client.diagnostics.permission_check import TOPIC, RequiredAcl, is_authorization_error, require_permissions
+from moldau.client.diagnostics.permission_check import (
+    TOPIC,
+    RequiredAcl,
+    is_authorization_error,
+    missing_permissions,
+    require_permissions,
+)
 from moldau.client.errors import ReadStalled, error_text
 from moldau.client.model import EARLIEST, LATEST
 from moldau.client.producer.batch_limit import batch_settings
@@ -191,9 +197,15 @@ class ClusterStorage:
                     self._writer.close(clean=False)
 
     def require_rights(self, outputs: Collection[str], replaced: Collection[str]) -> None:
+        require_permissions(self._connection, self._rights(outputs, replaced))
+
+    def has_rights(self, outputs: Collection[str], replaced: Collection[str]) -> bool:
+        return not missing_permissions(self._connection, self._rights(outputs, replaced))
+
+    def _rights(self, outputs: Collection[str], replaced: Collection[str]) -> list[RequiredAcl]:
         rights = [RequiredAcl("read,write", TOPIC, topic) for topic in sorted(outputs)]
         rights += [RequiredAcl("create,delete", TOPIC, topic, f"{self._plan.app}-") for topic in replaced]
-        require_permissions(self._connection, [self.manifests.right, *rights])
+        return [self.manifests.right, *rights]
 
     def open_writer(self, topics: Collection[str]) -> None:
         app, refusals, timeout = self._plan.app, RejectedRecords(), TransactionTimeout(self._connection.settings)

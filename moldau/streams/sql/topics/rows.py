@@ -79,13 +79,11 @@ class SqlRows:
         }
         self._has_text_key = [str(columns[column]) for column in key_columns] == ["VARCHAR"]
         self._has_integer_key = len(key_columns) == 1 and columns[key_columns[0]].id in INTEGERS
-        self._time_zone = time_zone
+        self.options = (key_columns, required, time_zone, self.text_column)
         setattr(self.value.type, ROW_FORMAT, self)
 
     def __repr__(self) -> str:
-        return repr(
-            (self.declared(self.significant), self.key_columns, self.required, self._time_zone, self.text_column)
-        )
+        return repr((self.declared(self.significant), *self.options))
 
     def declared(self, columns: Collection[str]) -> str:
         return ", ".join(f"{column} {kind}" for column, kind in self.columns.items() if column in columns)

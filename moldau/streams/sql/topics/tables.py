@@ -93,7 +93,7 @@ class DeclaredTable:
             key_form=self.options.get("key_format", JSON),
             schema=schema,
         )
-        # A new column that no query reads needs no rebuild. Declaring one for stored rows does, to fill it.
+        # A new column that no query reads needs no rebuild. For stored rows, `FieldEdits` tracks declared columns.
         if schema is not None or not self.primary_key:
             self.rows.significant = {*self.primary_key, *filter(None, [self.time_column])}
 
