@@ -100,14 +100,14 @@ def kept_losses(comparison: Comparison) -> str:
     """Say what `--keep-state` would lose. Return an empty string if it cannot start the program, or is not needed."""
     stopping = comparison.at_least(Severity.MEANING)
     if comparison.at_least(Severity.UNUSABLE):
-        scope = _after_kept_tables(comparison)
+        scope = after_kept_tables(comparison)
         stopping = (
             {} if scope is None else comparison.at_least(Severity.MEANING, {*scope.replaced, *scope.table_outputs})
         )
     return by_text({name: difference.loss for name, difference in stopping.items()})
 
 
-def _after_kept_tables(comparison: Comparison) -> RebuildScope | None:
+def after_kept_tables(comparison: Comparison) -> RebuildScope | None:
     """Return the rebuild of the steps whose state cannot be kept, if the kept tables are enough for it."""
     return comparison.from_stored_tables(*comparison.changed(Severity.UNUSABLE))
 
@@ -128,7 +128,7 @@ def _rebuilt_severity(comparison: Comparison, mode: OnEdit) -> Severity | None:
     least = Severity.MEANING if mode is OnEdit.WATCH and not comparison.found else Severity.UNKNOWN
     if mode not in (OnEdit.STOP, OnEdit.KEEP_STATE) and comparison.at_least(least):
         return Severity.UNKNOWN
-    if mode is OnEdit.KEEP_STATE and _after_kept_tables(comparison):
+    if mode is OnEdit.KEEP_STATE and after_kept_tables(comparison):
         return Severity.UNUSABLE
     return Severity.MEANING if comparison.needs_upgrade else None
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from moldau.streams.editing.decision import Decision, OnEdit, kept_losses
+from moldau.streams.editing.decision import Decision, OnEdit, after_kept_tables, kept_losses
 from moldau.streams.editing.differences import EDITED_STREAM, Comparison
 from moldau.streams.editing.errors import (
     KEEP_STATE,
@@ -39,6 +39,8 @@ def edit_report(comparison: Comparison, storage: ProgramStorage, resources: Repl
     except StateMismatch as error:  # no edit has caused it, and it names the options itself
         return EditReport([], [f"The program does not start: {error}."])
     advice = [f"It starts with `{KEEP_STATE}`. Then {losses}."] if (losses := kept_losses(comparison)) else []
+    if not losses and after_kept_tables(comparison):
+        advice = [f"It starts with `{KEEP_STATE}`, which computes the changed steps from the stored tables."]
     try:
         decision = Decision(comparison, storage, OnEdit.REBUILD, resources)
     except HistoryMissing as error:

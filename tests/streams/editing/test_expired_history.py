@@ -86,7 +86,11 @@ def test_code_that_has_run_starts_although_it_cannot_be_rebuilt(caplog):
     [
         (totals(), totals(), ["starts as it is"]),
         (totals(), totals(100), ["the program starts", "A rebuild is not possible"]),
-        (large(0), large(100), ["does not start", "A rebuild reads 0 offsets", "read on out"]),
+        (
+            large(0),
+            large(100),
+            ["does not start", "A rebuild reads 0 offsets", "read on out", "from the stored tables"],
+        ),
         (
             totals(),
             totals(cents=sum("cents")),
