@@ -22,7 +22,7 @@ from moldau.streams.dsl.asof_joins import ASOF_HISTORY, add_asof_join
 from moldau.streams.dsl.async_steps import AsyncOptions, StepKind, add_async_step, is_async
 from moldau.streams.dsl.current_joins import add_current_join
 from moldau.streams.dsl.final_results import aggregation_input
-from moldau.streams.dsl.join_kinds import JoinOptions, join_steps, join_topic
+from moldau.streams.dsl.join_kinds import join_steps, join_topic
 from moldau.streams.dsl.keyed_rows import add_keyed_rows
 from moldau.streams.dsl.materialized import MaterializedNode, RecentResultsNode, add_materialized, add_recent_results
 from moldau.streams.dsl.merging import add_deduplication, add_merge
@@ -40,7 +40,7 @@ from moldau.streams.dsl.stateless import (
     add_record_map,
     add_select,
 )
-from moldau.streams.dsl.stream_joins import JoinKey, NotGiven
+from moldau.streams.dsl.stream_joins import JoinKey, JoinOptions, NotGiven
 from moldau.streams.dsl.table_lookups import GlobalTable
 from moldau.streams.dsl.topology import (
     JSON,

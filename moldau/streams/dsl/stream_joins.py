@@ -63,6 +63,7 @@ logger = logging.getLogger("moldau.streams")
 FOREVER = 1 << 61  # milliseconds: no two timestamps differ by more
 
 JoinKey = str | Expr | Sequence[str | Expr] | None
+HistoryLimits = tuple[timedelta | None, int | None]
 Time = TypeVar("Time", bound=Any)  # an int, or an array of them
 
 _TIME_SIDES = {"later": None, "left": LEFT, "right": RIGHT}
@@ -72,6 +73,45 @@ class NotGiven(Enum):
     """The default of an argument for which None has a meaning."""
 
     NOT_GIVEN = 0
+
+
+@dataclass(frozen=True, kw_only=True)
+class JoinOptions:
+    """The arguments of `Stream.join`."""
+
+    on: JoinKey
+    right_on: JoinKey
+    how: str
+    prefix: str
+    name: str
+    within: timedelta | tuple[timedelta, timedelta] | None
+    window: Tumbling | None
+    ttl: timedelta | NotGiven | None
+    grace: timedelta | None
+    revise_for: timedelta
+    revise_bytes: int
+    history: HistoryLimits
+    where: Expr | None = None
+    timestamp: str = "later"
+    as_of: str | Expr | None = None
+
+    @property
+    def is_bounded(self) -> bool:
+        return self.within is not None or self.window is not None or self.ttl is not NotGiven.NOT_GIVEN
+
+    def check_for_table(self) -> None:
+        """Raise ValueError for the arguments that need two streams."""
+        if self.is_bounded or self.right_on is not None or (self.grace is not None and self.as_of is None):
+            raise ValueError("a table is joined by its key: right_on, within, window, ttl and grace need a stream")
+        if self.where is not None or self.timestamp != "later":
+            raise ValueError("where and timestamp need two streams; join_current takes a condition for tables")
+
+    def reject_lookup_options(self) -> None:
+        """Raise ValueError for the arguments that need a stream and a stored table."""
+        if self.history != (None, None):
+            raise ValueError("in join, history is for a stream and a computed table; set a topic's in app.table(...)")
+        if self.as_of is not None:
+            raise ValueError("as_of is for a stream that looks up a table")
 
 
 @dataclass(frozen=True, slots=True)
@@ -196,12 +236,9 @@ def join_name(name: str, steps: tuple[Step, Step], register: Callable[[str], Non
     return registered_name(name, f"{steps[LEFT].label}-{steps[RIGHT].label}-join"[-140:], register)
 
 
-def join_bound(
-    within: timedelta | tuple[timedelta, timedelta] | None,
-    window: Tumbling | None,
-    ttl: timedelta | NotGiven | None,
-    grace: timedelta | None,
-) -> JoinBound:
+def _join_bound(options: JoinOptions) -> JoinBound:
+    """Return which times pair, from `within`, `window` or `ttl`."""
+    within, window, ttl, grace = options.within, options.window, options.ttl, options.grace
     if [within is not None, window is not None, not isinstance(ttl, NotGiven)].count(True) != 1:
         raise ValueError(
             "a join of two streams needs exactly one of within=timedelta(...), window=tumbling(...), "
@@ -256,21 +293,10 @@ def join_sides(
     )
 
 
-def join_streams(
-    steps: tuple[Step, Step],
-    keys: tuple[JoinKey, JoinKey],
-    name: Callable[[], str],
-    *,
-    how: str,
-    prefix: str,
-    bound: JoinBound,
-    is_eager: bool,
-    revise_for: timedelta,
-    revise_bytes: int,
-    where: Expr | None,
-    timestamp: str,
-) -> Step:
-    """`name` registers the join's name. It is called once the arguments are known to be valid."""
+def join_streams(left: Step, right: Step, options: JoinOptions, register: Callable[[str], None]) -> Step:
+    """Add the join of two streams. Its name is registered once the options are known to be valid."""
+    how, prefix, timestamp, revise_bytes = options.how, options.prefix, options.timestamp, options.revise_bytes
+    bound, is_eager = _join_bound(options), options.ttl is not NotGiven.NOT_GIVEN
     check_how(how)
     if timestamp not in _TIME_SIDES:
         raise ValueError(f"timestamp must be 'later', 'left' or 'right', not {timestamp!r}")
@@ -278,20 +304,21 @@ def join_streams(
         raise ValueError(f"with how={how!r} a result has the left record's time: remove timestamp=")
     if not isinstance(revise_bytes, int) or revise_bytes < 0:
         raise ValueError(f"revise_bytes must be a number of bytes, not {revise_bytes!r}")
-    revise_ms = milliseconds(revise_for, "revise_for")
-    left, right = steps
+    revise_ms = milliseconds(options.revise_for, "revise_for")
+    steps = left, right
     if not is_eager and not (left.has_event_time and right.has_event_time):
         raise ValueError(
             f"{TIMELESS} have no event time, so within= and window= cannot pair them: "
             "give that step a window or a bound, or join with ttl=None"
         )
-    sides = join_sides(steps, keys, how, prefix)
+    sides = join_sides(steps, (options.on, options.right_on), how, prefix)
     value, combine = result_type(left.value, right.value, how, prefix)
-    condition = pair_condition(where, left.value, right.value, prefix)
+    condition = pair_condition(options.where, left.value, right.value, prefix)
     has_int_key = all([type_of(key, side.value.schema) for key in side.by] == [FieldType.INT] for side in sides)
     time_side = LEFT if how in LEFT_ONLY else _TIME_SIDES[timestamp]
+    name = join_name(options.name, steps, register)
     node = (SemiJoinNode if how == "semi" else StreamJoinNode)(
-        name(), sides, how, bound, is_eager, has_int_key, revise_ms, revise_bytes, combine, condition, time_side
+        name, sides, how, bound, is_eager, has_int_key, revise_ms, revise_bytes, combine, condition, time_side
     )
     _warn_of_session_times(node, steps)
     inputs = [

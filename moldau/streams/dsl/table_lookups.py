@@ -31,7 +31,7 @@ from moldau.streams.dsl.key_types import check_key_types, key_types
 from moldau.streams.dsl.keyed_rows import KeyedRowsNode
 from moldau.streams.dsl.merging import registered_name
 from moldau.streams.dsl.row_versions import exact_versions, row_versions, source_tables
-from moldau.streams.dsl.stream_joins import JoinKey, join_key
+from moldau.streams.dsl.stream_joins import JoinOptions, join_key, join_name
 from moldau.streams.dsl.topology import (
     HISTORY,
     HISTORY_ROWS,
@@ -59,8 +59,6 @@ from moldau.streams.dsl.windows import milliseconds
 
 logger = logging.getLogger("moldau.streams")
 
-HistoryLimits = tuple[timedelta | None, int | None]
-
 
 @dataclass(frozen=True, eq=False)
 class GlobalTable:
@@ -70,7 +68,7 @@ class GlobalTable:
     """
 
     source: TableSource
-    read: Callable[[], Step] | None = None  # adds the topic as a stored table, for a join with another table
+    read: Callable[[], Step]  # adds the topic as a stored table, for a join with another table
 
 
 @dataclass(frozen=True, eq=False)
@@ -150,48 +148,33 @@ def table_source(
     )
 
 
-def reject_history(history: timedelta | None, rows: int | None) -> None:
-    if history is not None or rows is not None:
-        raise ValueError("in join, history is for a stream and a computed table; set a topic's in app.table(...)")
-
-
 def _history_limits(history: timedelta | None, rows: int | None) -> tuple[int, int]:
     if rows is not None and (not isinstance(rows, int) or rows < 0):
         raise ValueError(f"history_rows must be a number of versions, not {rows!r}")
     return milliseconds(HISTORY if history is None else history, "history"), HISTORY_ROWS if rows is None else rows
 
 
-def join_table(
-    stream: Step, table: TableSource, on: JoinKey, how: str, prefix: str, name: str, register: Callable[[str], None]
-) -> Step:
-    by, (value, combine) = _checked(stream, table.value, on, how, prefix, ())
-    found = registered_name(name, checked_name(f"{table.topic}-join", "a join"), register)
-    step = stream.then(JoinNode(found, table, by, how == "left", combine, is_named=bool(name)), value)
+def join_table(stream: Step, table: TableSource, options: JoinOptions, register: Callable[[str], None]) -> Step:
+    """Add the lookup of each record's row in a topic's table."""
+    by, (value, combine) = _checked(stream, table.value, options, ())
+    name = registered_name(options.name, checked_name(f"{table.topic}-join", "a join"), register)
+    step = stream.then(JoinNode(name, table, by, options.how == "left", combine, is_named=bool(options.name)), value)
     step.is_keyed = stream.is_keyed or not table.is_global
     return _with_memory(step, stream, table.history_ms, register)
 
 
-def join_computed_table(
-    stream: Step,
-    table: Step,
-    on: JoinKey,
-    how: str,
-    prefix: str,
-    name: str,
-    register: Callable[[str], None],
-    history: HistoryLimits,
-    as_of: str | Expr | None,
-    grace: timedelta | None,
-) -> Step:
+def join_computed_table(stream: Step, table: Step, options: JoinOptions, register: Callable[[str], None]) -> Step:
+    """Add the lookup of each record's row in a table that the program stores."""
+    how, history, as_of = options.how, options.history, options.as_of
     history_ms, history_rows = _history_limits(*history)
     if history[0] is None:
         history_ms = max((source.history_ms for source in source_tables(table)), default=history_ms)
     if history[1] is None:
         history_rows = max((source.history_rows for source in source_tables(table)), default=history_rows)
     limits, kinds = (history_ms, history_rows), key_types(table)
-    by, (value, combine) = _checked(stream, table.value, on, how, prefix, kinds)
-    check_key_types(stream, join_key(on, stream.value, kinds)[1], table)
-    name = registered_name(name, f"{stream.label}-{table.label}-join"[-140:], register)
+    by, (value, combine) = _checked(stream, table.value, options, kinds)
+    check_key_types(stream, join_key(options.on, stream.value, kinds)[1], table)
+    name = join_name(options.name, (stream, table), register)
     versions = (row_versions if as_of is None else exact_versions)(table, f"{name}-versions", register, limits)
     has_spans = versions is not None and versions.has_spans
     has_event_time = table.has_event_time and not table.is_table
@@ -203,7 +186,7 @@ def join_computed_table(
         )
     node = TableLookupNode(name, by, how == "left", has_event_time, versions is not None, *limits, combine, has_spans)
     if as_of is not None:
-        grace_ms = 0 if grace is None else milliseconds(grace, "grace")
+        grace_ms = 0 if options.grace is None else milliseconds(options.grace, "grace")
         node = ExactLookupNode(**vars(node), as_of=_lookup_time(as_of, stream.value), grace_ms=grace_ms)
     inputs = [
         OperatorInput(stream, by, keeps_null_keys=how == "left", is_timed=False),
@@ -249,14 +232,15 @@ def insert_memory(join: Step) -> None:
 
 
 def _checked(
-    stream: Step, table: ValueType, on: JoinKey, how: str, prefix: str, kinds: Sequence[Any]
+    stream: Step, table: ValueType, options: JoinOptions, kinds: Sequence[Any]
 ) -> tuple[list[Expr], CombinedType]:
-    if how not in ("inner", "left"):
-        raise ValueError(f"how must be 'inner' or 'left' in a join with a table, not {how!r}")
+    """Check the options of a lookup, and return its key and the type of its results."""
+    if options.how not in ("inner", "left"):
+        raise ValueError(f"how must be 'inner' or 'left' in a join with a table, not {options.how!r}")
     if stream.is_updating and not stream.has_event_time:
         raise ValueError(
             f"{TIMELESS} cannot be joined as of a time, because they have no event time: "
             "join a table itself with an app.table(...), or write the results into a topic first"
         )
-    by, _ = join_key(on, stream.value, kinds)
-    return by, combined_type(stream.value, table, prefix, right_optional=how == "left")
+    by, _ = join_key(options.on, stream.value, kinds)
+    return by, combined_type(stream.value, table, options.prefix, right_optional=options.how == "left")

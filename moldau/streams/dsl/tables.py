@@ -24,12 +24,13 @@ from typing import Any
 
 import msgspec
 
+from moldau.streams.dsl.join_results import result_type
 from moldau.streams.dsl.key_types import check_key_types
 from moldau.streams.dsl.merging import registered_name
-from moldau.streams.dsl.stream_joins import JoinKey, join_key
+from moldau.streams.dsl.stream_joins import JoinOptions, join_key
 from moldau.streams.dsl.topology import OperatorInput, OperatorNode, SourceNode, Step, add_operator
 from moldau.streams.dsl.values.expressions import Expr
-from moldau.streams.dsl.values.schema import FieldType, ValueType, combined_type, value_type
+from moldau.streams.dsl.values.schema import FieldType, ValueType, value_type
 
 _NAME_MAX = 130  # leaves room for a number and a suffix
 _OPTIONAL = {"inner": (False, False), "left": (False, True), "right": (True, False), "outer": (True, True)}
@@ -111,10 +112,12 @@ def read_table(source: SourceNode, value: ValueType, name: str, register: Regist
     return root, _table(node, value, [OperatorInput(root, is_timed=False)])
 
 
-def join_tables(left: Step, right: Step, on: JoinKey, how: str, prefix: str, name: str, register: Register) -> Step:
+def join_tables(left: Step, right: Step, options: JoinOptions, register: Register) -> Step:
+    """Add the join of two tables, by key or by foreign key."""
+    how = options.how
     if how not in _OPTIONAL:
         raise ValueError(f"how must be 'inner', 'left', 'right' or 'outer', not {how!r}")
-    by, kinds = join_key(on, left.value)
+    by, kinds = join_key(options.on, left.value)
     if by and how not in ("inner", "left"):
         raise ValueError(
             f"a join by foreign key is 'inner' or 'left', not {how!r}: its rows have the left table's keys"
@@ -122,9 +125,8 @@ def join_tables(left: Step, right: Step, on: JoinKey, how: str, prefix: str, nam
     if FieldType.BOOL in kinds and len(kinds) == 1:
         raise TypeError(f"{by[0]!r} cannot be a foreign key: its type is bool")
     check_key_types(left, kinds, right)
-    no_left, no_right = _OPTIONAL[how]
-    row, combine = combined_type(left.value, right.value, prefix, left_optional=no_left, right_optional=no_right)
-    name = registered_name(name, f"{left.label}-{right.label}-join"[-_NAME_MAX:], register)
+    row, combine = result_type(left.value, right.value, how, options.prefix)
+    name = registered_name(options.name, f"{left.label}-{right.label}-join"[-_NAME_MAX:], register)
     node = (ForeignKeyJoinNode if by else TableJoinNode)(name, (left.value, right.value), row, how, combine, by)
     if by:
         matching = MatchNode(registered_name(f"{name}-matches", "", register), by)
