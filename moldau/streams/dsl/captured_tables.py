@@ -27,7 +27,7 @@ from dataclasses import dataclass
 
 from moldau.serialization.changes.renames import DeclaredRename
 from moldau.streams.dsl.merging import registered_name
-from moldau.streams.dsl.topology import OperatorInput, OperatorNode, SourceNode, Step, TableSource, add_operator
+from moldau.streams.dsl.topology import OperatorInput, OperatorNode, SourceNode, Step, TableSource, add_table
 from moldau.streams.dsl.values.schema import ValueType, value_type
 from moldau.streams.dsl.values.timestamps import TimestampSource
 
@@ -75,10 +75,7 @@ def read_captured_table(
         name, table.topic, table.value, table.timestamp, table.history_ms, table.history_rows, table.snapshot_wait_ms
     )
     events = OperatorInput(root, keeps_null_keys=True, is_timed=False)
-    step = add_operator(node, table.value, [events], is_updating=True)
-    step.is_table = True
-    step.has_event_time = False
-    return root, step
+    return root, add_table(node, table.value, [events])
 
 
 def captured_row(root: Step) -> ValueType | None:

@@ -5,7 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from moldau.streams.dsl.topology import OperatorInput, OperatorNode, Step, add_operator, checked_name, is_awaited
+from moldau.streams.dsl.topology import (
+    OperatorInput,
+    OperatorNode,
+    Step,
+    add_operator,
+    add_table,
+    checked_name,
+    is_awaited,
+)
 from moldau.streams.dsl.values.expressions import FieldExpr, lit
 from moldau.streams.dsl.values.schema import ValueType
 
@@ -52,9 +60,7 @@ def add_materialized(source: Step, node: MaterializedNode, register: Callable[[s
     by = [] if node.is_keyed else list(map(FieldExpr, _all_columns(source.value, "materialize without a key")))
     register(checked_name(node.name, "a table"))
     rows = OperatorInput(source, by, is_timed=False, groups_nulls=bool(by))
-    step = add_operator(node, source.value, [rows], is_updating=True)
-    step.is_table, step.has_event_time = True, False
-    return step
+    return add_table(node, source.value, [rows])
 
 
 def add_recent_results(

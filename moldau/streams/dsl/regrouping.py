@@ -27,20 +27,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from moldau.streams.dsl.topology import (
-    TIMELESS,
-    TOTAL,
-    AggregationNode,
-    OperatorInput,
-    OperatorNode,
-    Step,
-    add_operator,
-    is_awaited,
-)
+from moldau.streams.dsl.topology import TIMELESS, TOTAL, AggregationNode, OperatorNode, Step, is_awaited
 from moldau.streams.dsl.values.expressions import LiteralExpr
 from moldau.streams.dsl.values.field_annotations import annotation_of, without_none
 from moldau.streams.dsl.values.schema import ValueType, value_type
-from moldau.streams.dsl.windows import DynamicWindow
 
 
 @dataclass(frozen=True, eq=False)
@@ -88,24 +78,15 @@ class StoredAggregationNode(OperatorNode):
 
 
 def needs_store(source: Step, what: AggregationNode) -> bool:
-    if isinstance(what.group.window, DynamicWindow):
-        return False
+    """Return whether an aggregation with fixed windows, or without any, cannot use partial aggregates."""
     return source.is_updating or what.group.emits_each or any(each.grows for each in what.aggregates.values())
 
 
-def stored_aggregation(source: Step, what: AggregationNode, row: ValueType) -> Step:
-    """Raises ValueError for what cannot be computed from `source`."""
-    window = what.group.window
+def stored_aggregation(source: Step, what: AggregationNode, row: ValueType) -> StoredAggregationNode:
+    """Return the operator for an aggregation. Raise ValueError if it cannot be computed from `source`."""
     if source.is_updating:
         _check_retractable(source, what)
-    node = StoredAggregationNode(what.name, what, row, source.is_updating, source.has_event_time, source.becomes_final)
-    is_timed = window is not None and not window.by_clock
-    by = list(what.group.by.values())
-    sent = OperatorInput(source, by, what.fields, is_timed=is_timed, groups_nulls=what.group.has_nulls)
-    step = add_operator(node, row, [sent], is_updating=True)
-    step.has_event_time = step.becomes_final = window is not None
-    step.is_table = window is None
-    return step
+    return StoredAggregationNode(what.name, what, row, source.is_updating, source.has_event_time, source.becomes_final)
 
 
 def _check_retractable(source: Step, what: AggregationNode) -> None:

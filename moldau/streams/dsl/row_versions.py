@@ -51,7 +51,7 @@ from moldau.streams.dsl.topology import (
     StatelessNode,
     Step,
     TableSource,
-    add_operator,
+    add_table,
 )
 from moldau.streams.dsl.values.timestamps import TimestampSource
 from moldau.streams.dsl.windows import milliseconds
@@ -310,6 +310,4 @@ def _with_spans(node: VersionsNode, original: Step, inputs: Sequence[OperatorInp
 
 
 def _table(node: OperatorNode, original: Step, inputs: Sequence[OperatorInput]) -> Step:
-    step = add_operator(node, original.value, [input._replace(is_timed=False) for input in inputs], is_updating=True)
-    step.is_table, step.has_event_time = True, False
-    return step
+    return add_table(node, original.value, [input._replace(is_timed=False) for input in inputs])

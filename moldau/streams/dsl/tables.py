@@ -28,7 +28,7 @@ from moldau.streams.dsl.join_results import result_type
 from moldau.streams.dsl.key_types import check_key_types
 from moldau.streams.dsl.merging import registered_name
 from moldau.streams.dsl.stream_joins import JoinOptions, join_key
-from moldau.streams.dsl.topology import OperatorInput, OperatorNode, SourceNode, Step, add_operator
+from moldau.streams.dsl.topology import OperatorInput, OperatorNode, SourceNode, Step, add_table
 from moldau.streams.dsl.values.expressions import Expr
 from moldau.streams.dsl.values.schema import FieldType, ValueType, value_type
 
@@ -109,7 +109,7 @@ def read_table(source: SourceNode, value: ValueType, name: str, register: Regist
     """The source, which passes its tombstones on, and the table."""
     root = Step(source, value, is_table=True)
     node = LatestRowsNode(registered_name(name, f"{source.topic[:_NAME_MAX]}-table", register), source.topic, value)
-    return root, _table(node, value, [OperatorInput(root, is_timed=False)])
+    return root, add_table(node, value, [OperatorInput(root, is_timed=False)])
 
 
 def join_tables(left: Step, right: Step, options: JoinOptions, register: Register) -> Step:
@@ -131,12 +131,5 @@ def join_tables(left: Step, right: Step, options: JoinOptions, register: Registe
     if by:
         matching = MatchNode(registered_name(f"{name}-matches", "", register), by)
         keys = OperatorInput(left, by, (), keeps_null_keys=True, is_timed=False)
-        right = _table(matching, value_type(Match), [keys, OperatorInput(right, is_timed=False)])
-    return _table(node, row, [OperatorInput(each, is_timed=False) for each in (left, right)])
-
-
-def _table(node: OperatorNode, value: ValueType, inputs: Sequence[OperatorInput]) -> Step:
-    step = add_operator(node, value, inputs, is_updating=True)
-    step.is_table = True
-    step.has_event_time = False
-    return step
+        right = add_table(matching, value_type(Match), [keys, OperatorInput(right, is_timed=False)])
+    return add_table(node, row, [OperatorInput(side, is_timed=False) for side in (left, right)])

@@ -414,6 +414,16 @@ def add_operator(what: OperatorNode, value: ValueType, inputs: Sequence[Operator
     return operator
 
 
+def add_table(
+    what: OperatorNode, row: ValueType, inputs: Sequence[OperatorInput], *, has_windows: bool = False
+) -> Step:
+    """Add an operator whose results are updated rows. Only those of windows have event time and become final."""
+    step = add_operator(what, row, inputs, is_updating=True)
+    step.is_table = not has_windows
+    step.has_event_time = step.becomes_final = has_windows
+    return step
+
+
 def steps(roots: list[Step]) -> Iterator[tuple[int, Step]]:
     """Every step with its depth, in pre-order."""
     for root in roots:

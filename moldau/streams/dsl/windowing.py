@@ -27,7 +27,7 @@ from moldau.streams.dsl.topology import (
     OperatorInput,
     OperatorNode,
     Step,
-    add_operator,
+    add_table,
     needs_retractions,
 )
 from moldau.streams.dsl.values.schema import ValueType
@@ -141,27 +141,23 @@ def window_step(source: Step, what: AggregationNode, value: ValueType) -> Step:
     window = what.group.window
     if what.group.has_initial_row and (window is not None or what.group.ttl_ms is not None or what.reduces):
         raise ValueError(f"{what.name} cannot have initial_row=True together with windows, ttl or reduce")
-    if needs_store(source, what):
-        return stored_aggregation(source, what, value)
-    if not isinstance(window, DynamicWindow):
+    node: OperatorNode
+    if isinstance(window, DynamicWindow):
+        if source.is_updating:
+            raise ValueError(f"{what.name} cannot put updated results into {window!r}: write them into a topic first")
+        node = (SessionNode if isinstance(window, Session) else SlidingNode)(what.name, what)
+    elif needs_store(source, what):
+        node = stored_aggregation(source, what, value)
+    else:
         step = source.then(what, value)
         step.is_updating, step.is_keyed = True, False
         step.has_event_time = step.becomes_final = window is not None
         step.is_table = window is None
         return step
-    if source.is_updating:
-        raise ValueError(f"{what.name} cannot put updated results into {window!r}: write them into a topic first")
-    node = (SessionNode if isinstance(window, Session) else SlidingNode)(what.name, what)
-    sent = OperatorInput(
-        source,
-        list(what.group.by.values()),
-        what.fields,
-        is_timed=not window.by_clock,
-        groups_nulls=what.group.has_nulls,
-    )
-    step = add_operator(node, value, [sent], is_updating=True)
-    step.has_event_time = step.becomes_final = True
-    return step
+    by = list(what.group.by.values())
+    is_timed = window is not None and not window.by_clock
+    sent = OperatorInput(source, by, what.fields, is_timed=is_timed, groups_nulls=what.group.has_nulls)
+    return add_table(node, value, [sent], has_windows=window is not None)
 
 
 def late_step(source: Step, group: Grouping) -> Step:

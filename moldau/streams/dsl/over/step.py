@@ -33,15 +33,7 @@ from typing import NamedTuple
 
 from moldau.streams.dsl.over.frames import UNBOUNDED, Bounds, Offset, Reach
 from moldau.streams.dsl.over.functions import RANKS, SortKey, WindowFunction, ascending
-from moldau.streams.dsl.topology import (
-    TIMELESS,
-    OperatorInput,
-    OperatorNode,
-    Step,
-    add_operator,
-    checked_name,
-    is_awaited,
-)
+from moldau.streams.dsl.topology import TIMELESS, OperatorInput, OperatorNode, Step, add_table, checked_name, is_awaited
 from moldau.streams.dsl.values.expression_types import inferred
 from moldau.streams.dsl.values.expressions import Expr, FieldExpr, as_expr, fields_of, lit, record_timestamp
 from moldau.streams.dsl.values.field_annotations import has_plain_fields
@@ -229,10 +221,7 @@ def add_over(
     register(name)
     fields = list(value.schema) if has_plain_fields(value) else None
     sent = OperatorInput(source, node.by or [lit("all")], fields, is_timed=node.is_timed, groups_nulls=True)
-    step = add_operator(node, row, [sent], is_updating=True)
-    step.has_event_time = step.becomes_final = node.is_timed
-    step.is_table = not node.is_timed
-    return step
+    return add_table(node, row, [sent], has_windows=node.is_timed)
 
 
 def _checked_functions(columns: Mapping[str, WindowFunction], value: ValueType) -> dict[str, WindowFunction]:
