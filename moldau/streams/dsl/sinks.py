@@ -13,7 +13,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from datetime import timedelta
-from typing import Any
 
 from moldau.streams.dsl.key_formats import check_key_format
 from moldau.streams.dsl.key_types import check_key_order
@@ -72,36 +71,18 @@ class OutputKeysNode(OperatorNode):
 
 
 def add_sink(
-    step: Step,
-    topic: str | Selector,
-    topics: Sequence[str],
-    register: Callable[[str], None],
-    *,
-    form: str,
-    key_format: str | None,
-    key_type: Any,
-    tombstones: bool,
-    create: bool = False,
-    partitions: int | None = None,
-    retention: timedelta | None = None,
+    step: Step, topic: str | Selector, topics: Sequence[str], options: SinkNode, register: Callable[[str], None]
 ) -> None:
-    """See `Stream.to`."""
+    """Add the steps of `Stream.to`. Each topic gets a copy of `options` with its name."""
+    form, key_format, key_type = options.format, options.key_format, options.key_type
     if checked_format(form, step.value) in REGISTRY_FORMATS and step.value.schema.is_open:
         raise TypeError(f"no {form} schema can be derived for a plain dict: declare its fields, or select() them")
-    if tombstones and not (isinstance(topic, str) and step.has_source_keys):
+    if options.tombstones and not (isinstance(topic, str) and step.has_source_keys):
         raise ValueError("tombstones=True needs one topic, and only stateless steps that keep the key before it")
     check_key_format(key_format, key_type)
     check_key_order(step, key_type)
     is_encoded = step.follows_table and step.is_rekeyed
-    if partitions is not None and not (create and isinstance(partitions, int) and partitions > 0):
-        raise ValueError(f"partitions={partitions!r} must be a positive number, and needs create=True")
-    is_table = step.is_table or is_encoded
-    if retention is not None and (is_table or not create):
-        raise ValueError("retention needs create=True, and does not apply to a table, whose topic keeps all rows")
-    retention_ms = -1 if retention is None else milliseconds(retention, "retention")
-    has_row_keys = is_table or _has_chosen_keys(step) or tombstones
-    new_topic = NewTopic(partitions, is_table, has_row_keys, retention_ms) if create else None
-    options = SinkNode("", form, tombstones, key_format, key_type, is_encoded, new_topic)
+    options = replace(options, is_encoded=is_encoded)
     output: SinkNode | RouteNode
     if isinstance(topic, str):
         if topics:
@@ -115,6 +96,20 @@ def add_sink(
     last = source.then(output, step.value)
     for sink in sinks:
         last.then(sink, step.value)
+
+
+def created_topic(
+    step: Step, partitions: int | None, retention: timedelta | None, *, create: bool, tombstones: bool
+) -> NewTopic | None:
+    """Return the settings of the topic that `Stream.to` creates, or None without `create`."""
+    if partitions is not None and not (create and isinstance(partitions, int) and partitions > 0):
+        raise ValueError(f"partitions={partitions!r} must be a positive number, and needs create=True")
+    is_table = step.is_table or (step.follows_table and step.is_rekeyed)
+    if retention is not None and (is_table or not create):
+        raise ValueError("retention needs create=True, and does not apply to a table, whose topic keeps all rows")
+    retention_ms = -1 if retention is None else milliseconds(retention, "retention")
+    has_row_keys = is_table or _has_chosen_keys(step) or tombstones
+    return NewTopic(partitions, is_table, has_row_keys, retention_ms) if create else None
 
 
 def _has_chosen_keys(step: Step) -> bool:

@@ -30,7 +30,7 @@ from moldau.streams.dsl.over.functions import WindowFunction
 from moldau.streams.dsl.over.step import GroupBy, OrderBy, OverOptions, add_over
 from moldau.streams.dsl.processors import Context, add_processor
 from moldau.streams.dsl.regrouping import exploder
-from moldau.streams.dsl.sinks import add_sink
+from moldau.streams.dsl.sinks import add_sink, created_topic
 from moldau.streams.dsl.stateless import (
     Selector,
     StreamRecord,
@@ -55,6 +55,7 @@ from moldau.streams.dsl.topology import (
     FilterNode,
     Grouping,
     MapNode,
+    SinkNode,
     Step,
     TableSource,
     TopologyNode,
@@ -64,8 +65,8 @@ from moldau.streams.dsl.topology import (
 from moldau.streams.dsl.values.expression_types import inferred
 from moldau.streams.dsl.values.expressions import Expr, as_expr, lit
 from moldau.streams.dsl.values.schema import FieldType, ValueType, column_name, type_of, value_type
-from moldau.streams.dsl.windowing import late_step, split_options, window_step, windowed, with_options
-from moldau.streams.dsl.windows import ON_CLOSE, Tumbling, Window, milliseconds
+from moldau.streams.dsl.windowing import late_step, split_options, window_step, with_options
+from moldau.streams.dsl.windows import ON_CLOSE, ON_RECORD, Tumbling, Window, early_interval, milliseconds, timed
 from moldau.worker.user_code import require_sync
 
 
@@ -924,19 +925,9 @@ class Stream:
             >>> len(driver.read("orders-ann")), len(driver.read("orders-bob"))
             (2, 1)
         """
-        add_sink(
-            self._step,
-            topic,
-            topics,
-            self._register,
-            form=format,
-            key_format=key_format,
-            key_type=key_type,
-            tombstones=tombstones,
-            create=create,
-            partitions=partitions,
-            retention=retention,
-        )
+        new_topic = created_topic(self._step, partitions, retention, create=create, tombstones=tombstones)
+        options = SinkNode("", format, tombstones, key_format, key_type, new_topic=new_topic)
+        add_sink(self._step, topic, topics, options, self._register)
 
     def _async(self, kind: StepKind, function: Callable[[Any], Any], value: ValueType, options: AsyncOptions) -> Stream:
         step = add_async_step(self._step, kind, function, value, options, self._register)
@@ -1037,7 +1028,21 @@ class Grouped:
                     f"the window adds a column {name}, so the group needs another name: "
                     f'group_by({name.removeprefix("window_")}="{name}")'
                 )
-        group = windowed(self._group, window, grace, keep, emit, time, revise_for, revise_bytes)
+        if self._group.window is not None:
+            raise ValueError("window() was already called on this grouping")
+        if not isinstance(revise_bytes, int) or revise_bytes < 0:
+            raise ValueError(f"revise_bytes must be a number of bytes, not {revise_bytes!r}")
+        grace_ms = milliseconds(grace, "grace")
+        group = replace(
+            self._group,
+            window=timed(window, time, grace_ms),
+            grace_ms=grace_ms,
+            keep_ms=window.default_keep_ms if keep is None else milliseconds(keep, "keep"),
+            early_ms=early_interval(emit),
+            emits_each=emit == ON_RECORD,
+            revise_ms=milliseconds(revise_for, "revise_for"),
+            revise_bytes=revise_bytes,
+        )
         return Grouped(self._step, self._register, group)
 
     def aggregate(self, name: str | None = None, /, **given: Aggregate | timedelta | str | None) -> Table:

@@ -31,16 +31,7 @@ from moldau.streams.dsl.topology import (
     needs_retractions,
 )
 from moldau.streams.dsl.values.schema import ValueType
-from moldau.streams.dsl.windows import (
-    ON_RECORD,
-    ON_UPDATE,
-    DynamicWindow,
-    Session,
-    Window,
-    early_interval,
-    milliseconds,
-    timed,
-)
+from moldau.streams.dsl.windows import ON_RECORD, ON_UPDATE, DynamicWindow, Session, milliseconds
 
 
 @dataclass(frozen=True, eq=False)
@@ -74,34 +65,6 @@ class SlidingNode(DynamicWindowNode):
     pass
 
 
-def windowed(
-    group: Grouping,
-    window: Window,
-    grace: timedelta,
-    keep: timedelta | None,
-    emit: str | timedelta,
-    time: str,
-    revise_for: timedelta,
-    revise_bytes: int,
-) -> Grouping:
-    """See `Grouped.window`."""
-    if group.window is not None:
-        raise ValueError("window() was already called on this grouping")
-    if not isinstance(revise_bytes, int) or revise_bytes < 0:
-        raise ValueError(f"revise_bytes must be a number of bytes, not {revise_bytes!r}")
-    grace_ms = milliseconds(grace, "grace")
-    return replace(
-        group,
-        window=timed(window, time, grace_ms),
-        grace_ms=grace_ms,
-        keep_ms=window.default_keep_ms if keep is None else milliseconds(keep, "keep"),
-        early_ms=early_interval(emit),
-        emits_each=emit == ON_RECORD,
-        revise_ms=milliseconds(revise_for, "revise_for"),
-        revise_bytes=revise_bytes,
-    )
-
-
 def split_options(given: Mapping[str, object]) -> tuple[dict[str, Aggregate], dict[str, Any]]:
     """The columns and the options among the arguments of `Grouped.aggregate`. A column may have an option's name."""
     aggregates, options = {}, {}
@@ -123,10 +86,6 @@ def with_options(source: Step, group: Grouping, ttl: timedelta | None = None, em
         if emit not in (ON_UPDATE, ON_RECORD):
             raise ValueError(f"without windows, emit must be {ON_UPDATE!r} or {ON_RECORD!r}, not {emit!r}")
         group = replace(group, emits_each=emit == ON_RECORD)
-    return _with_ttl(source, group, ttl)
-
-
-def _with_ttl(source: Step, group: Grouping, ttl: timedelta | None) -> Grouping:
     if ttl is None:
         return group
     if group.window is not None:
