@@ -26,6 +26,7 @@ from moldau.streams.dsl.topology import (
     HISTORY_ROWS,
     IDLE,
     JSON,
+    REGISTRY_FORMATS,
     SNAPSHOT_WAIT,
     SourceNode,
     Step,
@@ -239,13 +240,18 @@ class App:
             ValueError: An argument is not valid, or the app already has a table with this name.
             TypeError: The value type is not supported, or `history` is not a `timedelta`.
         """
-        source = table_source(
-            topic, value_type(value), format, timestamp, history, history_rows, partitioned_by_key=partitioned_by_key
-        )
+        source = table_source(topic, value_type(value), format, timestamp, (history, history_rows))
+        source = _with_decoding(source, key_format, key_type, changes, renames)
+        if partitioned_by_key and timestamp is not None and format in REGISTRY_FORMATS:
+            raise ValueError(f"a table in {format} with timestamp= must be copied: remove partitioned_by_key")
         _check_errors(errors, dead_letters)
-        source = replace(source, key_types=checked_key_types(key_type))
-        source = _with_decoding(source, key_format, changes, "skip" if dead_letters else errors, renames)
-        source = replace(source, snapshot_wait_ms=milliseconds(snapshot_wait, "snapshot_wait"))
+        source = replace(
+            source,
+            # A decoded key has another partition than its producer has chosen.
+            partitioned_by_key=partitioned_by_key and not (key_format or key_type or changes),
+            errors="skip" if dead_letters else errors,
+            snapshot_wait_ms=milliseconds(snapshot_wait, "snapshot_wait"),
+        )
         read = cache(partial(self._stored_table, source, name, errors, dead_letters))
         if changes:
             return Table(read(), self._register)
@@ -307,10 +313,10 @@ class App:
             ValueError: An argument is not valid.
             TypeError: The value type is not supported, or `history` is not a `timedelta`.
         """
-        source = table_source(topic, value_type(value), format, timestamp, history, history_rows, is_global=True)
+        source = table_source(topic, value_type(value), format, timestamp, (history, history_rows))
+        source = _with_decoding(source, key_format, key_type, changes, renames)
         _check_errors(errors, None)
-        source = replace(source, key_types=checked_key_types(key_type))
-        source = _with_decoding(source, key_format, changes, errors, renames)
+        source = replace(source, errors=errors, is_global=True)
         return GlobalTable(source, cache(partial(self._stored_table, source, "", errors, None)))
 
     def faust_table(
@@ -533,21 +539,17 @@ class App:
 
 
 def _with_decoding(
-    table: TableSource, key_format: str | None, changes: str | None, errors: str, renames: Sequence[DeclaredRename]
+    table: TableSource,
+    key_format: str | None,
+    key_type: KeyType,
+    changes: str | None,
+    renames: Sequence[DeclaredRename],
 ) -> TableSource:
+    """Check how keys and change events are decoded, and return the table with these options."""
+    key_types = checked_key_types(key_type)
     check_key_format(key_format)
     check_changes(changes, table.value, renames)
-    if not (key_format or table.key_types or changes):
-        return replace(table, errors=errors)
-    # A decoded key has another partition than its producer has chosen.
-    return replace(
-        table,
-        key_format=key_format,
-        changes=changes,
-        renames=checked_renames(renames),
-        errors=errors,
-        partitioned_by_key=False,
-    )
+    return replace(table, key_format=key_format, key_types=key_types, changes=changes, renames=checked_renames(renames))
 
 
 def _check_errors(errors: str, dead_letters: str | None) -> None:

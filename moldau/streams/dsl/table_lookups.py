@@ -31,11 +31,10 @@ from moldau.streams.dsl.key_types import check_key_types, key_types
 from moldau.streams.dsl.keyed_rows import KeyedRowsNode
 from moldau.streams.dsl.merging import registered_name
 from moldau.streams.dsl.row_versions import exact_versions, row_versions, source_tables
-from moldau.streams.dsl.stream_joins import JoinOptions, join_key, join_name
+from moldau.streams.dsl.stream_joins import HistoryLimits, JoinOptions, join_key, join_name
 from moldau.streams.dsl.topology import (
     HISTORY,
     HISTORY_ROWS,
-    REGISTRY_FORMATS,
     TIMELESS,
     FilterNode,
     InputNode,
@@ -123,29 +122,14 @@ class JoinedRowsNode(OperatorNode):
 
 
 def table_source(
-    topic: str,
-    value: ValueType,
-    form: str,
-    timestamp: TimestampSource | None,
-    history: timedelta,
-    history_rows: int,
-    *,
-    partitioned_by_key: bool = False,
-    is_global: bool = False,
+    topic: str, value: ValueType, form: str, timestamp: TimestampSource | None, history: HistoryLimits
 ) -> TableSource:
+    """Check the arguments that describe a table's rows and their times, and return its source."""
     if timestamp is not None:
         check_timestamp(timestamp, value)
-        if partitioned_by_key and form in REGISTRY_FORMATS:
-            raise ValueError(f"a table in {form} with timestamp= must be copied: remove partitioned_by_key")
-    return TableSource(
-        checked_name(topic, "a topic"),
-        value,
-        partitioned_by_key,
-        checked_format(form, value),
-        timestamp,
-        *_history_limits(history, history_rows),
-        is_global=is_global,
-    )
+    topic, form = checked_name(topic, "a topic"), checked_format(form, value)
+    history_ms, history_rows = _history_limits(*history)
+    return TableSource(topic, value, format=form, timestamp=timestamp, history_ms=history_ms, history_rows=history_rows)
 
 
 def _history_limits(history: timedelta | None, rows: int | None) -> tuple[int, int]:
