@@ -275,6 +275,6 @@ def _open_events(masks: Callable[[str], RecordMask | None] | None, run: QueryRun
 
 
 def _open_program_table(programs: Sequence[PartAddress], run: QueryRun, *names: str) -> ScannedTable:
-    from moldau.sql.products.programs import ProgramTables
+    from moldau.sql.products.programs import find_program_table
 
-    return ProgramTables(programs).open(run, *names)
+    return find_program_table(programs, run, *names)

@@ -58,25 +58,19 @@ _TYPES = {
 }
 
 
-class ProgramTables:
-    """The tables of the programs at some addresses, which are asked anew for each query."""
-
-    def __init__(self, addresses: Sequence[PartAddress]) -> None:
-        self._addresses = addresses
-
-    def open(self, run: QueryRun, program: str, name: str) -> ScannedTable:
-        """Return the table with these two names. A program is known by its own name and by that of its address."""
-        tables, problems = list[ProgramTable](), list[str]()
-        for alias, url in self._addresses:
-            try:
-                report: ProgramReport = _client(run, url).get(STATUS_PATH, ProgramReport)
-            except (PartRejected, PartUnreachable) as error:
-                problems.append(str(error))
-                continue
-            programs = dict.fromkeys([alias or report.name, report.name])
-            tables += [ProgramTable(known_as, url, table) for known_as in programs for table in report.tables]
-        hint = "; ".join(problems) or "give the URL of each program with --program, or with programs= in Python"
-        return open_program_table(tables, hint, run, program, name)
+def find_program_table(addresses: Sequence[PartAddress], run: QueryRun, program: str, name: str) -> ScannedTable:
+    """Ask the programs at `addresses` for a table. A program is known by its own name and by that of its address."""
+    tables, problems = list[ProgramTable](), list[str]()
+    for alias, url in addresses:
+        try:
+            report: ProgramReport = _client(run, url).get(STATUS_PATH, ProgramReport)
+        except (PartRejected, PartUnreachable) as error:
+            problems.append(str(error))
+            continue
+        programs = dict.fromkeys([alias or report.name, report.name])
+        tables += [ProgramTable(known_as, url, table) for known_as in programs for table in report.tables]
+    hint = "; ".join(problems) or "give the URL of each program with --program, or with programs= in Python"
+    return open_program_table(tables, hint, run, program, name)
 
 
 def open_program_table(

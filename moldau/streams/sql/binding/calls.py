@@ -13,29 +13,29 @@ from moldau.streams.sql.nodes import Call, Node, Ordering, Over, field, fields_i
 from moldau.streams.sql.syntax.errors import SqlError
 from moldau.streams.sql.syntax.window_calls import function_name
 from moldau.streams.sql.translation import Translation
+from moldau.streams.sql.values import catalog
 
 _MODIFIERS = (exp.Filter, exp.WithinGroup, exp.IgnoreNulls, exp.RespectNulls)
 _ORDERED_SETS = {"percentile_cont": "quantile_cont", "percentile_disc": "quantile_disc", "mode": "mode"}
 
 
-def is_aggregate(node: exp.Expr, translation: Translation) -> bool:
+def is_aggregate(node: exp.Expr) -> bool:
     """Whether the node is a whole call of an aggregate, with its FILTER and without OVER."""
     if node.arg_key == "this" and isinstance(node.parent, (exp.Window, *_MODIFIERS)):
         return False
     while isinstance(node, _MODIFIERS):
         node = node.this
     name = function_name(node)
-    return bool(name) and (name in _ORDERED_SETS or translation.scalars.is_aggregate(name))
+    return bool(name) and (name in _ORDERED_SETS or catalog.is_aggregate(name))
 
 
-def first_call(value: exp.Expr, translation: Translation) -> exp.Expr | None:
+def first_call(value: exp.Expr) -> exp.Expr | None:
     """Return an aggregate or a window function in an expression."""
-    calls = (each for each in value.walk() if isinstance(each, exp.Window) or is_aggregate(each, translation))
-    return next(calls, None)
+    return next((node for node in value.walk() if isinstance(node, exp.Window) or is_aggregate(node)), None)
 
 
-def reject_calls(value: exp.Expr, clause: str, translation: Translation) -> None:
-    if (call := first_call(value, translation)) is not None:
+def reject_calls(value: exp.Expr, clause: str) -> None:
+    if (call := first_call(value)) is not None:
         what, later = ("a window function", "QUALIFY") if isinstance(call, exp.Window) else ("an aggregate", "HAVING")
         raise SqlError(f"{clause} cannot contain {what}: use {later}, or compute it in a subquery", call)
 
@@ -88,7 +88,7 @@ class AggregateCalls:
         self._fields: dict[object, str] = {}
 
     def add_group(self, value: exp.Expr, like: str) -> None:
-        reject_calls(value, "GROUP BY", self._translation)
+        reject_calls(value, "GROUP BY")
         if identity(value) not in self._fields:
             prepared = bare(self._prepare(value))
             name = prepared.name if isinstance(prepared, exp.Column) else self._new_field(like, prepared)
@@ -103,7 +103,7 @@ class AggregateCalls:
             if node.arg_key == "this" and isinstance(node.parent, (exp.Window, *_MODIFIERS)):
                 return node
             key = identity(node)
-            if key not in self._fields and is_aggregate(node, self._translation):
+            if key not in self._fields and is_aggregate(node):
                 self._fields[key] = self._add_call(self._prepare(node), "" if node.parent else like)
             if key in self._fields:
                 return placed(field(self._fields[key]), node)

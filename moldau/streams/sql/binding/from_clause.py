@@ -139,7 +139,7 @@ def _on(binder: QueryBinder, join: exp.Join, columns: Sequence[Column]) -> list[
     if not join.args.get("on"):
         return []
     condition = Names(binder, Scope(columns)).resolved(join.args["on"])
-    reject_calls(condition, "ON", binder.translation)
+    reject_calls(condition, "ON")
     return [as_condition(each, binder.translation) for each in conjuncts(condition)]
 
 

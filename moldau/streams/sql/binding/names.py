@@ -45,7 +45,7 @@ class Names:
             name = function_name(node)
             if name in _MISPLACED and not self._binder.translation.scalars.has_function(name):
                 raise SqlError(_MISPLACED[name], node)
-            if grouped is not None and is_aggregate(node, self._binder.translation):
+            if grouped is not None and is_aggregate(node):
                 return self.resolved(node)
             match node:
                 case exp.Column() if _names_a_member(node):

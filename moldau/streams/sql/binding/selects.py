@@ -118,7 +118,7 @@ class SelectBinder:
     def _where(self) -> None:
         own: list[exp.Expr] = []
         for condition in self._conditions("where"):
-            reject_calls(condition, "WHERE", self._translation)
+            reject_calls(condition, "WHERE")
             (own if fields_in(condition) <= self._own_fields else self._correlations).append(condition)
         self._rows.filter(own)
         self._correlations = list(map(self._rows.joined, self._correlations))
@@ -126,7 +126,7 @@ class SelectBinder:
     def _group(self) -> None:
         clause, having = self._select.args.get("group"), self._select.args.get("having")
         nodes = (node for value in self._values() for node in value.walk())
-        if not (clause or having or any(is_aggregate(node, self._translation) for node in nodes)):
+        if not (clause or having or any(is_aggregate(node) for node in nodes)):
             return
         calls = AggregateCalls(self._translation, self._rows.joined)
         labels = {identity(item.value): item.name for item in self._items}
@@ -136,7 +136,7 @@ class SelectBinder:
         self._rewrite(calls.replaced)
         conditions = [calls.replaced(self._uncorrelated(each)) for each in self._conditions("having", [*calls.groups])]
         for condition in conditions:
-            reject_calls(condition, "HAVING", self._translation)
+            reject_calls(condition, "HAVING")
         if not groups and not calls.calls:
             raise SqlError("this query has neither a group nor an aggregate: add one, or use WHERE", clause or having)
         reject_implied_order(self._rows.node, calls.calls.values())
@@ -152,7 +152,7 @@ class SelectBinder:
         if sets := clause.find(exp.Rollup, exp.Cube, exp.GroupingSets):
             raise unsupported("ROLLUP, CUBE or GROUPING SETS", sets, "combine several groupings with UNION ALL")
         if clause.args.get("all") and not clause.expressions:
-            plain = [item.value for item in self._items if first_call(item.value, self._translation) is None]
+            plain = [item.value for item in self._items if first_call(item.value) is None]
             return [value for value in plain if value.find(exp.Column, SubqueryUse)]
         lists = [each.expressions if isinstance(each, exp.Tuple) else [each] for each in clause.expressions]
         return [self._term(each, prefers_items=False) for terms in lists for each in terms]

@@ -106,12 +106,9 @@ class DeclaredTable:
 
     def versions(
         self, columns: Mapping[str, str], needed: set[str], translation: Translation, time_column: str
-    ) -> Relation | None:
-        """Like `read`, for a lookup of the row as of `time_column`. Return None without a primary key."""
-        if not self.primary_key:
-            return None
-        stream = self.stream(self._time_column(time_column, None))
-        return self._relation(stream, columns, needed, translation)
+    ) -> Relation:
+        """Read a keyed table for a lookup of the row as of `time_column`."""
+        return self._relation(self.stream(self._time_column(time_column, None)), columns, needed, translation)
 
     def stream(self, time_column: str | None) -> Stream:
         """Return the stream or table with all columns, whose values are those of `rows`."""
@@ -143,9 +140,8 @@ class DeclaredTable:
     def _value(self, column: str) -> str | Expr:
         if column in self.columns:
             return self.rows.attributes[column]
-        if (
-            column == TIMESTAMP and self.time_column and not self.primary_key
-        ):  # a table's rows keep their records' times
+        # A keyed table's rows keep their records' times.
+        if column == TIMESTAMP and self.time_column and not self.primary_key:
             return SOURCE_TIMESTAMP.cast(datetime)
         return RECORD_COLUMNS[column][1]
 

@@ -63,9 +63,6 @@ class Scalars:
             return not isinstance(error, duckdb.CatalogException)
         return True
 
-    def is_aggregate(self, name: str) -> bool:
-        return catalog.is_aggregate(name.lower())
-
     def type_of(self, value: exp.Expr, types: Types) -> DuckDBPyType:
         """Return the type that DuckDB gives an expression, which may have aggregates and window functions."""
         if isinstance(value, exp.Column) and value.name in types:

@@ -76,9 +76,7 @@ class _Versions:
         self._table, self._time_column = table, time_column
 
     def read(self, columns: Mapping[str, str], needed: set[str], translation: Translation) -> Relation:
-        versions = self._table.versions(columns, needed, translation, self._time_column)
-        assert versions is not None
-        return versions
+        return self._table.versions(columns, needed, translation, self._time_column)
 
 
 def build_asof_join(node: Join, needed: set[str], translation: Translation) -> Relation:
