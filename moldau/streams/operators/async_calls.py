@@ -33,6 +33,7 @@ from moldau.streams.operators.async_results import AsyncResults, decoded_results
 from moldau.streams.operators.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.ordered_buffer import held_back, whole_updates
 from moldau.streams.operators.row_results import RowResults
+from moldau.streams.operators.table_queries import QueryableOperator
 from moldau.streams.operators.versions.spans import cells
 from moldau.streams.state.row_queue import RowQueue
 
@@ -52,7 +53,7 @@ class AsyncCall:
     outcome: list[Any] | Exception | None = None
 
 
-class AsyncOperator:
+class AsyncOperator(QueryableOperator):
     def __init__(self, node: AsyncNode, context: OperatorContext) -> None:
         self._context = context
         self._loop = context.clock.user_loop
@@ -89,15 +90,6 @@ class AsyncOperator:
         return time
 
     # As a `QueryableOperator`, if it reads a table.
-
-    def windows(self) -> list[int]:
-        return []
-
-    def closed_before(self) -> int | None:
-        return None
-
-    def get(self, key: bytes, window: int) -> Any:
-        return next((row for _, row in self.rows(window, key, key + b"\0")), None)
 
     def rows(self, _window: int, start: bytes = b"", stop: bytes | None = None) -> Iterator[tuple[bytes, Any]]:
         return AsyncResults(self._context.store, self._input).committed(self._serde, start, stop)

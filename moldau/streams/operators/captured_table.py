@@ -11,18 +11,12 @@ The operator of a table that is read from change events. `CapturedRows` has its 
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 import polars as pl
 
-from moldau.streams.columnar.batch import (
-    CHANGE,
-    HEADERS,
-    KEY,
-    TIME,
-    ChangeKind,
-)
+from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, TIME, ChangeKind
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.engine.stream_time import TimeProgress
@@ -30,10 +24,10 @@ from moldau.streams.errors import StateMismatch
 from moldau.streams.operators.changes import RowMetadata
 from moldau.streams.operators.cutoff_alignment import CutoffAlignment
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
-from moldau.streams.operators.table_queries import CommittedStore
+from moldau.streams.operators.table_queries import StoredTable
 from moldau.streams.operators.versions.topic_versions import SNAPSHOT
 from moldau.streams.state.captured_rows import CapturedRows, IncompleteRow
-from moldau.streams.state.formats.captured_format import REMOVALS_KEY, ROW_PREFIX, decode_message, decode_row
+from moldau.streams.state.formats.captured_format import ROW_PREFIX, decode_message, decode_row
 from moldau.streams.state.formats.metadata_format import metadata_prefixes, plain_value
 
 _RESULT_COLUMNS = {
@@ -47,11 +41,11 @@ _RESULT_COLUMNS = {
 _INSERT, _UPDATE_BEFORE, _DELETE = map(int, (ChangeKind.INSERT, ChangeKind.UPDATE_BEFORE, ChangeKind.DELETE))
 
 
-class CapturedTable:
+class CapturedTable(StoredTable):
     def __init__(self, node: CapturedRowsNode, context: OperatorContext) -> None:
+        super().__init__(context, ROW_PREFIX)
         self._name = node.name
         self._wait_ms = node.snapshot_wait_ms
-        self._context = context
         self._serde = ValueSerde(node.row, is_external=True)
         self._rows = CapturedRows(context.store, self._note_version, lambda row: self._serde.decode([row]))
         self._alignment = CutoffAlignment(context, self._rows)
@@ -144,23 +138,6 @@ class CapturedTable:
             return self._serde.decode(list(map(plain_value, rows)))
         except Broken as error:
             raise StateMismatch(self._name, f"a stored value has another type: {error}") from None
-
-    # For queries.
-
-    def windows(self) -> list[int]:
-        return []
-
-    def closed_before(self) -> int | None:
-        return None
-
-    def get(self, key: bytes, _window: int) -> Any:
-        stored = self._context.store.view.get(ROW_PREFIX + key)
-        return None if stored is None else self._row(stored)
-
-    def rows(self, _window: int, start: bytes = b"", stop: bytes | None = None) -> Iterator[tuple[bytes, Any]]:
-        end = REMOVALS_KEY if stop is None else ROW_PREFIX + stop
-        entries = CommittedStore(self._context.store.view).range(ROW_PREFIX + start, end)
-        return ((key[len(ROW_PREFIX) :], self._row(stored)) for key, stored in entries)
 
     def _row(self, stored: bytes) -> Any:
         return self._decode([decode_row(stored).row])[0]

@@ -13,23 +13,16 @@ from typing import Any
 
 import polars as pl
 
-from moldau.streams.columnar.batch import (
-    CHANGE,
-    HEADERS,
-    ROW_KEY,
-    STREAM_TIME,
-    TIME,
-    ChangeKind,
-)
+from moldau.streams.columnar.batch import CHANGE, HEADERS, ROW_KEY, STREAM_TIME, TIME, ChangeKind
 from moldau.streams.dsl.keyed_rows import KeyedRowsNode
 from moldau.streams.dsl.sinks import TOPIC_END, OutputKeysNode
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
 from moldau.streams.operators.changes import RowChanges
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
-from moldau.streams.operators.table_queries import CommittedStore
+from moldau.streams.operators.table_queries import StoredTable
 from moldau.streams.state.formats.metadata_format import plain_value, with_metadata
 from moldau.streams.state.key_claims import VISIBLE, update_claims, visible_value
-from moldau.streams.state.keyed_store import prefix_end, time_key
+from moldau.streams.state.keyed_store import time_key
 
 logger = logging.getLogger("moldau.streams")
 
@@ -51,11 +44,11 @@ class _KeyUpdate:
     has_repeats: bool = False  # several items of one row have this key
 
 
-class _ClaimedKeys:
+class _ClaimedKeys(StoredTable):
     """Base class: collects the updates of a commit, and serves queries."""
 
     def __init__(self, context: OperatorContext) -> None:
-        self._context = context
+        super().__init__(context, VISIBLE)
         self._updates: dict[bytes, _KeyUpdate] = {}  # by the stored key
 
     def _collect(self, stored_keys: Sequence[bytes], frame: pl.DataFrame) -> None:
@@ -79,20 +72,8 @@ class _ClaimedKeys:
         rows = iter(self._context.values(0, present.to_frame()))
         return [None if value is None else next(rows) for value in values]
 
-    def windows(self) -> list[int]:
-        return []
-
-    def closed_before(self) -> int | None:
-        return None
-
-    def get(self, key: bytes, _window: int) -> Any:
-        entry = self._context.store.view.get(VISIBLE + key)
-        return None if entry is None else self._decoded([visible_value(entry)])[0]
-
-    def rows(self, _window: int, start: bytes = b"", stop: bytes | None = None) -> Iterator[tuple[bytes, Any]]:
-        end = prefix_end(VISIBLE) if stop is None else VISIBLE + stop
-        for key, entry in CommittedStore(self._context.store.view).range(VISIBLE + start, end):
-            yield key.removeprefix(VISIBLE), self._decoded([visible_value(entry)])[0]
+    def _row(self, stored: bytes) -> Any:
+        return self._decoded([visible_value(stored)])[0]
 
 
 class KeyedRows(_ClaimedKeys):

@@ -20,8 +20,7 @@ from moldau.streams.dsl.materialized import MaterializedNode
 from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.operators.changes import RowChanges
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
-from moldau.streams.operators.table_queries import CommittedStore
-from moldau.streams.state.keyed_store import prefix_end
+from moldau.streams.operators.table_queries import StoredTable
 
 _ROW, _COUNT = b"r", b"n"
 _DIGEST_DIGITS = 32
@@ -38,10 +37,10 @@ def numbered_key(digest: bytes, number: int) -> bytes:
     return b"%s-%d" % (digest, number)
 
 
-class MaterializedRows:
+class MaterializedRows(StoredTable):
     def __init__(self, node: MaterializedNode, context: OperatorContext) -> None:
+        super().__init__(context, _ROW)
         self._is_keyed = node.is_keyed
-        self._context = context
         self._results = RowChanges(context)
         self._changes: dict[bytes, list[_Change]] = {}
 
@@ -81,22 +80,8 @@ class MaterializedRows:
     def _decoded(self, values: Sequence[bytes]) -> list[Any]:
         return self._context.values(0, pl.Series(VALUE, values, pl.Binary).to_frame()) if values else []
 
-    # For queries.
-
-    def windows(self) -> list[int]:
-        return []
-
-    def closed_before(self) -> int | None:
-        return None
-
-    def get(self, key: bytes, _window: int) -> Any:
-        stored = self._context.store.view.get(_ROW + key)
-        return None if stored is None else self._decoded(decode(stored)[-1:])[0]
-
-    def rows(self, _window: int, start: bytes = b"", stop: bytes | None = None) -> Iterator[tuple[bytes, Any]]:
-        end = prefix_end(_ROW) if stop is None else _ROW + stop
-        for key, stored in CommittedStore(self._context.store.view).range(_ROW + start, end):
-            yield key.removeprefix(_ROW), self._decoded(decode(stored)[-1:])[0]
+    def _row(self, stored: bytes) -> Any:
+        return self._decoded(decode(stored)[-1:])[0]
 
 
 def _applied(before: Sequence[bytes], changes: Sequence[_Change]) -> list[bytes]:

@@ -20,7 +20,7 @@ from moldau.streams.dsl.materialized import RecentResultsNode
 from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.operators.materialized import content_digest, numbered_key
 from moldau.streams.operators.operator import InputProgress, OperatorContext, Sender
-from moldau.streams.operators.table_queries import CommittedStore
+from moldau.streams.operators.table_queries import CommittedStore, QueryableOperator
 from moldau.streams.state.formats.shuffle_format import frame_from_bytes, frame_to_bytes
 from moldau.streams.state.keyed_store import key_time, prefix_end, time_key
 
@@ -29,7 +29,7 @@ _ZERO = time_key(0)
 _PAGE_ROWS = 1000
 
 
-class RecentResults:
+class RecentResults(QueryableOperator):
     def __init__(self, node: RecentResultsNode, context: OperatorContext) -> None:
         self._node = node
         self._store = context.store
@@ -66,12 +66,6 @@ class RecentResults:
             return []
         entries = CommittedStore(self._store.view).range(_TIME, prefix_end(_TIME))
         return [key_time(key.removeprefix(_TIME)) + 1 - size_ms for key, _ in entries]
-
-    def closed_before(self) -> int | None:
-        return None
-
-    def get(self, key: bytes, window: int) -> Any:
-        return next((row for _, row in self.rows(window, key, key + b"\0")), None)
 
     def rows(self, window: int, start: bytes = b"", stop: bytes | None = None) -> Iterator[tuple[bytes, Any]]:
         if (results := self._committed(window)) is None:

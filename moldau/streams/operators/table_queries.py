@@ -2,28 +2,54 @@
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Iterator
-from typing import Any, Protocol, runtime_checkable
+from typing import Any
 
-from moldau.streams.state.keyed_store import KeyedView
+from moldau.streams.operators.operator import OperatorContext
+from moldau.streams.state.keyed_store import KeyedView, prefix_end
 
 _PAGE_ENTRIES = 10_000
 
 
-@runtime_checkable
-class QueryableOperator(Protocol):
+class QueryableOperator(ABC):
     """`key` is a record key. A table without windows has the one window 0. Rows are values of the step's type."""
 
-    def windows(self) -> list[int]: ...
+    def windows(self) -> list[int]:
+        return []
 
     def closed_before(self) -> int | None:
-        """The windows that start earlier have a result. None if its input is idle and has never had a time."""
+        """Return the start before which windows have a result. None if the input is idle and has never had a time."""
+        return None
 
-    def get(self, key: bytes, window: int) -> Any:
-        """None if there is no such row."""
+    def get(self, key: bytes, window: int, /) -> Any:
+        """Return the row of a key, or None."""
+        return next((row for _, row in self.rows(window, key, key + b"\0")), None)
 
-    def rows(self, window: int, start: bytes = b"", stop: bytes | None = None) -> Iterator[tuple[bytes, Any]]:
-        """Keys with `start <= key < stop` and their rows, in the order of the keys' bytes."""
+    @abstractmethod
+    def rows(self, window: int, /, start: bytes = b"", stop: bytes | None = None) -> Iterator[tuple[bytes, Any]]:
+        """Yield the keys with `start <= key < stop` and their rows, in the order of the keys' bytes."""
+
+
+class StoredTable(QueryableOperator):
+    """Serves the queries of a table that stores one entry for each row, under `prefix` and the row's key."""
+
+    def __init__(self, context: OperatorContext, prefix: bytes = b"") -> None:
+        self._context = context
+        self._prefix = prefix
+
+    @abstractmethod
+    def _row(self, stored: bytes) -> Any:
+        """Decode the row of an entry."""
+
+    def get(self, key: bytes, _window: int) -> Any:
+        stored = self._context.store.view.get(self._prefix + key)
+        return None if stored is None else self._row(stored)
+
+    def rows(self, _window: int, start: bytes = b"", stop: bytes | None = None) -> Iterator[tuple[bytes, Any]]:
+        end = prefix_end(self._prefix) if stop is None else self._prefix + stop
+        for key, stored in CommittedStore(self._context.store.view).range(self._prefix + start, end):
+            yield key.removeprefix(self._prefix), self._row(stored)
 
 
 class CommittedStore:

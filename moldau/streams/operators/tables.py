@@ -12,7 +12,6 @@ stored as `ValueSerde` writes them.
 
 from __future__ import annotations
 
-from abc import ABC, abstractmethod
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import repeat
@@ -21,16 +20,7 @@ from typing import Any
 import msgspec
 import polars as pl
 
-from moldau.streams.columnar.batch import (
-    CHANGE,
-    HEADERS,
-    KEY,
-    ROW,
-    TIME,
-    ColumnBatch,
-    evaluated,
-    row_numbers,
-)
+from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, ROW, TIME, ColumnBatch, evaluated, row_numbers
 from moldau.streams.columnar.keys import group_keys
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.serde import Broken, ValueSerde
@@ -41,7 +31,7 @@ from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.errors import StateMismatch
 from moldau.streams.operators.changes import RowChanges
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
-from moldau.streams.operators.table_queries import CommittedStore
+from moldau.streams.operators.table_queries import StoredTable
 from moldau.streams.state.formats.metadata_format import plain_value, with_metadata
 from moldau.streams.state.keyed_store import key_prefix, prefix_end
 
@@ -87,31 +77,16 @@ class _StoredValues:
         return [None if each is None else next(found) for each in values]
 
 
-class _KeyedTable(ABC):
-    """Base class: one stored value for each key, from which its row follows."""
+class _KeyedTable(StoredTable):
+    """Base class: one stored value for each key, from which its row follows. `_row` is None if it has no row."""
 
     def __init__(self, context: OperatorContext) -> None:
-        self._context = context
+        super().__init__(context)
         self._store = context.store
         self._results = RowChanges(context)
 
-    @abstractmethod
-    def _row(self, stored: bytes) -> Any:
-        """None if the key has no row."""
-
-    def windows(self) -> list[int]:
-        return []
-
-    def closed_before(self) -> int | None:
-        return None
-
-    def get(self, key: bytes, _window: int) -> Any:
-        stored = self._store.view.get(key)
-        return None if stored is None else self._row(stored)
-
-    def rows(self, _window: int, start: bytes = b"", stop: bytes | None = None) -> Iterator[tuple[bytes, Any]]:
-        entries = CommittedStore(self._store.view).range(start, stop)
-        return ((key, row) for key, stored in entries if (row := self._row(stored)) is not None)
+    def rows(self, window: int, start: bytes = b"", stop: bytes | None = None) -> Iterator[tuple[bytes, Any]]:
+        return ((key, row) for key, row in super().rows(window, start, stop) if row is not None)
 
 
 class LatestRows(_KeyedTable):

@@ -48,14 +48,14 @@ from moldau.streams.engine.error_handling import EXPIRED, LATE, RECORD_ERRORS, r
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
 from moldau.streams.operators.changes import RowChanges
 from moldau.streams.operators.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
-from moldau.streams.operators.table_queries import CommittedStore
+from moldau.streams.operators.table_queries import CommittedStore, QueryableOperator
 from moldau.streams.state.keyed_store import KeyedStore, key_time
 
 _WINDOW = "\0window"
 _RECORD = "\0record"  # numbers the input records; both rows of an update have the same number
 
 
-class StoredAggregation:
+class StoredAggregation(QueryableOperator):
     def __init__(self, node: StoredAggregationNode, context: OperatorContext) -> None:
         self._node = node
         self._what = what = node.aggregation
