@@ -16,11 +16,11 @@ from typing import Any
 
 import polars as pl
 
+from moldau.streams.aggregation.summaries import stored_values
 from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, TIME, ChangeKind
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.engine.stream_time import TimeProgress
-from moldau.streams.errors import StateMismatch
 from moldau.streams.operators.changes import RowMetadata
 from moldau.streams.operators.cutoff_alignment import CutoffAlignment
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
@@ -134,10 +134,8 @@ class CapturedTable(StoredTable):
             self._context.emit(self._metadata.added_to(frame.drop(unused)), self._decode(columns[VALUE]))
 
     def _decode(self, rows: Sequence[bytes]) -> list[Any]:
-        try:
+        with stored_values(self._name):
             return self._serde.decode(list(map(plain_value, rows)))
-        except Broken as error:
-            raise StateMismatch(self._name, f"a stored value has another type: {error}") from None
 
     def _row(self, stored: bytes) -> Any:
         return self._decode([decode_row(stored).row])[0]

@@ -18,7 +18,7 @@ from moldau.streams.dsl.keyed_rows import KeyedRowsNode
 from moldau.streams.dsl.sinks import TOPIC_END, OutputKeysNode
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
 from moldau.streams.operators.changes import RowChanges
-from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
+from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender, optional_values
 from moldau.streams.operators.table_queries import StoredTable
 from moldau.streams.state.formats.metadata_format import plain_value, with_metadata
 from moldau.streams.state.key_claims import VISIBLE, update_claims, visible_value
@@ -68,9 +68,7 @@ class _ClaimedKeys(StoredTable):
                     update.last_inserted = None
 
     def _decoded(self, values: Sequence[bytes | None]) -> list[Any]:
-        present = pl.Series(VALUE, [plain_value(value) for value in values if value is not None], pl.Binary)
-        rows = iter(self._context.values(0, present.to_frame()))
-        return [None if value is None else next(rows) for value in values]
+        return optional_values(self._context, 0, [value and plain_value(value) for value in values])
 
     def _row(self, stored: bytes) -> Any:
         return self._decoded([visible_value(stored)])[0]

@@ -112,3 +112,10 @@ class Operator(Protocol):
 
     def advance(self, progress: InputProgress, now_ms: int) -> TimeProgress:
         """The result promises that later output, except for corrections, has a stream time of at least its `shown`."""
+
+
+def optional_values(context: OperatorContext, input: int, encoded: Sequence[bytes | None] | pl.Series) -> list[Any]:
+    """Decode values of an input's type. None stays None."""
+    column = pl.Series(VALUE, encoded, pl.Binary)
+    values = iter(context.values(input, column.drop_nulls().to_frame()))
+    return [None if is_null else next(values) for is_null in column.is_null().to_list()]

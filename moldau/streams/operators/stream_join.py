@@ -47,7 +47,15 @@ from moldau.streams.engine.error_handling import EXPIRED, LATE, reported_row
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
 from moldau.streams.errors import StateMismatch
 from moldau.streams.operators.joins.pairs import PairTest
-from moldau.streams.operators.operator import GROUP_KEY, TOPIC, VALUE, InputProgress, OperatorContext, Sender
+from moldau.streams.operators.operator import (
+    GROUP_KEY,
+    TOPIC,
+    VALUE,
+    InputProgress,
+    OperatorContext,
+    Sender,
+    optional_values,
+)
 from moldau.streams.state.row_queue import RowQueue
 from moldau.streams.state.sorted_rows import CODE, SEQUENCE, ChunkCache, Numbers, SortedRows, in_order, row_order
 
@@ -429,7 +437,8 @@ class StreamJoinOperator:
 
     def _emit_values(self, frame: pl.DataFrame) -> None:
         values, failed = [], []
-        for at, pair in enumerate(zip(*(self._whole_values(side, frame) for side in _SIDES), strict=True)):
+        sides = [optional_values(self._context, side, frame[_VALUES[side]]) for side in _SIDES]
+        for at, pair in enumerate(zip(*sides, strict=True)):
             try:
                 values.append(self._node.combine(*pair))
             except TypeError as error:  # two dicts with the same key
@@ -439,11 +448,6 @@ class StreamJoinOperator:
         if failed:
             frame = frame.filter(~np.isin(np.arange(frame.height), failed))
         self._context.emit(frame.drop(_VALUES), values)
-
-    def _whole_values(self, side: int, results: pl.DataFrame) -> list[Any]:
-        data = results[_VALUES[side]].alias(VALUE)
-        values = iter(self._context.values(side, data.drop_nulls().to_frame()))
-        return [None if is_null else next(values) for is_null in data.is_null().to_list()]
 
     def _output_time(self, time: int) -> int:
         """Later results are not before this. With a ttl and no retractions they carry their stream time instead."""

@@ -20,15 +20,15 @@ from typing import Any
 import msgspec
 import polars as pl
 
+from moldau.streams.aggregation.summaries import stored_values
 from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, ROW, TIME, ColumnBatch, evaluated, row_numbers
 from moldau.streams.columnar.keys import group_keys
 from moldau.streams.columnar.polars_expressions import to_polars
-from moldau.streams.columnar.serde import Broken, ValueSerde
+from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.tables import ForeignKeyJoinNode, LatestRowsNode, Match, MatchNode, TableJoinNode
 from moldau.streams.dsl.values.expressions import fields_of
 from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.engine.stream_time import TimeProgress
-from moldau.streams.errors import StateMismatch
 from moldau.streams.operators.changes import RowChanges
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.table_queries import StoredTable
@@ -70,11 +70,9 @@ class _StoredValues:
         self._serde = ValueSerde(value)
 
     def decode(self, values: Sequence[bytes | None]) -> list[Any]:
-        try:
-            found = iter(self._serde.decode([plain_value(each) for each in values if each is not None]))
-        except Broken as error:
-            raise StateMismatch(self._name, f"a stored value has another type: {error}") from None
-        return [None if each is None else next(found) for each in values]
+        with stored_values(self._name):
+            rows = iter(self._serde.decode([plain_value(value) for value in values if value is not None]))
+        return [None if value is None else next(rows) for value in values]
 
 
 class _KeyedTable(StoredTable):
@@ -106,9 +104,8 @@ class LatestRows(_KeyedTable):
     def advance(self, _progress: InputProgress, _now_ms: int) -> TimeProgress:
         new, self._new = self._new, {}
         changed = [(key, old) for key, old in zip(new, self._store.get_many(new), strict=True) if old != new[key][0]]
-        olds, news = (
-            self._values.decode(each) for each in ([old for _, old in changed], [new[key][0] for key, _ in changed])
-        )
+        olds = self._values.decode([old for _, old in changed])
+        news = self._values.decode([new[key][0] for key, _ in changed])
         metadata = self._results.metadata
         for (key, replaced), old, value in zip(changed, olds, news, strict=True):
             stored, time, headers = new[key]

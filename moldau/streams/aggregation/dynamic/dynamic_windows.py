@@ -30,6 +30,7 @@ from moldau.streams.aggregation.dynamic.timelines import (
 )
 from moldau.streams.aggregation.partial.partial_aggregates import RECORDS
 from moldau.streams.aggregation.partial.window_assignment import Mask, late_records
+from moldau.streams.aggregation.summaries import stored_values
 from moldau.streams.columnar.batch import (
     CHANGE,
     HEADERS,
@@ -432,10 +433,8 @@ class DynamicWindows(ABC):
         if not self._what.reduces:
             self._context.emit(frame.hstack(own))
             return
-        try:
+        with stored_values(self._what.name):
             values = self._serde.decode(frame[REDUCED].to_list())
-        except Broken as error:
-            raise StateMismatch(self._what.name, f"a stored value has another type: {error}") from None
         self._context.emit(pl.DataFrame(own), values)
 
 

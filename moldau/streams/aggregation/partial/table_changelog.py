@@ -8,7 +8,7 @@ import msgspec
 import polars as pl
 
 from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
-from moldau.streams.columnar.serde import Broken
+from moldau.streams.aggregation.summaries import stored_values
 from moldau.streams.engine.error_handling import BulkWriter, RecordWriter
 from moldau.streams.errors import StateMismatch
 from moldau.streams.state.aggregate_store import AggregateStore
@@ -92,10 +92,8 @@ class TableChangelog:
 
     def restore(self, log: Changelog, store: AggregateStore) -> TableCheckpoint:
         """Raises StateMismatch."""
-        try:
+        with stored_values(self._aggregator.what.name):
             metadata = self._restore_rows(log, store)
-        except (msgspec.ValidationError, Broken) as error:
-            raise self._mismatch(f"a stored value has another type: {error}") from None
         # After an edit of the columns, the changelog may still have an earlier shape.
         self._has_shape = (SHAPE_KEY in metadata or log.saved is not None) and not self._aggregator.layout.is_edited
         self.offset = log.end

@@ -39,7 +39,7 @@ from moldau.streams.dsl.windows import milliseconds
 from moldau.streams.engine.error_handling import EXPIRED, LATE, reported_row
 from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, TimeProgress
 from moldau.streams.operators.joins.pairs import outcomes
-from moldau.streams.operators.joins.stored_values import Result, Results, StoredValues, digest, signs
+from moldau.streams.operators.joins.stored_values import Result, Results, digest, signs
 from moldau.streams.operators.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
 from moldau.streams.state.keyed_store import key_prefix, key_time, prefix_end, time_key
 from moldau.streams.state.row_queue import RowQueue
@@ -79,8 +79,7 @@ class AsofJoin:
         self._tiebreaks = b"2" if node.comparison.endswith("=") else b"0", b"1"
         self._state = msgspec.msgpack.decode(self._store.get(_STATE) or _encode(AsofState()), type=prepared(AsofState))
         self._queues = [RowQueue(context.store, name) for name in (b"0", b"1")]
-        self._values = StoredValues(context)
-        self._results = Results(context, self._values, node.combine)
+        self._results = Results(context, node.combine)
         self._now_ms = 0
         self._units: list[set[float]] = [set(), set()]  # of each side's latest time
 
@@ -125,7 +124,7 @@ class AsofJoin:
         orders = outcomes(lambda part: self._sort_keys(side, frame[part], values[part]), frame.height)
         keys, times, stream_times = (frame[name].to_list() for name in (GROUP_KEY, TIME, STREAM_TIME))
         headers = frame[HEADERS].to_list() if HEADERS in frame.columns else [None] * frame.height
-        rows = map(AsofRow, keys, self._values.encoded(side, values), times, stream_times, headers)
+        rows = map(AsofRow, keys, self._results.encoded(side, values), times, stream_times, headers)
         dropped: dict[str, list[int]] = {}
         changed: dict[bytes, bytes] = {}  # the join key of each place where right rows have changed
         for index, (row, order, sign) in enumerate(zip(rows, orders, signs(frame), strict=True)):

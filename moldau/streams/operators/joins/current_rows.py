@@ -20,8 +20,8 @@ from moldau.streams.dsl.join_results import LEFT, LEFT_ONLY, OUTER_SIDES, RIGHT
 from moldau.streams.engine.error_handling import EXPIRED, reported_row
 from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.operators.joins.pairs import Outcome, PairTest
-from moldau.streams.operators.joins.stored_values import BATCH_ROWS, Result, Results, StoredValues, digest, signs
-from moldau.streams.operators.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
+from moldau.streams.operators.joins.stored_values import BATCH_ROWS, Result, Results, digest, signs
+from moldau.streams.operators.operator import GROUP_KEY, InputProgress, OperatorContext, Sender, optional_values
 from moldau.streams.state.keyed_store import key_prefix, prefix_end
 from moldau.streams.state.row_queue import RowQueue
 
@@ -64,8 +64,7 @@ class CurrentJoin:
         self._has_pairs = node.how not in LEFT_ONLY
         self._counting_sides = (LEFT,) if self._is_semi else OUTER_SIDES[node.how]
         self._queues = [RowQueue(context.store, name) for name in _NAMES]
-        self._values = StoredValues(context)
-        self._results = Results(context, self._values, node.combine)
+        self._results = Results(context, node.combine)
         self._now_ms = 0
 
     def add(self, sender: Sender, frame: pl.DataFrame) -> None:
@@ -105,7 +104,7 @@ class CurrentJoin:
 
     def _changes(self, side: int, frame: pl.DataFrame) -> Iterator[_Change]:
         """Yield the net change of each row with a join key, retractions first. Other rows are handled here."""
-        values = self._values.encoded(side, self._context.values(side, frame))
+        values = self._results.encoded(side, self._context.values(side, frame))
         net: dict[tuple[bytes | None, bytes], list[int]] = {}
         for index, (key, value, sign) in enumerate(zip(frame[GROUP_KEY].to_list(), values, signs(frame), strict=True)):
             net.setdefault((key, value), [0, index])[0] += sign
@@ -137,8 +136,8 @@ class CurrentJoin:
     def _outcomes(self, side: int, batch: list[_Candidate]) -> list[Outcome]:
         if self._test is None:
             return [True] * len(batch)
-        own = self._values.decoded(side, [change.row.value for change, _, _ in batch])
-        others = self._values.decoded(1 - side, [other.value for _, _, other in batch])
+        own = optional_values(self._context, side, [change.row.value for change, _, _ in batch])
+        others = optional_values(self._context, 1 - side, [other.value for _, _, other in batch])
         return self._test.of_values(own, others) if side == LEFT else self._test.of_values(others, own)
 
     def _pair(self, side: int, change: _Change, entry: bytes, other: StoredRow) -> None:

@@ -12,7 +12,7 @@ import polars as pl
 from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, STREAM_TIME, TIME, ChangeKind
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.join_results import LEFT, RIGHT
-from moldau.streams.operators.operator import GROUP_KEY, VALUE, OperatorContext
+from moldau.streams.operators.operator import GROUP_KEY, VALUE, OperatorContext, optional_values
 
 BATCH_ROWS = 1 << 14
 _SCHEMA = {KEY: pl.Binary, TIME: pl.Int64, STREAM_TIME: pl.Int64, HEADERS: pl.Binary, CHANGE: pl.Int8}
@@ -27,23 +27,6 @@ def signs(frame: pl.DataFrame) -> list[int]:
     return frame[CHANGE].sign().to_list() if CHANGE in frame.columns else [1] * frame.height
 
 
-class StoredValues:
-    """A value may arrive in several forms: as it was read, or as a sender has encoded it."""
-
-    def __init__(self, context: OperatorContext) -> None:
-        self._context = context
-        self._serdes = [ValueSerde(context.plan.inputs[side].step.value) for side in (LEFT, RIGHT)]
-
-    def encoded(self, side: int, values: Sequence[Any]) -> list[bytes]:
-        """Return the one form in which a retraction finds its row."""
-        return self._serdes[side].encode_column(values).to_list()
-
-    def decoded(self, side: int, values: Sequence[bytes | None]) -> list[Any]:
-        present = pl.Series(VALUE, values, pl.Binary).drop_nulls()
-        decoded = iter(self._context.values(side, present.to_frame()))
-        return [None if value is None else next(decoded) for value in values]
-
-
 class Result(NamedTuple):
     left: bytes | None
     right: bytes | None
@@ -56,11 +39,15 @@ class Result(NamedTuple):
 class Results:
     """Collects changes, so that a result and its retraction cancel each other. Retractions are emitted first."""
 
-    def __init__(self, context: OperatorContext, values: StoredValues, combine: Callable[[Any, Any], Any]) -> None:
+    def __init__(self, context: OperatorContext, combine: Callable[[Any, Any], Any]) -> None:
         self._context = context
-        self._values = values
+        self._serdes = [ValueSerde(context.plan.inputs[side].step.value) for side in (LEFT, RIGHT)]
         self._combine = combine
         self._counts: dict[Result, int] = defaultdict(int)
+
+    def encoded(self, side: int, values: Sequence[Any]) -> list[bytes]:
+        """Encode values in the one form in which a retraction finds its row. They may arrive in several forms."""
+        return self._serdes[side].encode_column(values).to_list()
 
     def add(self, result: Result, count: int) -> None:
         """A negative `count` retracts."""
@@ -81,8 +68,8 @@ class Results:
             self._emit(batch)
 
     def _emit(self, batch: list[tuple[Result, int]]) -> None:
-        lefts = self._values.decoded(LEFT, [result.left for result, _ in batch])
-        rights = self._values.decoded(RIGHT, [result.right for result, _ in batch])
+        lefts = optional_values(self._context, LEFT, [result.left for result, _ in batch])
+        rights = optional_values(self._context, RIGHT, [result.right for result, _ in batch])
         records, values = [], []
         for (result, change), left, right in zip(batch, lefts, rights, strict=True):
             try:

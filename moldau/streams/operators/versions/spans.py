@@ -22,12 +22,10 @@ import polars as pl
 
 from moldau.core.base.decoding import prepared
 from moldau.streams.columnar.batch import CHANGE, KEY, TIME, ChangeKind
-from moldau.streams.dsl.row_metadata import (
-    stored_metadata,
-)
+from moldau.streams.dsl.row_metadata import stored_metadata
 from moldau.streams.dsl.row_versions import MICROS_PER_MS, Backdating, VersionsNode
 from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress, combined_progress
-from moldau.streams.operators.operator import VALUE, InputProgress, OperatorContext, Sender
+from moldau.streams.operators.operator import VALUE, InputProgress, OperatorContext, Sender, optional_values
 from moldau.streams.state.formats.metadata_format import metadata_columns, plain_value, with_metadata
 from moldau.streams.state.row_queue import RowQueue
 from moldau.streams.state.row_timelines import BEGINNING, FOREVER, RowTimelines, Span
@@ -58,9 +56,7 @@ def spans_of(frame: pl.DataFrame) -> Iterator[Span]:
 
 def decoded(context: OperatorContext, input: int, values: Sequence[bytes | None]) -> list[Any]:
     """The rows for the values of spans."""
-    present = pl.Series(VALUE, [plain_value(value[1:]) for value in values if value is not None], pl.Binary)
-    rows = iter(context.values(input, present.to_frame()))
-    return [None if value is None else next(rows) for value in values]
+    return optional_values(context, input, [value and plain_value(value[1:]) for value in values])
 
 
 class HistoryWarning:
