@@ -10,11 +10,12 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property, partial
 from operator import itemgetter
-from typing import NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import numpy as np
 import polars as pl
 
+from moldau.streams.aggregation.bisection import bisected
 from moldau.streams.aggregation.columns import with_added_fields
 from moldau.streams.aggregation.dynamic.fragments import LAST, KeyOrder, key_order
 from moldau.streams.aggregation.dynamic.numbered_parts import NumberedParts, StoredRows
@@ -55,18 +56,15 @@ from moldau.streams.dsl.values.field_types import WIDE_INTEGER_HINT
 from moldau.streams.dsl.values.schema import FieldType
 from moldau.streams.dsl.windowing import DynamicWindowNode
 from moldau.streams.dsl.windows import DynamicWindow
-from moldau.streams.engine.error_handling import BROKEN, EXPIRED, LATE, RECORD_ERRORS, reported_row
+from moldau.streams.engine.error_handling import BROKEN, EXPIRED, LATE, reported_row
 from moldau.streams.engine.repartition import IDLE_STEP_MS
 from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, ClockMode, TimeProgress, Timestamps
-from moldau.streams.errors import SpillCorrupt, SpillFailed, StateMismatch
+from moldau.streams.errors import StateMismatch
 from moldau.streams.operators.operator import GROUP_KEY, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.ordered_buffer import held_back
 from moldau.streams.state.row_queue import RowQueue
 
 logger = logging.getLogger("moldau.streams")
-
-T = TypeVar("T")
-R = TypeVar("R")
 
 ENTRY_BYTES = 100  # what an entry costs besides its key and parts
 _WARN_AGAIN_MS = 60_000
@@ -273,7 +271,7 @@ class DynamicWindows(ABC):
     def _flush_results(self) -> None:
         results, self._results = self._results, []
         if results:
-            for some, frame in self._attempt(results, self._finished):
+            for some, frame in bisected(results, self._finished, self._fail_result):
                 self._emit(some, frame)
 
     def _changed(self, key: bytes, line: Timeline, since: int) -> None:
@@ -342,21 +340,15 @@ class DynamicWindows(ABC):
             )
 
     def _aggregate(self, batch: ColumnBatch) -> None:
-        """If an aggregate raises, bisect to find the record."""
-        try:
-            apply = self._prepare(self._sorted(batch))
-        except (SpillFailed, SpillCorrupt):
-            raise
-        except RECORD_ERRORS as error:
-            if len(batch) == 1:
-                self._context.fail(0, reported_row(batch.frame, 0), self._explained(error))
-                self._context.drop(BROKEN, _per_record(batch.frame)[1:])
-                return
-        else:
+        def prepare(frame: pl.DataFrame) -> Callable[[], None]:
+            return self._prepare(self._sorted(batch.having(frame)))
+
+        for _, apply in bisected(batch.frame, prepare, self._fail_record):
             apply()
-            return
-        self._aggregate(batch.having(batch.frame[: len(batch) // 2]))
-        self._aggregate(batch.having(batch.frame[len(batch) // 2 :]))
+
+    def _fail_record(self, record: pl.DataFrame, error: Exception) -> None:
+        self._context.fail(0, reported_row(record, 0), self._explained(error))
+        self._context.drop(BROKEN, _per_record(record)[1:])
 
     def _sorted(self, batch: ColumnBatch) -> SortedRecords:
         frame = batch.with_fields(name for expr in self._group.by.values() for name in fields_of(expr))
@@ -383,19 +375,9 @@ class DynamicWindows(ABC):
 
     # Output.
 
-    def _attempt(self, items: Sequence[T], compute: Callable[[Sequence[T]], R]) -> Iterator[tuple[Sequence[T], R]]:
-        """Compute results. One that raises fails alone. An item is a tuple that starts with its key."""
-        try:
-            found = compute(items)
-        except RECORD_ERRORS as error:
-            if len(items) == 1:
-                self._context.fail(0, {GROUP_KEY: items[0][0]}, self._explained(error))  # type: ignore[index]
-                return
-        else:
-            yield items, found
-            return
-        yield from self._attempt(items[: len(items) // 2], compute)
-        yield from self._attempt(items[len(items) // 2 :], compute)
+    def _fail_result(self, results: list[Any], error: Exception) -> None:
+        """Report the only one of `results`, which is a tuple that starts with its key."""
+        self._context.fail(0, {GROUP_KEY: results[0][0]}, self._explained(error))
 
     def _explained(self, error: Exception) -> Exception:
         if isinstance(error, Broken):

@@ -20,6 +20,7 @@ from functools import partial
 
 import numpy as np
 
+from moldau.streams.aggregation.bisection import bisected
 from moldau.streams.aggregation.dynamic.dynamic_windows import ENTRY_BYTES, DynamicWindows, SortedRecords, WindowResult
 from moldau.streams.aggregation.dynamic.timelines import NEVER, Entry, Timeline, entry_time
 from moldau.streams.aggregation.partial.result_headers import EARLY, revision_headers
@@ -152,7 +153,7 @@ class SlidingWindows(DynamicWindows):
                 yield end, ranges
 
     def _request(self, requests: list[_Request]) -> None:
-        for _, results in self._attempt(requests, self._computed):
+        for _, results in bisected(requests, self._computed, self._fail_result):
             self._results += results
 
     def _computed(self, requests: Sequence[_Request]) -> list[WindowResult]:

@@ -68,7 +68,7 @@ class TablePartition:
         self._budget = budget
         self._new: list[pl.DataFrame] = []
         self._log = TableChangelog(aggregator, place, write, inputs, retracts=retracts, write_many=write_many)
-        self._rows = TableRows(aggregator, self.state, results, policy, self.partition, old_values=old_values)
+        self._rows = TableRows(aggregator, self.state, results, policy, self.partition, emits_old_values=old_values)
         self._expiry = None if group.ttl_ms is None else RowExpiry(self.state, group.ttl_ms)
         self._closings = ClosedWindows(group)
         self._windows: TableWindows | None = None

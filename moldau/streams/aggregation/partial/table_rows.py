@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from typing import Any
 
 import msgspec
 import polars as pl
 
+from moldau.streams.aggregation.bisection import bisected
 from moldau.streams.aggregation.partial.partial_aggregates import (
     OFFSET,
     PARTITION,
@@ -29,31 +31,21 @@ from moldau.streams.engine.error_handling import (
     OriginalRecord,
     reported_row,
 )
-from moldau.streams.errors import SpillCorrupt, SpillFailed
 from moldau.streams.state.aggregate_store import AggregateStore
 
 ResultWriter = Callable[[pl.DataFrame, bytes | None], None]  # takes results and their packed headers
 
 
+@dataclass(eq=False)
 class TableRows:
-    """`old_values`: a result that replaces another follows that one's UPDATE_BEFORE."""
+    """`emits_old_values`: a result that replaces another follows that one's UPDATE_BEFORE."""
 
-    def __init__(
-        self,
-        aggregator: Aggregator,
-        store: AggregateStore,
-        results: ResultWriter,
-        policy: ErrorPolicy,
-        partition: int,
-        *,
-        old_values: bool,
-    ) -> None:
-        self.aggregator = aggregator
-        self.store = store
-        self.emits_old_values = old_values
-        self._results = results
-        self._policy = policy
-        self._partition = partition
+    aggregator: Aggregator
+    store: AggregateStore
+    _results: ResultWriter
+    _policy: ErrorPolicy
+    _partition: int
+    emits_old_values: bool
 
     def emit(self, old: pl.DataFrame | None, changed: pl.DataFrame, headers: bytes | None = None) -> None:
         """Emit the results of `changed`, each directly after the UPDATE_BEFORE of its row in `old`, if it has one."""
@@ -104,28 +96,19 @@ class TableRows:
 
     def merge(self, parts: pl.DataFrame) -> pl.DataFrame:
         """Merge parts into the state. Returns the new state of their groups."""
-        changed = list(self._merged(parts))
+        changed = [rows for _, rows in bisected(parts, self._merged, self._fail_part)]
         if len(changed) == 1:
             return changed[0]
         rows = pl.concat([pl.DataFrame(schema=self.aggregator.schema), *changed])
         return rows.unique(self.aggregator.keys, keep="last")
 
-    def _merged(self, parts: pl.DataFrame) -> Iterator[pl.DataFrame]:
-        """A reduce may raise and a sum may overflow: bisect to find the failing part."""
+    def _merged(self, parts: pl.DataFrame) -> pl.DataFrame:
+        """Merge all parts or none: a reduce may raise, and a sum may overflow."""
         limit = self._policy.clock.size_limit if self._policy.source.tolerant else None
-        try:
-            changed = self.store.merge(select_columns(parts, self.aggregator.columns), limit)
-        except (SpillCorrupt, SpillFailed):
-            raise
-        except RECORD_ERRORS as error:
-            if parts.height == 1:
-                fail_part(self.aggregator, self._policy, reported_row(parts, 0), self._explained(error))
-                return
-        else:
-            yield changed
-            return
-        yield from self._merged(parts[: parts.height // 2])
-        yield from self._merged(parts[parts.height // 2 :])
+        return self.store.merge(select_columns(parts, self.aggregator.columns), limit)
+
+    def _fail_part(self, part: pl.DataFrame, error: Exception) -> None:
+        fail_part(self.aggregator, self._policy, reported_row(part, 0), self._explained(error))
 
     def _explained(self, error: Exception) -> Exception:
         if not self.aggregator.what.reduces and isinstance(error, pl.exceptions.InvalidOperationError):

@@ -1,0 +1,31 @@
+"""Computes with many records at once, so that one that raises fails alone."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any, TypeVar, cast
+
+import polars as pl
+
+from moldau.streams.engine.error_handling import RECORD_ERRORS
+from moldau.streams.errors import SpillCorrupt, SpillFailed
+
+T = TypeVar("T", bound=list[Any] | pl.DataFrame)
+R = TypeVar("R")
+
+
+def bisected(items: T, compute: Callable[[T], R], failed: Callable[[T, Exception], None]) -> Iterator[tuple[T, R]]:
+    """Yield slices of `items` with their results, in order. `failed` gets each slice of one item that raises."""
+    try:
+        result = compute(items)
+    except (SpillCorrupt, SpillFailed):
+        raise
+    except RECORD_ERRORS as error:
+        if len(items) == 1:
+            failed(items, error)
+            return
+    else:
+        yield items, result
+        return
+    for half in items[: len(items) // 2], items[len(items) // 2 :]:
+        yield from bisected(cast(T, half), compute, failed)
