@@ -17,7 +17,7 @@ from msgspec import inspect as mi
 from moldau.serialization.schemas.avro.types import AvroType
 from moldau.serialization.structs import shapes
 from moldau.streams.columnar.avro_plan import AvroPlans, is_plain
-from moldau.streams.columnar.records import RecordColumns, load_kernels
+from moldau.streams.columnar.records import RecordColumns, arrow_column, load_kernels
 
 WriterTypes = Callable[[int], AvroType | None]  # by schema id; None if it is not that of an Avro schema
 
@@ -74,14 +74,11 @@ class AvroProjection:
     def _column(self, kind: type, data: Any, numbers: Any, lengths: Any, present: Any) -> pl.Series:
         import pyarrow as pa
 
-        validity = None if present.all() else pa.py_buffer(np.packbits(present, bitorder="little"))
         if kind in (mi.StrType, mi.BytesType):
             texts, ends = np.empty(int(lengths.sum()), np.uint8), np.zeros(len(numbers) + 1, np.int64)
             self._kernels.gather(data, self._constants, numbers, lengths, texts, ends)
-            arrow, buffers = pa.large_string() if kind is mi.StrType else pa.large_binary(), [ends, texts]
-        else:
-            arrow, buffers = pa.float64() if kind is mi.FloatType else pa.int64(), [numbers]
-        column = pl.Series(pa.Array.from_buffers(arrow, len(numbers), [validity, *map(pa.py_buffer, buffers)]))
+            return arrow_column(pa.large_string() if kind is mi.StrType else pa.large_binary(), present, ends, texts)
+        column = arrow_column(pa.float64() if kind is mi.FloatType else pa.int64(), present, numbers)
         if kind is mi.DateTimeType:
             return column.cast(pl.Datetime("us", "UTC"))
         return column.cast(pl.Boolean) if kind is mi.BoolType else column

@@ -114,9 +114,7 @@ class ColumnBatch:
 
     def copied(self) -> ColumnBatch:
         """The same records with values of their own, which a user's function may change."""
-        return ColumnBatch(
-            self.frame.with_columns(row_numbers(ROW, len(self))), self.value, self.value.copies(self.selected())
-        )
+        return numbered_batch(self.frame, self.value, self.value.copies(self.selected()))
 
     def materialized(self) -> ColumnBatch:
         """The same records with their values as objects, so that later steps see what a function does to them."""
@@ -125,6 +123,11 @@ class ColumnBatch:
     def having(self, frame: pl.DataFrame) -> ColumnBatch:
         """A batch with the same rows and a filtered `frame`."""
         return ColumnBatch(frame, self.value, self._rows)
+
+
+def numbered_batch(frame: pl.DataFrame, value: ValueType, rows: Sequence[Any]) -> ColumnBatch:
+    """Return the batch of records whose values are `rows`, in the same order."""
+    return ColumnBatch(frame.with_columns(row_numbers(ROW, frame.height)), value, rows)
 
 
 def internal_columns(frame: pl.DataFrame) -> list[str]:

@@ -15,7 +15,7 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.columnar.columns import DTYPES
-from moldau.streams.columnar.records import ValueSpans, load_kernels
+from moldau.streams.columnar.records import ValueSpans, arrow_column, load_kernels
 from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.topology import JSON, FilterNode, InputNode, SourceNode, Step, fields_read_after
 from moldau.streams.dsl.values.expressions import Expr, fields_of
@@ -98,19 +98,13 @@ class JsonProjection:
     ) -> pl.Series:
         import pyarrow as pa
 
-        validity = None if present.all() else pa.py_buffer(np.packbits(present, bitorder="little"))
         if kind in (FieldType.STR, FieldType.FLOAT):
             texts, text_ends = ValueSpans(data, numbers, ends - numbers).concatenated()
             if has_escapes:
                 self._kernels.gather(data, numbers, ends, texts, text_ends)
-            array = pa.LargeStringArray.from_buffers(len(ends), pa.py_buffer(text_ends), pa.py_buffer(texts), validity)
+            column = arrow_column(pa.large_string(), present, text_ends, texts).alias(name)
         else:
-            array = (
-                numbers
-                if validity is None
-                else pa.Array.from_buffers(pa.int64(), len(ends), [validity, pa.py_buffer(numbers)])
-            )
-        column = pl.Series(name, array)
+            column = pl.Series(name, numbers if present.all() else arrow_column(pa.int64(), present, numbers))
         return column if kind in (FieldType.INT, FieldType.STR) else column.cast(DTYPES[kind])
 
 

@@ -52,9 +52,7 @@ class ValueSpans(NamedTuple):
         if not there.any():
             return constant_column("", None, pl.Binary, len(there))
         data, ends = self.concatenated()
-        validity = None if there.all() else pa.py_buffer(np.packbits(there, bitorder="little"))
-        buffers = [validity, pa.py_buffer(ends), pa.py_buffer(data)]
-        return pl.Series(pa.LargeBinaryArray.from_buffers(pa.large_binary(), len(there), buffers))
+        return arrow_column(pa.large_binary(), there, ends, data)
 
     def concatenated(self) -> PackedValues:
         """The values without anything between them; and 0, then the end of each. It needs the kernels."""
@@ -63,6 +61,14 @@ class ValueSpans(NamedTuple):
         data, ends = np.empty(int(np.maximum(self.sizes, 0).sum()), np.uint8), np.empty(len(self.sizes) + 1, np.int64)
         kernels.concatenate(self.data, self.begins, self.sizes, data, ends)
         return data, ends
+
+
+def arrow_column(arrow_type: Any, present: npt.NDArray[np.bool_], *buffers: npt.NDArray[Any]) -> pl.Series:
+    """Build a column from the buffers of an Arrow type. It is null where `present` is false."""
+    import pyarrow as pa
+
+    validity = None if present.all() else pa.py_buffer(np.packbits(present, bitorder="little"))
+    return pl.Series(pa.Array.from_buffers(arrow_type, len(present), [validity, *map(pa.py_buffer, buffers)]))
 
 
 class RecordColumns:

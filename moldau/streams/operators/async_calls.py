@@ -21,7 +21,7 @@ import polars as pl
 from msgspec.msgpack import decode, encode
 
 from moldau.core.base.backoff import Backoff
-from moldau.streams.columnar.batch import CHANGE, ROW, STREAM_TIME, ChangeKind, ColumnBatch, row_numbers
+from moldau.streams.columnar.batch import CHANGE, STREAM_TIME, ChangeKind, numbered_batch
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.row_versions import computes_versions
@@ -99,7 +99,7 @@ class AsyncOperator(QueryableOperator):
     def _start(self, frame: pl.DataFrame) -> None:
         values, ids = self._context.values(0, frame), [b""] * frame.height
         if self._input.is_updating:
-            batch = ColumnBatch(frame.with_columns(row_numbers(ROW, frame.height)), self._input.value, values)
+            batch = numbered_batch(frame, self._input.value, values)
             ids = self._results.ids(batch)
         calls = list(map(AsyncCall, frame[GROUP_KEY], values, cells(frame, CHANGE, 1), ids, frame[STREAM_TIME]))
         if calls:

@@ -24,7 +24,7 @@ import numpy as np
 import numpy.typing as npt
 import polars as pl
 
-from moldau.streams.columnar.batch import ROW, STREAM_TIME, TIME, ColumnBatch, evaluated, row_numbers
+from moldau.streams.columnar.batch import STREAM_TIME, TIME, evaluated, numbered_batch
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.dsl.join_results import LEFT, RIGHT
 from moldau.streams.dsl.row_versions import MICROS_PER_MS
@@ -107,7 +107,7 @@ class ExactLookup(TableLookupOperator):
             self._emit(frame[list(kept)], self._look_up(keys, kept_times))
 
     def _microseconds(self, frame: pl.DataFrame, values: list[Any]) -> list[int | None]:
-        batch = ColumnBatch(frame.with_columns(row_numbers(ROW, frame.height)), self._left, values)
+        batch = numbered_batch(frame, self._left, values)
         times = evaluated(batch.with_fields(self._fields), [self._as_of]).to_series()
         if times.dtype.is_integer():
             return ((times.clip(-1, _LAST_MS) + 1) * MICROS_PER_MS - 1).to_list()

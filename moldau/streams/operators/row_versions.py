@@ -19,7 +19,7 @@ from moldau.streams.aggregation.elements import GROUP, SIGN, GroupedRows
 from moldau.streams.aggregation.stored.stored_groups import GroupChange, StoredGroups, group_id, key_of_group
 from moldau.streams.aggregation.summaries import stored_values
 from moldau.streams.aggregation.tallies import FINAL_AT, NEVER
-from moldau.streams.columnar.batch import CHANGE, ROW, STREAM_TIME, ColumnBatch, evaluated, row_numbers
+from moldau.streams.columnar.batch import CHANGE, STREAM_TIME, evaluated, numbered_batch
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.regrouping import StoredAggregationNode
@@ -157,7 +157,7 @@ class VersionAggregator:
             yield key, time, old, groups.result(version.group, batch.new[0])
 
     def _versions(self, frame: pl.DataFrame, values: Any) -> tuple[list[tuple[GroupChange, bytes, int]], GroupedRows]:
-        batch = ColumnBatch(frame.with_columns(row_numbers(ROW, frame.height)), self._what.of, values)
+        batch = numbered_batch(frame, self._what.of, values)
         frame = batch.with_fields(self._what.columns)
         frame = frame.with_row_index(GROUP).with_columns(pl.first(GROUP).over(GROUP_KEY, SINCE))
         totals = frame.group_by(GROUP).agg(pl.sum(SIGN), pl.max(FINAL_AT).fill_null(UNKNOWN)).sort(GROUP)

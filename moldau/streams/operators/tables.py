@@ -21,7 +21,7 @@ import msgspec
 import polars as pl
 
 from moldau.streams.aggregation.summaries import stored_values
-from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, ROW, TIME, ColumnBatch, evaluated, row_numbers
+from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, TIME, ColumnBatch, evaluated, numbered_batch
 from moldau.streams.columnar.keys import group_keys
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.serde import ValueSerde
@@ -240,7 +240,7 @@ class ForeignKeyJoin(_Join):
                 self._matches[key].append((match, is_insert))
             return
         values, rows = frame[VALUE].to_list(), self._context.values(0, frame)
-        batch = ColumnBatch(frame.with_columns(row_numbers(ROW, frame.height)), self._node.sides[0], rows)
+        batch = numbered_batch(frame, self._node.sides[0], rows)
         for key, value, foreign_key, is_insert in zip(keys, values, self._foreign_keys(batch), inserts, strict=True):
             self._lefts[key] = (value, foreign_key) if is_insert else (None, None)
 

@@ -30,13 +30,12 @@ from moldau.streams.aggregation.window_rules import WindowRules
 from moldau.streams.columnar.batch import (
     CHANGE,
     KEY,
-    ROW,
     STREAM_TIME,
     TIME,
     ChangeKind,
-    ColumnBatch,
     concat_rows,
     evaluated,
+    numbered_batch,
     row_numbers,
 )
 from moldau.streams.columnar.keys import canonical_column
@@ -241,7 +240,7 @@ class StoredAggregation(QueryableOperator):
         self._context.fail(0, {GROUP_KEY: key_of_group(group)}, error)
 
     def _grouped(self, frame: pl.DataFrame, rows: Sequence[Any]) -> tuple[list[GroupChange], GroupedRows]:
-        batch = ColumnBatch(frame.with_columns(row_numbers(ROW, frame.height)), self._what.of, rows)
+        batch = numbered_batch(frame, self._what.of, rows)
         frame = batch.with_fields(self._what.columns)
         if self._group.window is None:
             frame = frame.with_columns(pl.lit(0, pl.Int64).alias(_WINDOW))

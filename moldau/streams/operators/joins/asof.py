@@ -29,7 +29,7 @@ import polars as pl
 
 from moldau.core.base.decoding import prepared
 from moldau.streams.aggregation.elements import sort_keys
-from moldau.streams.columnar.batch import HEADERS, ROW, STREAM_TIME, TIME, ColumnBatch, evaluated, row_numbers
+from moldau.streams.columnar.batch import HEADERS, STREAM_TIME, TIME, evaluated, numbered_batch
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.dsl.asof_joins import AsofJoinNode, check_event_time, time_units
 from moldau.streams.dsl.join_results import LEFT, RIGHT
@@ -147,7 +147,7 @@ class AsofJoin:
         return frame.height
 
     def _sort_keys(self, side: int, frame: pl.DataFrame, values: list[Any]) -> list[bytes | None]:
-        batch = ColumnBatch(frame.with_columns(row_numbers(ROW, frame.height)), self._node.sides[side].value, values)
+        batch = numbered_batch(frame, self._node.sides[side].value, values)
         columns = batch.with_fields(dict.fromkeys(fields_of(self._node.order[side])))
         order = evaluated(columns, [self._order[side]]).to_series()
         if self._node.checks_times[side]:

@@ -17,7 +17,7 @@ import msgspec
 import polars as pl
 
 from moldau.streams.aggregation.elements import ARRIVAL, canonical_json, sort_keys
-from moldau.streams.columnar.batch import ROW, TIME, ColumnBatch, evaluated, row_numbers
+from moldau.streams.columnar.batch import TIME, evaluated, numbered_batch
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.aggregates import Aggregate
@@ -62,9 +62,7 @@ class RowBuilder:
     def rows(self, frame: pl.DataFrame, values: Sequence[Any]) -> list[tuple[bytes, Row]]:
         """Return the key and the row of each record. Raises one of RECORD_ERRORS."""
         node = self._node
-        frame = ColumnBatch(frame.with_columns(row_numbers(ROW, frame.height)), node.of, values).with_fields(
-            node.columns
-        )
+        frame = numbered_batch(frame, node.of, values).with_fields(node.columns)
         columns = [self._column(frame, key.of) for key in node.order]
         parts = [
             order_keys(column, descending=key.is_descending, nulls_first=key.has_nulls_first)
