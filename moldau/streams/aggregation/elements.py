@@ -75,6 +75,11 @@ def sort_keys(column: pl.Series, *, descending: bool = False) -> list[bytes]:
     return [key.translate(_INVERTED) for key in keys] if descending else keys
 
 
+def with_nans_last(keys: list[bytes], floats: pl.Series) -> list[bytes]:
+    """Replace the sort key of each NaN by the highest one."""
+    return [_WORST_FLOAT if is_nan else key for key, is_nan in zip(keys, floats.is_nan().to_list(), strict=True)]
+
+
 def key_float(key: bytes) -> float:
     """The float that has this sort key."""
     bits = np.uint64(int.from_bytes(key[:8]))
@@ -209,8 +214,7 @@ class Elements:
         avoids_nan = self._aggregate.kind in _EXTREMES and not self._aggregate.nan_is_largest
         if avoids_nan and frame.schema[_ARGUMENT].is_float():
             # As in polars, NaN is the result only if there is no other value.
-            nans = frame[_ARGUMENT].is_nan().to_list()
-            ranks = [_WORST_FLOAT if is_nan else rank for rank, is_nan in zip(ranks, nans, strict=True)]
+            ranks = with_nans_last(ranks, frame[_ARGUMENT])
         latest_first = self._aggregate.kind == "last"
         ties = [sort_keys(frame[name], descending=latest_first) for name in self._tiebreak]
         payloads = map(self._encode, self._arguments.values(frame, batch))

@@ -14,6 +14,7 @@ from typing import Any
 import msgspec
 import polars as pl
 
+from moldau.streams.aggregation.elements import sort_keys, with_nans_last
 from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
 from moldau.streams.state.disk_store import DiskStore
 from moldau.streams.state.formats.internal_formats import ChangelogFormat
@@ -25,7 +26,6 @@ ORDER = "\0order"  # see `group_order`
 _ROW, _WINDOW, _END = b"r", b"w", b"x"
 _FIRST_SLICE, _LARGEST_SLICE = 64, 1 << 14  # rows
 _LENGTH = struct.Struct(">I")
-_DOUBLE = struct.Struct(">d")
 
 
 class SpilledRows:
@@ -116,20 +116,7 @@ def _sortable_with_nulls(column: pl.Series) -> list[bytes]:
 
 def _sortable(column: pl.Series) -> list[bytes]:
     """Bytes that sort as the values do, and of which none starts with another. No value is null."""
-    dtype = column.dtype
-    if dtype in (pl.String, pl.Binary):
-        return list(map(key_prefix, column.cast(pl.Binary).to_list()))
-    if dtype.is_float():
-        return list(map(_sortable_float, column.to_list()))
-    if dtype.is_nested():
-        return [key_prefix(msgspec.msgpack.encode(each)) for each in column.to_list()]
-    size = 16 if dtype.is_decimal() else 8
-    sign = 1 << (8 * size - 1)
-    return [(each + sign).to_bytes(size, "big") for each in column.to_physical().to_list()]
-
-
-def _sortable_float(value: float) -> bytes:
-    if value != value:  # all NaNs are one group, and the last
-        return b"\xff" * 8
-    bits = int.from_bytes(_DOUBLE.pack(value + 0.0), "big")
-    return (bits ^ ((1 << 64) - 1 if bits >> 63 else 1 << 63)).to_bytes(8, "big")
+    if column.dtype.is_nested():
+        return [key_prefix(msgspec.msgpack.encode(value)) for value in column.to_list()]
+    keys = sort_keys(column)
+    return with_nans_last(keys, column) if column.dtype.is_float() else keys
