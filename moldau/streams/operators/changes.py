@@ -7,18 +7,8 @@ from typing import Any
 
 import polars as pl
 
-from moldau.streams.columnar.batch import (
-    CHANGE,
-    HEADERS,
-    KEY,
-    ROW_TIME,
-    SAME_VALUE,
-    TIME,
-    ChangeKind,
-)
-from moldau.streams.dsl.row_metadata import (
-    stored_metadata,
-)
+from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, ROW_TIME, SAME_VALUE, TIME, ChangeKind
+from moldau.streams.dsl.row_metadata import stored_metadata
 from moldau.streams.operators.operator import OperatorContext
 from moldau.streams.state.formats.metadata_format import metadata_columns, plain_value
 

@@ -86,10 +86,7 @@ class JoinedRows:
             else:
                 values.append(value)
                 results.append(value)
-            if results and time >= self._kept_from:
-                store.put(place, msgspec.msgpack.encode(results))
-            elif stored:
-                store.delete(place)
+            store.put_or_delete(place, msgspec.msgpack.encode(results) if results and time >= self._kept_from else None)
         # A retraction without a result is too old, or its record had no match.
         frame = frame.drop(LEFT).with_columns(pl.Series(VALUE, values, pl.Binary))
         if (expired := frame.filter(pl.col(VALUE).is_null() & (pl.col(TIME) < self._kept_from))).height:

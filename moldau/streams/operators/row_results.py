@@ -76,7 +76,5 @@ class RowResults:
         return decode(stored) if (stored := self._store.get(row)) else {}
 
     def _save(self, row: bytes, entry: dict[bytes, int], stream_time: int) -> None:
-        if row and entry:
-            self._store.put(row, encode(entry), stream_time + 1 if self._is_timed else None)
-        else:
-            self._store.delete(row)
+        expires_ms = stream_time + 1 if self._is_timed else None
+        self._store.put_or_delete(row, encode(entry) if row and entry else None, expires_ms)

@@ -128,13 +128,10 @@ class VersionAggregator:
 
     def apply(self, frame: pl.DataFrame, expires_ms: int | None = None) -> list[RowVersion]:
         """Aggregate records that are in the order of SINCE."""
-        return list(self._aggregate(self._with_signs(frame), expires_ms))
-
-    def _with_signs(self, frame: pl.DataFrame) -> pl.DataFrame:
         signs = frame[CHANGE].sign().cast(pl.Int64) if CHANGE in frame.columns else pl.lit(1, pl.Int64)
         never = pl.lit(NEVER if self._node.takes_retractions else None, pl.Int64)
         final_at = pl.col(STREAM_TIME) if self._node.becomes_final else never
-        return frame.with_columns(signs.alias(SIGN), final_at.alias(FINAL_AT))
+        return list(self._aggregate(frame.with_columns(signs.alias(SIGN), final_at.alias(FINAL_AT)), expires_ms))
 
     def _aggregate(self, frame: pl.DataFrame, expires_ms: int | None) -> Iterator[RowVersion]:
         """The records of one group and time are one version. Their changes are computed for all versions at once."""

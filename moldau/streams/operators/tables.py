@@ -21,7 +21,7 @@ import msgspec
 import polars as pl
 
 from moldau.streams.aggregation.summaries import stored_values
-from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, TIME, ColumnBatch, evaluated, numbered_batch
+from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, TIME, evaluated, numbered_batch
 from moldau.streams.columnar.keys import group_keys
 from moldau.streams.columnar.polars_expressions import to_polars
 from moldau.streams.columnar.serde import ValueSerde
@@ -30,6 +30,7 @@ from moldau.streams.dsl.values.expressions import fields_of
 from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.engine.stream_time import TimeProgress
 from moldau.streams.operators.changes import RowChanges
+from moldau.streams.operators.joins.pairs import outcomes
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.table_queries import StoredTable
 from moldau.streams.state.formats.metadata_format import plain_value, with_metadata
@@ -240,18 +241,15 @@ class ForeignKeyJoin(_Join):
                 self._matches[key].append((match, is_insert))
             return
         values, rows = frame[VALUE].to_list(), self._context.values(0, frame)
-        batch = numbered_batch(frame, self._node.sides[0], rows)
-        for key, value, foreign_key, is_insert in zip(keys, values, self._foreign_keys(batch), inserts, strict=True):
+        foreign_keys = outcomes(lambda part: self._foreign_keys(frame[part], rows[part]), frame.height)
+        for key, value, outcome, is_insert in zip(keys, values, foreign_keys, inserts, strict=True):
+            # A row that fails here has also failed, and was reported, on its way to the matches.
+            foreign_key = None if isinstance(outcome, BaseException) else outcome
             self._lefts[key] = (value, foreign_key) if is_insert else (None, None)
 
-    def _foreign_keys(self, batch: ColumnBatch) -> list[bytes | None]:
-        try:
-            return group_keys(evaluated(batch.with_fields(self._fields), self._on)).to_list()
-        except Exception:  # noqa: BLE001 - the same row has failed, and was reported, on its way to the matches
-            if len(batch) == 1:
-                return [None]
-        halves = batch.frame[: len(batch) // 2], batch.frame[len(batch) // 2 :]
-        return [key for half in halves for key in self._foreign_keys(batch.having(half))]
+    def _foreign_keys(self, frame: pl.DataFrame, rows: list[Any]) -> list[bytes | None]:
+        fields = numbered_batch(frame, self._node.sides[0], rows).with_fields(self._fields)
+        return group_keys(evaluated(fields, self._on)).to_list()
 
     def advance(self, _progress: InputProgress, now_ms: int) -> TimeProgress:
         lefts, matches, self._lefts, self._matches = self._lefts, self._matches, {}, defaultdict(list)

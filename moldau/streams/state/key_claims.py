@@ -44,10 +44,7 @@ def update_claims(
     if has_hidden or len(rows) > 1:
         prefix = _HIDDEN + key_prefix(key)
         for row_key, value in claims.items():
-            if value is None:
-                store.delete(prefix + row_key)
-            else:
-                store.put(prefix + row_key, value, expires_ms)
+            store.put_or_delete(prefix + row_key, value, expires_ms)
         greatest = islice(store.range(prefix, prefix_end(prefix), reverse=True), 2)
         rows = [(stored_key[len(prefix) :], value) for stored_key, value in greatest]
         if rows:

@@ -92,11 +92,11 @@ class KeyedStore:
             self._set_expiry(key, None)
         self._map.delete(_VALUE + key)
 
-    def put_or_delete(self, key: bytes, value: bytes | None) -> None:
+    def put_or_delete(self, key: bytes, value: bytes | None, expires_ms: int | None = None) -> None:
         if value is None:
             self.delete(key)
         else:
-            self.put(key, value)
+            self.put(key, value, expires_ms)
 
     def range(self, start: bytes, stop: bytes | None = None, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         """The entries with `start <= key < stop`. Do not keep the iterator beyond the commit.

@@ -98,8 +98,7 @@ class LayeredFrame:
 
     def get(self, by: pl.DataFrame) -> pl.DataFrame:
         """The rows with the keys of `by`."""
-        recent = self._recent_rows(by)
-        return self._with_older(recent, by)
+        return self._with_older(self._recent_rows(by), by)
 
     def _recent_rows(self, by: pl.DataFrame) -> pl.DataFrame:
         recent = self._recent

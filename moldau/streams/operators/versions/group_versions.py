@@ -24,16 +24,9 @@ import msgspec
 import polars as pl
 
 from moldau.streams.aggregation.summaries import stored_values
-from moldau.streams.columnar.batch import (
-    CHANGE,
-    KEY,
-    STREAM_TIME,
-    TIME,
-)
+from moldau.streams.columnar.batch import CHANGE, KEY, STREAM_TIME, TIME
 from moldau.streams.columnar.serde import ValueSerde
-from moldau.streams.dsl.row_metadata import (
-    metadata_read,
-)
+from moldau.streams.dsl.row_metadata import metadata_read
 from moldau.streams.dsl.row_versions import GroupVersionsNode
 from moldau.streams.engine.source_offsets import Offsets, has_reached
 from moldau.streams.engine.stream_time import TimeProgress
