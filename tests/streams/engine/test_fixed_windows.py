@@ -9,6 +9,7 @@ import pytest
 
 from moldau.streams import App, TaskFailed, TestDriver, calendar, count, hopping, sum, tumbling
 from moldau.streams.aggregation.partial import window_view
+from moldau.streams.state import ordered_groups
 from moldau.streams.state.aggregate_store import AggregateView
 from tests.support.scale import seed_range, slow_after_first
 
@@ -149,7 +150,7 @@ def test_many_groups_travel_in_chunks_to_the_partitions_of_their_keys():
 
 def test_a_window_that_is_on_disk_closes_in_ranges_of_groups(monkeypatch):
     monkeypatch.setattr(AggregateView, "is_spilled", lambda *_: True)
-    monkeypatch.setattr(window_view, "_RANGE_ROWS", 2)
+    monkeypatch.setattr(ordered_groups, "_PAGE_ROWS", 2)
     monkeypatch.setattr(window_view, "_ROWS_AT_ONCE", 2)
     driver = TestDriver(counting(hopping(ms(20), every=ms(10)))[0])
     for at, items in ((5, "abcdg"), (15, "bdefg")):

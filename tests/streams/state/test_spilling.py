@@ -17,12 +17,11 @@ import pytest
 from moldau.client.pipeline.reports import RestoreProgress
 from moldau.core.base.files import OsFiles
 from moldau.streams import App, Context, TestDriver, count, hopping, sum
-from moldau.streams.aggregation.partial import window_view
 from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.errors import SpillCorrupt, SpillFailed, StoreClosed
 from moldau.streams.runtime.state_restorer import RestoreDisplay, RestoreInterrupted
-from moldau.streams.state import state_dir
+from moldau.streams.state import ordered_groups, state_dir
 from moldau.streams.state.aggregate_store import AggregateStore
 from moldau.streams.state.changelog import Changelog
 from moldau.streams.state.disk_store import DiskStore
@@ -62,7 +61,7 @@ def program() -> App:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", seed_range("store_seeds", test=1, prove=20))
 def test_results_and_queries_do_not_depend_on_the_budget(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(window_view, "_RANGE_ROWS", 2)
+    monkeypatch.setattr(ordered_groups, "_PAGE_ROWS", 2)
 
     def observed(memory_bytes: int) -> list[Any]:
         app, rng, seen = program(), random.Random(seed), list[Any]()

@@ -23,7 +23,6 @@ from moldau.streams.state.aggregate_store import AggregateView
 from moldau.streams.state.closed_windows import ClosedWindows
 
 _ROWS_AT_ONCE = 1 << 18
-_RANGE_ROWS = 1 << 15
 
 
 class WindowView:
@@ -49,7 +48,7 @@ class WindowView:
         return self._store.window(start)
 
     def slices(self, start: int) -> Iterator[pl.DataFrame]:
-        """The same rows in at least one frame, without loading all that are on disk."""
+        """Yield the same rows in frames, without loading all that are on disk."""
         return self._store.slices(start)
 
     def find(self, start: int, group: Sequence[Any]) -> pl.DataFrame:
@@ -138,23 +137,7 @@ class HoppingView(WindowView):
         return self.combine(self._as(start, [self._store.window(pane) for pane in self.panes(start)]))
 
     def slices(self, start: int) -> Iterator[pl.DataFrame]:
-        """In ranges of groups, because a group's panes must be merged."""
-        if not any(map(self._store.is_spilled, self.panes(start))):
-            yield self.window(start)
-            return
-        yield from map(self.combine, self._ranges(start))
-
-    def _ranges(self, start: int) -> Iterator[pl.DataFrame]:
-        group = self._aggregator.group
-        low: Sequence[Any] = ()
-        while True:
-            rows = self._as(start, [self._store.range(pane, low, (), _RANGE_ROWS + 1) for pane in self.panes(start)])
-            groups = rows.select(group).unique().sort(group)
-            if groups.height <= _RANGE_ROWS:
-                yield rows
-                return
-            yield rows.join(groups.head(_RANGE_ROWS), on=group, how="semi", nulls_equal=True, maintain_order="left")
-            low = groups.row(_RANGE_ROWS)
+        return map(self.combine, self._each([start]))
 
     def find(self, start: int, group: Sequence[Any]) -> pl.DataFrame:
         return self.combine(self._as(start, [self._store.find(pane, group) for pane in self.panes(start)]))
@@ -168,7 +151,7 @@ class HoppingView(WindowView):
         for start in starts:
             panes = self.panes(start)
             if any(map(self._store.is_spilled, panes)):
-                yield from self._ranges(start)
+                yield from (rows for rows, _ in self.pages(start))
                 continue
             loaded = {pane: loaded[pane] if pane in loaded else self._store.window(pane) for pane in panes}
             yield self._as(start, list(loaded.values()))
