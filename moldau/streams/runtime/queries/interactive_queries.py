@@ -17,7 +17,7 @@ or if a process is unreachable, the response is 503 with the reason.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import Any
 
@@ -161,17 +161,19 @@ def stream_metrics(
     """`others`: the reports of the child processes. `watermarks`: in ms, by stage."""
     metrics = Gauges()
 
+    def totals(label: str, own: Mapping[str, int], theirs: Iterable[Mapping[str, int]]) -> Iterator[Sample]:
+        total = Counter(own)
+        for counts in theirs:
+            total.update(counts)
+        return (Sample({"program": program, label: name}, number) for name, number in total.items())
+
     def fed() -> Iterator[Sample]:
-        found = engine()
-        counts = [{} if found is None else dict(found.fed), *(each.records_in for each in others())]
-        for topic, number in _added(counts).items():
-            yield Sample({"program": program, "topic": topic}, number)
+        running = engine()
+        return totals("topic", dict(running.fed) if running else {}, (report.records_in for report in others()))
 
     def dropped() -> Iterator[Sample]:
-        found = engine()
-        counts = [{} if found is None else dict(found.dropped), *(each.dropped for each in others())]
-        for reason, number in _added(counts).items():
-            yield Sample({"program": program, "reason": reason}, number)
+        running = engine()
+        return totals("reason", dict(running.dropped) if running else {}, (report.dropped for report in others()))
 
     def times() -> Iterator[Sample]:
         return (Sample({"program": program, "stage": stage}, time / 1000) for stage, time in watermarks().items())
@@ -180,10 +182,3 @@ def stream_metrics(
     metrics.add(DROPPED_RECORDS, dropped)
     metrics.add(WATERMARK, times)
     return metrics
-
-
-def _added(counts: Sequence[Mapping[str, int]]) -> Counter[str]:
-    total = Counter[str]()
-    for each in counts:
-        total.update(each)
-    return total

@@ -49,11 +49,11 @@ from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.key_types import has_number_keys
 from moldau.streams.dsl.keyed_rows import KeyedRowsNode
 from moldau.streams.dsl.materialized import MaterializedNode, RecentResultsNode
-from moldau.streams.dsl.plan import ExecutionPlan, OperatorPlan
+from moldau.streams.dsl.plan import ExecutionPlan, OperatorPlan, TablePlan
 from moldau.streams.dsl.processors import ProcessNode
 from moldau.streams.dsl.regrouping import StoredAggregationNode
 from moldau.streams.dsl.tables import LatestRowsNode, TableJoinNode
-from moldau.streams.dsl.topology import REDUCED, WINDOW_END, WINDOW_START
+from moldau.streams.dsl.topology import REDUCED, WINDOW_END, WINDOW_START, Grouping
 from moldau.streams.dsl.values.row_formats import row_format
 from moldau.streams.dsl.values.schema import FieldType, ValueType
 from moldau.streams.dsl.windowing import DynamicWindowNode
@@ -189,15 +189,22 @@ def comparable(value: Any, kind: FieldType | None) -> Any:
 
 
 def queried_tables(plan: ExecutionPlan) -> dict[str, QueriedTable]:
-    found = {}
-    for name, table in plan.tables.items():
-        kinds, topic = table.what.group.kinds, table.repartition or table.source
-        windowing = Windowing.NONE if table.what.group.window is None else Windowing.FIXED
-        keys = list(kinds.values()), list(kinds), {**table.step.value.schema, **kinds}
-        found[name] = QueriedTable(
-            name, table.changelog, topic, bool(table.repartition), *keys, windowing, table.what.group.has_nulls
-        )
-    return found | {each.name: each for each in map(_operator_table, plan.operators.values()) if each is not None}
+    tables = [
+        _grouped_table(table, table.repartition or table.source, table.what.group, table.step.value.schema)
+        for table in plan.tables.values()
+    ]
+    tables += filter(None, map(_operator_table, plan.operators.values()))
+    return {table.name: table for table in tables}
+
+
+def _grouped_table(
+    plan: TablePlan | OperatorPlan, topic: str, group: Grouping, columns: Mapping[str, FieldType]
+) -> QueriedTable:
+    """Describe an aggregation, whichever engine computes it."""
+    fixed = Windowing.NONE if group.window is None else Windowing.FIXED
+    windowing = Windowing.DYNAMIC if isinstance(plan.what, DynamicWindowNode) else fixed
+    place, kinds = (plan.what.name, plan.changelog, topic, bool(plan.repartition)), group.kinds
+    return QueriedTable(*place, list(kinds.values()), list(kinds), {**columns, **kinds}, windowing, group.has_nulls)
 
 
 def _operator_table(plan: OperatorPlan) -> QueriedTable | None:
@@ -205,19 +212,9 @@ def _operator_table(plan: OperatorPlan) -> QueriedTable | None:
     columns = {names[name]: kind for name, kind in plan.step.value.schema.items()}
     if isinstance(what, MaterializedNode | RecentResultsNode):
         return _results_table(plan, what, columns, [names[name] for name in what.key_fields])
-    place = what.name, plan.changelog, plan.repartition, True
     if isinstance(what, StoredAggregationNode | DynamicWindowNode):
-        group = what.aggregation.group
-        fixed = Windowing.NONE if group.window is None else Windowing.FIXED
-        windowing = Windowing.DYNAMIC if isinstance(what, DynamicWindowNode) else fixed
-        return QueriedTable(
-            *place,
-            list(group.kinds.values()),
-            list(group.kinds),
-            {**columns, **group.kinds},
-            windowing,
-            group.has_nulls,
-        )
+        return _grouped_table(plan, plan.repartition, what.aggregation.group, columns)
+    place = what.name, plan.changelog, plan.repartition, True
     if isinstance(what, CapturedRowsNode | LatestRowsNode | TableJoinNode | KeyedRowsNode) and plan.step.is_table:
         return QueriedTable(*place, [FieldType.STR], [], columns, has_number_keys=has_number_keys(plan.step))
     return QueriedTable(*place, list(what.kinds), [], {}) if isinstance(what, ProcessNode) else None
