@@ -12,30 +12,23 @@ import logging
 import time
 from collections.abc import Callable, Iterable
 from contextlib import closing
-from dataclasses import replace
 from typing import Any, Protocol
 
 from confluent_kafka import OFFSET_INVALID, Consumer, TopicPartition
 
-from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader
-from moldau.client.diagnostics.authorization_errors import (
-    GROUP,
-    authorization_error,
-)
+from moldau.client.diagnostics.authorization_errors import GROUP, authorization_error
 from moldau.client.groups.group_admin import CLASSIC, describe_group
 from moldau.client.pipeline.reports import RestoreProgress
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.streams.engine.engine import Partition, StreamEngine
 from moldau.streams.runtime.assignors import STRATEGY, TaskAssignor
-from moldau.streams.runtime.config import StreamsConfig
 from moldau.streams.runtime.input_partitions import PartitionWatch, keyed_topics, more_partitions
 from moldau.streams.runtime.offset_metadata import OffsetMetadataCodec, has_ignored, start_offset, stored_frontiers
 from moldau.streams.runtime.process_identity import ProcessIdentity
 from moldau.streams.runtime.queries.peers import client_id_with_address
 from moldau.streams.runtime.state_restorer import RestoreInterrupted, StateRestorer
-from moldau.streams.state.snapshot_manager import StateSnapshotManager
-from moldau.worker.shutdown import ShutdownFlag
+from moldau.streams.runtime.worker_context import WorkerContext
 
 logger = logging.getLogger("moldau.streams")
 
@@ -58,7 +51,7 @@ class TaskRunner(Protocol):
 
     def earliest(self, places: Iterable[Partition]) -> dict[Partition, int]: ...
 
-    def start_reading(self, place: Partition, offset: int) -> None: ...
+    def start_reading(self, place: Partition, offset: int, log_start: int) -> None: ...
 
     def stop_reading(self, gone: set[Partition]) -> None: ...
 
@@ -69,31 +62,20 @@ class GroupMembership:
     """One membership of the program's consumer group."""
 
     def __init__(
-        self,
-        app: str,
-        connection: Connection,
-        stopping: ShutdownFlag,
-        options: StreamsConfig,
-        snapshots: StateSnapshotManager,
-        identity: ProcessIdentity,
-        runner: TaskRunner,
-        *,
-        assignor: TaskAssignor,
+        self, worker: WorkerContext, runner: TaskRunner, identity: ProcessIdentity, assignor: TaskAssignor
     ) -> None:
         self._assignor = assignor
         self.is_cooperative = assignor.is_cooperative
-        self._app = app
-        self._stopping = stopping
-        self._snapshots = snapshots
-        self._connection = connection
+        self._app = worker.plan.app
+        self._worker = worker
         self._runner = runner
-        client_id = assignor.client_id(connection.settings.get("client.id", "moldau"))
-        own = {"client.id": client_id_with_address(client_id, options.application_server), STRATEGY: assignor.strategy}
-        member = replace(connection, settings={**connection.settings, **own})
         self._identity = identity
+        client_id = assignor.client_id(worker.connection.settings.get("client.id", "moldau"))
+        client_id = client_id_with_address(client_id, worker.options.application_server)
+        member = worker.connection.with_settings({"client.id": client_id, STRATEGY: assignor.strategy})
         self._consumer: Consumer = member.consumer(
             {
-                "group.id": app,
+                "group.id": self._app,
                 "enable.auto.commit": False,
                 "auto.offset.reset": "earliest",
                 "isolation.level": "read_committed",
@@ -160,7 +142,7 @@ class GroupMembership:
         self._engine = engine
         keyed = {topic: engine.partitions[topic] for topic in keyed_topics(engine.plan)}
         self.ids = OffsetMetadataCodec(engine.plan, engine.topic_ids, keyed)
-        self.watch = PartitionWatch(self._connection, engine.plan, engine.partitions)
+        self.watch = PartitionWatch(self._worker.connection, engine.plan, engine.partitions)
         topics = self._assignor.subscription
         self._consumer.subscribe(topics, on_assign=self._assign, on_revoke=self._revoke, on_lost=self._lose)
 
@@ -187,7 +169,7 @@ class GroupMembership:
         """Poll the consumer, which runs rebalances. Errors other than a denial pass, or fail a later request."""
         # Only once this process is joining: a group that became empty would wait group.initial.rebalance.delay.ms.
         if self._identity.has_predecessor and (self.member or self.problem):
-            self._identity.remove_predecessor(self._connection)
+            self._identity.remove_predecessor(self._worker.connection)
         message = self._consumer.poll(0)
         denied = message and authorization_error(message.error(), "read", GROUP, self._app)
         if denied:
@@ -269,7 +251,7 @@ class GroupMembership:
         new = sorted(set(self._assigned or ()) - self.open, key=lambda at: (not self._engine.is_replayed(at[0]), at))
         self._assigned = None
         if self.is_cooperative and self._checked_as != self._joined_as:
-            self._assignor.check(describe_group(self._connection, self._app, CLASSIC).members)
+            self._assignor.check(describe_group(self._worker.connection, self._app, CLASSIC).members)
             self._checked_as = self._joined_as
         if self.open and not self.owns_partitions and not self.is_cooperative:
             self.check_offsets()
@@ -295,7 +277,7 @@ class GroupMembership:
         self._engine.stored_frontiers |= {(at.topic, at.partition): stored_frontiers(at.metadata or "") for at in known}
         # A fetch that waits at the end of one changelog delays the next one's.
         self._restorer = StateRestorer(
-            BulkReader(self._connection, max_wait_ms=10),
+            BulkReader(self._worker.connection, max_wait_ms=10),
             self._poll_while_restoring,
             self._engine.formats.restored_with_schemas,
         )
@@ -332,9 +314,7 @@ class GroupMembership:
         """Open partitions one after the other. Raises RestoreInterrupted; those that are complete stay open."""
         times = {place: self.ids.times(place[0], metadata[place]) for place in committed}
         logs = {place: [(log, place[1]) for log in self._engine.logs(place[0])] for place in committed}
-        state = restorer.changelogs(
-            {log for each in logs.values() for log in each}, self._snapshots, self._engine.shape
-        )
+        state = restorer.changelogs(set[Partition]().union(*logs.values()), self._worker.snapshots, self._engine.shape)
         first = self._runner.earliest(committed)
         for place, offset in committed.items():
             self._engine.open(*place, times[place], {log[0]: state[log] for log in logs[place]})
@@ -344,13 +324,13 @@ class GroupMembership:
             start = first[place] if offset == OFFSET_INVALID else offset
             if self._engine.is_replayed(place[0]):
                 start = state[place].end
-            self._runner.start_reading(place, start)
+            self._runner.start_reading(place, start, first[place])
             self._stored_offsets[place] = offset
             self.open.add(place)
 
     def _poll_while_restoring(self) -> None:
         self._consumer.poll(0)
-        if self._stopping.is_requested or self._assigned is not None or self._is_revoked or self._is_lost:
+        if self._worker.stopping.is_requested or self._assigned is not None or self._is_revoked or self._is_lost:
             raise RestoreInterrupted
         if self.owns_partitions and self.open and time.monotonic() >= self._slice_due_s:
             self._runner.work_for_an_interval()

@@ -77,11 +77,11 @@ def run(
     worker.is_child = parent is not None
     worker.ends_itself = pool is None and parent is None
     security = (security or ListenerSecurity()).over(worker.options.security)
-    peers = _peers(plan.app, worker, security)
+    peers = _peers(worker, security)
     attach(lambda: worker.engine, peers)
-    status = ProgramStatus(plan, worker, pool)
+    status = ProgramStatus(worker, pool)
     observe(status.report)
-    listener = None if http == "" else _listener(plan.app, worker, http, security, status, peers)
+    listener = None if http == "" else _listener(worker, http, security, status, peers)
     if listener is not None:
         port = split_address(listener.address)[1]
         address = worker.options.application_server or advertised_address(listener.address)
@@ -109,7 +109,7 @@ def run(
                 spec = ChildSpec(connection, http, security, once, inline_pem_files(connection.settings))
                 # Not earlier, because the others would reject state that this process is about to rebuild.
                 worker.edits.on_accepted = partial(
-                    pool.start, spec, stopping, lambda: once and _has_finished(plan, worker, pool)
+                    pool.start, spec, stopping, lambda: once and _has_finished(worker, pool)
                 )
                 with closing(pool):
                     worker.run()
@@ -137,33 +137,26 @@ def _activity(worker: StreamWorker) -> WorkerActivity | None:
     return None if worker.session is None or worker.engine is None else worker.session.activity
 
 
-def _has_finished(plan: ExecutionPlan, worker: StreamWorker, pool: ProcessPool) -> bool:
+def _has_finished(worker: StreamWorker, pool: ProcessPool) -> bool:
     engine, own = worker.engine, _activity(worker)
-    return (
-        engine is not None
-        and own is not None
-        and pool.has_finished(own, sum(engine.partitions[each] for each in plan.inputs))
-    )
+    if engine is None or own is None:
+        return False
+    return pool.has_finished(own, sum(engine.partitions[topic] for topic in worker.plan.inputs))
 
 
-def _peers(app: str, worker: StreamWorker, security: ListenerSecurity) -> QueryPeers:
+def _peers(worker: StreamWorker, security: ListenerSecurity) -> QueryPeers:
     return QueryPeers(
-        lambda: describe_group(worker.connection, app, CLASSIC).members,
+        lambda: describe_group(worker.connection, worker.plan.app, CLASSIC).members,
         lambda: worker.member,
-        QueryKey(worker.connection, app) if security.login else None,
+        QueryKey(worker.connection, worker.plan.app) if security.login else None,
         partial(peer_context, security.certificate, **cluster_cas(worker.connection.settings)),
     )
 
 
 def _listener(
-    app: str,
-    worker: StreamWorker,
-    http: str | None,
-    security: ListenerSecurity,
-    status: ProgramStatus,
-    peers: QueryPeers,
+    worker: StreamWorker, http: str | None, security: ListenerSecurity, status: ProgramStatus, peers: QueryPeers
 ) -> RestServer:
-    metrics = stream_metrics(lambda: worker.engine, app, status.children, status.watermarks)
+    metrics = stream_metrics(lambda: worker.engine, worker.plan.app, status.children, status.watermarks)
     routes = http_routes(lambda: worker.engine, metrics, peers)
     routes.append(status.route())
     host, port = split_address(http or HTTP_ADDRESS)

@@ -11,12 +11,11 @@ from __future__ import annotations
 import logging
 import time
 from collections import Counter, deque
-from collections.abc import Iterable
-from typing import Any, NamedTuple
+from collections.abc import Callable, Iterable
+from typing import NamedTuple
 
 from confluent_kafka import KafkaException, TopicPartition
 
-from moldau.client.config import Connection
 from moldau.client.consumer.bulk_reader import BulkReader, FetchedPartition, OffsetOutOfRange
 from moldau.client.errors import COORDINATOR_NOT_READY
 from moldau.client.model import EARLIEST
@@ -27,19 +26,14 @@ from moldau.streams.dsl.topology import calls_functions
 from moldau.streams.engine.engine import Partition, StreamEngine
 from moldau.streams.errors import RepartitionedRecordsLost
 from moldau.streams.runtime.assignors import TaskAssignor
-from moldau.streams.runtime.config import StreamsConfig
 from moldau.streams.runtime.held_windows import warn_of_held_windows
 from moldau.streams.runtime.membership import GroupMembership
 from moldau.streams.runtime.process_identity import ProcessIdentity
-from moldau.streams.runtime.registry_gate import RegistryGate
-from moldau.streams.runtime.rejected_records import RejectedRecords
 from moldau.streams.runtime.state_restorer import pieces
 from moldau.streams.runtime.table_readers import GlobalTableReader, TableBarrier
-from moldau.streams.runtime.transaction_timeout import TransactionTimeout
 from moldau.streams.runtime.transactional_writer import TransactionalWriter
-from moldau.streams.state.snapshot_manager import StateSnapshotManager
-from moldau.worker.shutdown import ShutdownFlag
-from moldau.worker.tracing import HEADER, Tracer
+from moldau.streams.runtime.worker_context import WorkerContext
+from moldau.worker.tracing import HEADER
 
 logger = logging.getLogger("moldau.streams")
 
@@ -69,31 +63,20 @@ class WorkerActivity(NamedTuple):
 class WorkerSession:
     """One membership of the group, with one producer."""
 
-    def __init__(
-        self,
-        app: str,
-        connection: Connection,
-        stopping: ShutdownFlag,
-        options: StreamsConfig,
-        snapshots: StateSnapshotManager,
-        identity: ProcessIdentity,
-        refusals: RejectedRecords,
-        registry: RegistryGate,
-        tracer: Tracer | None = None,
-        *,
-        assignor: TaskAssignor,
-        timeout: TransactionTimeout,
-    ) -> None:
-        self._timeout = timeout
-        self._stopping = stopping
+    def __init__(self, worker: WorkerContext, identity: ProcessIdentity, assignor: TaskAssignor) -> None:
+        app, connection, options = worker.plan.app, worker.connection, worker.options
+        self._worker = worker
         self._commit_interval_s = options.commit_interval_ms / 1000
-        self._snapshots = snapshots
-        self._connection = connection
         self._certificates = TlsWatch(connection.settings)
-        self._registry = registry
-        self.group = GroupMembership(app, connection, stopping, options, snapshots, identity, self, assignor=assignor)
+        self.group = GroupMembership(worker, self, identity, assignor)
         self.writer = TransactionalWriter(
-            app, connection, identity.transactional_id, refusals, timeout, tracer, is_repeatable=assignor.is_cooperative
+            app,
+            connection,
+            identity.transactional_id,
+            worker.refusals,
+            worker.timeout,
+            worker.tracer,
+            is_repeatable=assignor.is_cooperative,
         )
         self._reader = (
             BulkReader(connection, max_bytes=4 * _SMALL_FETCH_BYTES, partition_max_bytes=_SMALL_FETCH_BYTES)
@@ -108,14 +91,11 @@ class WorkerSession:
         self._barrier: TableBarrier
         self._global_tables: GlobalTableReader
         self._waiting: dict[Partition, int] = {}  # next offsets of the partitions that are not ready
-        self._log_starts: dict[Partition, int] = {}  # of the partitions that are being opened
         self._fed = False
         self._checked_interruptions = 0
-        self._tracer = tracer
         self.committed: dict[Partition, int] = {}  # the offsets of the last commit
         self._committed_ms = 0  # when the last transaction was committed
-        self.once = False  # end when nothing is left to do
-        self.ends_itself = True
+        self.once = worker.once  # end when nothing is left to do
         self.activity = WorkerActivity(time.monotonic())
         # The engine's counters as of the last commit: the next session reads and counts later records again.
         self.fed: Counter[str] = Counter()
@@ -140,19 +120,19 @@ class WorkerSession:
         """Why no records move, if it knows. Other threads may ask."""
         return self.group.problem or self._reader.stall
 
-    def run(self, engine: StreamEngine, committed: Any) -> None:
+    def run(self, engine: StreamEngine, committed: Callable[[WorkerSession], None]) -> None:
         """Run until a stop, an error, or a change of the TLS files. `committed` is called after each commit."""
         self._engine = engine
         self._has_functions = any(calls_functions(root) for roots in engine.plan.sources.values() for root in roots)
-        self._barrier = TableBarrier(self._connection, engine, self._reader)
-        self._global_tables = GlobalTableReader(self._connection, engine, self._registry)
+        self._barrier = TableBarrier(self._worker.connection, engine, self._reader)
+        self._global_tables = GlobalTableReader(self._worker.connection, engine, self._worker.registry)
         clean = False
         try:
             self.writer.open()
-            self._global_tables.load(self._stopping)
+            self._global_tables.load(self._worker.stopping)
             self.group.subscribe(engine)
             due = quiet_until_s = time.monotonic()
-            while not self._stopping.is_requested and not self._certificates.is_outdated():
+            while not self._worker.stopping.is_requested and not self._certificates.is_outdated():
                 self.group.poll()
                 self._global_tables.read()
                 rest_s = 0.0 if self._fed or self.once else quiet_until_s - time.monotonic()
@@ -165,18 +145,18 @@ class WorkerSession:
                     is_busy = is_busy or (self.once and not self._has_read_own_writes())
                     self.pause_backlogged()
                     self.has_run = self.has_run or bool(self.committed) or not is_busy
-                    committed()
+                    committed(self)
                     self.writer.adopt_timeout()
                     engine.memory.enforce()
-                    self._snapshots.take(engine.states)
+                    self._worker.snapshots.take(engine.states)
                     due = self._next_commit_s(began_s)
                     busy_s = max(due, self.activity.busy_s) if is_busy else self.activity.busy_s
                     quiet_until_s = time.monotonic() + min(_QUIET_SHARE * (due - busy_s), _QUIET_COMMIT_S)
                     quiet_until_s = quiet_until_s if is_busy else max(quiet_until_s, due)
                     self.activity = WorkerActivity(busy_s, due, len(self.group.open))
-                    if self.once and self.ends_itself and due - busy_s > ONCE_IDLE_S:
+                    if self.once and self._worker.ends_itself and due - busy_s > ONCE_IDLE_S:
                         warn_of_held_windows(self._engine)
-                        self._stopping.request()
+                        self._worker.stopping.request()
             if self.group.owns_partitions:
                 self.commit()
             clean = True
@@ -259,14 +239,14 @@ class WorkerSession:
         part = self._parts[0]
         place, records = part[:2], self._rest
         if records is None:
-            if self._tracer is not None:
+            if self._worker.tracer is not None:
                 self.writer.traced(value for each in part.records() for name, value in each.headers if name == HEADER)
             records = columns(part)
         size = self._piece.get(place, _FIRST_PIECE) if self._has_functions else len(records)
         if self._has_functions and part.position <= self.slow_until.get(place, -1):
             size = 1  # the same piece again would time out again
         piece = records.slice(0, size) if size < len(records) else records
-        if not self._registry.admits(self._engine.schema_ids(*place, piece)):
+        if not self._worker.registry.admits(self._engine.schema_ids(*place, piece)):
             self._rest = records
             return
         self._fed = True
@@ -279,7 +259,7 @@ class WorkerSession:
         if len(records):
             self._engine.clock.now_ms = time.time_ns() // 1_000_000
             began_s = time.monotonic()
-            with self._timeout.working():
+            with self._worker.timeout.working():
                 self._engine.feed(*place, records)
             took_s = max(time.monotonic() - began_s, 1e-6)
             if took_s > _SLOW_PIECE_S:
@@ -297,41 +277,36 @@ class WorkerSession:
         for place in self.group.open & self._reader.drained() - unfed.keys():
             self._engine.wait(*place, now_ms if self.once else self._reader.empty_at_ms.get(place))
         self._engine.clock.now_ms = now_ms
-        with self._timeout.working():
+        with self._worker.timeout.working():
             self._engine.commit(now_ms)
         if not (self._fed or self.writer.in_transaction or self.group.must_renew_offsets):
             self._processed = reached
             self._engine.committed()
-            self._timeout.committed()
+            self._worker.timeout.committed()
             return False
         self.writer.begin()
         # Also of the paused partitions, whose tasks still write: the offsets fence this member, and delay the next one.
         positions = [
-            TopicPartition(
-                topic,
-                partition,
-                position,
-                metadata=self.group.ids.metadata(
-                    topic,
-                    self._engine.times(topic, partition),
-                    self._engine.start_offsets[topic, partition],
-                    self._engine.frontiers(topic, partition),
-                ),
-            )
-            for (topic, partition), position in (self._waiting | reached).items()
-            if (topic, partition) in self.group.open
+            TopicPartition(*place, position, metadata=self._offset_metadata(place))
+            for place, position in (self._waiting | reached).items()
+            if place in self.group.open
         ]
         self._add_offsets(positions)
         self.writer.commit()
         self._committed_ms = time.time_ns() // 1_000_000
         self.group.committed(positions)
         self._engine.committed()
-        self._timeout.committed()
+        self._worker.timeout.committed()
         self.committed = self._processed = reached
         self.written = self._written_before + Counter(self.writer.counts)
         self.fed, self.dropped = self._engine.fed.copy(), self._engine.dropped.copy()
         self._fed = False
         return True
+
+    def _offset_metadata(self, place: Partition) -> str:
+        """Return what is stored with a partition's committed offset."""
+        times, frontiers = self._engine.times(*place), self._engine.frontiers(*place)
+        return self.group.ids.metadata(place[0], times, self._engine.start_offsets[place], frontiers)
 
     def _add_offsets(self, positions: list[TopicPartition]) -> None:
         """A cooperative rebalance may raise the group's generation while the request is on its way.
@@ -361,16 +336,14 @@ class WorkerSession:
         self._barrier.forget(gone)
         if self._parts and self._parts[0][:2] in gone:
             self._rest = None
-            self._registry.stop_waiting()
+            self._worker.registry.stop_waiting()
         self._parts = deque(part for part in self._parts if part[:2] not in gone)
 
     def earliest(self, places: Iterable[Partition]) -> dict[Partition, int]:
-        self._log_starts = self._reader.offsets(places, EARLIEST)
-        return self._log_starts
+        return self._reader.offsets(places, EARLIEST)
 
-    def start_reading(self, place: Partition, offset: int) -> None:
-        """As soon as its task is ready. Raises RepartitionedRecordsLost."""
-        log_start = self._log_starts.get(place, 0)
+    def start_reading(self, place: Partition, offset: int, log_start: int) -> None:
+        """Read a partition as soon as its task is ready. Raises RepartitionedRecordsLost."""
         if offset < log_start and place in self._engine.repartition_partitions():
             raise RepartitionedRecordsLost(*place, offset, log_start)
         self._waiting[place] = offset

@@ -76,12 +76,11 @@ from moldau.worker.rest import RestRequest, RestRoute, route
 class ProgramStatus:
     """Reads the worker's counters from another thread. `last_failure` is replaced once the port is known."""
 
-    def __init__(self, plan: ExecutionPlan, worker: StreamWorker, pool: ProcessPool | None = None) -> None:
+    def __init__(self, worker: StreamWorker, pool: ProcessPool | None) -> None:
         self._pool = pool
-        self._numbers = [step.number for step in plan.steps]
+        self._numbers = [step.number for step in worker.plan.steps]
         self._worker = worker
-        self._plan = plan
-        self._described = described(plan)
+        self._described = described(worker.plan)
         self.last_failure = LastFailure(0, ProgramReport)
 
     def route(self) -> RestRoute:
@@ -112,8 +111,8 @@ class ProgramStatus:
 
     def _own_report(self) -> ProgramReport:
         worker, session = self._worker, self._worker.session
-        if session is not None and self._described.internal_topics != self._plan.internal_topics:
-            self._described = described(self._plan)  # a renamed step keeps its earlier topics
+        if session is not None and self._described.internal_topics != worker.plan.internal_topics:
+            self._described = described(worker.plan)  # a renamed step keeps its earlier topics
         problem = worker.problem
         errors = [*filter(None, [problem]), *worker.recent_drops.errors()]
         if session is None:
@@ -169,12 +168,7 @@ def described(plan: ExecutionPlan) -> ProgramReport:
     return ProgramReport(
         plan.app,
         steps=found,
-        tables=[
-            _with_origins(
-                program, _table(plan, plan.tables[name]) if name in plan.tables else _operator_table(plan, table)
-            )
-            for name, table in queried_tables(plan).items()
-        ],
+        tables=[_table_report(program, table) for table in queried_tables(plan).values()],
         inputs=plan.inputs,
         lookups=list(dict.fromkeys(join.table for join in plan.joins.values())),
         outputs=plan.outputs,
@@ -241,10 +235,12 @@ def _operator_table(plan: ExecutionPlan, table: QueriedTable) -> TableReport:
     )
 
 
-def _with_origins(program: ProgramGraph, report: TableReport) -> TableReport:
+def _table_report(program: ProgramGraph, table: QueriedTable) -> TableReport:
+    """Describe a table of any kind, with the origins of its columns."""
     plan = program.plan
-    step = (plan.tables.get(report.name) or plan.operators[report.name]).step
-    return structs.replace(report, origins=table_origins(program, step))
+    stage = plan.tables.get(table.name) or plan.operators[table.name]
+    report = _table(plan, stage) if isinstance(stage, TablePlan) else _operator_table(plan, table)
+    return structs.replace(report, origins=table_origins(program, stage.step))
 
 
 def _input_fields(what: AggregationNode) -> dict[str, list[str]]:

@@ -6,7 +6,6 @@ A cluster error ends a session: its transaction is aborted, and a new session re
 from __future__ import annotations
 
 import logging
-import math
 import time
 from contextlib import closing, suppress
 from dataclasses import replace
@@ -17,11 +16,7 @@ from confluent_kafka import KafkaException
 
 from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
-from moldau.client.consumer.fingerprints import fetch_fingerprints
-from moldau.client.diagnostics.authorization_errors import (
-    TOPIC,
-)
-from moldau.client.diagnostics.permission_check import RequiredAcl, require_permissions
+from moldau.client.diagnostics.permission_check import TOPIC, RequiredAcl, require_permissions
 from moldau.client.diagnostics.tenant_limits import with_limit_note
 from moldau.client.errors import TlsFailed, Unreachable
 from moldau.client.pipeline.model import PipelineError
@@ -40,7 +35,6 @@ from moldau.streams.engine.work_budget import WorkBudget
 from moldau.streams.errors import MissingSourceTopic, WriteFailed
 from moldau.streams.runtime.acls import required_acls
 from moldau.streams.runtime.assignors import TaskAssignor, checked_strategy
-from moldau.streams.runtime.config import split_settings
 from moldau.streams.runtime.edits.edit_guard import EditGuard, EditPolicy
 from moldau.streams.runtime.internal_topics import delete_retention_ms, prepare_topics, require_inputs, topic_ids
 from moldau.streams.runtime.output_partitions import OutputPartitionWatch, has_moved_rows
@@ -48,18 +42,14 @@ from moldau.streams.runtime.output_retention import RetentionWatch
 from moldau.streams.runtime.output_topics import prepare_outputs
 from moldau.streams.runtime.oversized_records import OversizedRecords
 from moldau.streams.runtime.process_identity import ProcessIdentity
-from moldau.streams.runtime.registry_gate import RegistryGate
-from moldau.streams.runtime.rejected_records import RejectedRecords
 from moldau.streams.runtime.session import WorkerSession
 from moldau.streams.runtime.start_offsets import FirstStart
-from moldau.streams.runtime.transaction_timeout import TransactionTimeout
+from moldau.streams.runtime.worker_context import WorkerContext
 from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.size_limit import SizeLimit
-from moldau.streams.state.snapshot_manager import StateSnapshotManager
 from moldau.streams.state.state_dir import remove_abandoned_spills
 from moldau.worker.failures import reported_error
 from moldau.worker.shutdown import ShutdownFlag
-from moldau.worker.tracing import tracer_from_environment
 
 logger = logging.getLogger("moldau.streams")
 
@@ -69,7 +59,7 @@ _MISSING_INPUT_S = 1.0  # between checks for an input topic that does not exist 
 _ONCE_TRIES = 7  # consecutive failures (about 12 seconds) before a `once` run gives up
 
 
-class StreamWorker:
+class StreamWorker(WorkerContext):
     """Runs sessions until a stop is requested. Raises the errors that retrying cannot fix."""
 
     def __init__(
@@ -82,36 +72,21 @@ class StreamWorker:
         edits: EditPolicy | None = None,
     ) -> None:
         """`once`: request a stop at the end of the input. Raises ConfigError."""
-        self.options, self.connection = split_settings(connection)
-        self._plan = plan
+        super().__init__(plan, connection, stopping, once=once)
         self._strategy = checked_strategy(self.connection.settings)
         self._first_start = FirstStart(plan, self.connection, self.options.start_position)
         self._retention = RetentionWatch(lambda topic: self._quick_admin.topic_configs(topic), plan.internal_topics)
-        wait_s = self.options.registry_wait_ms / 1000 if once else math.inf
-        self._registry = RegistryGate(plan, connection, stopping, wait_s)
-        self.edits = EditGuard(plan, self.connection, self.options, stopping, self._registry, edits or EditPolicy())
+        self.edits = EditGuard(plan, self.connection, self.options, stopping, self.registry, edits or EditPolicy())
         self._output_partitions = OutputPartitionWatch(
             self.edits.table_outputs,
             lambda topics: self._quick_admin.partition_counts(topics),
             partial(has_moved_rows, replace(self.connection, timeout_s=_DIAGNOSIS_S)),
         )
-        self._stopping = stopping
-        self._directory = self.options.directory(plan.app, tenant=self.connection.tenant)
-        self._snapshots = StateSnapshotManager(
-            self._directory,
-            self.options.snapshot_interval_ms,
-            fingerprints=partial(fetch_fingerprints, self.connection),
-        )
         self.delayed = Event()  # set if the start takes long, because an input is missing or state is rebuilt
         self.is_child = False  # of `--processes`: the first process has connected with the same settings
-        self._once = once
         # With `once`, the summary reports late records.
         self._warns_of_late = not once and not any(isinstance(step.what, LateNode) for step in plan.steps)
-        self.ends_itself = True  # with `once`; else its owner watches `WorkerSession.activity`
-        self._tracer = tracer_from_environment(plan.app)
-        self._refusals = RejectedRecords()
         self._budget = WorkBudget()
-        self._timeout = TransactionTimeout(self.connection.settings)
         self._user_loop = UserLoop(plan.lifespans)
         self.engine: StreamEngine | None = None  # the current one, for queries
         self.session: WorkerSession | None = None
@@ -126,7 +101,7 @@ class StreamWorker:
     @property
     def problem(self) -> PipelineError | None:
         """Why the program makes no progress, if it knows."""
-        waiting = self._registry.problem or (self.session and self.session.problem)
+        waiting = self.registry.problem or (self.session and self.session.problem)
         return reported_error(waiting) if waiting else self.retried_error
 
     def purgeable_offsets(self) -> dict[Partition, int]:
@@ -140,11 +115,11 @@ class StreamWorker:
     def run(self) -> None:
         """Raises TaskFailed, StateMismatch, MissingSourceTopic, LoginFailed, CorruptData; with `once` also outages."""
         # All sessions share one transactional id, so each immediately aborts what the last one left open.
-        with closing(ProcessIdentity(self._plan.app, self._directory)) as identity:
-            require_permissions(self.connection, required_acls(self._plan, identity.transactional_id))
-            with closing(self._registry), closing(self._user_loop), self.edits.explaining():
-                self._registry.register()
-                self._user_loop.start(lambda: self._stopping.is_requested)
+        with closing(ProcessIdentity(self.plan.app, self.directory)) as identity:
+            require_permissions(self.connection, required_acls(self.plan, identity.transactional_id))
+            with closing(self.registry), closing(self._user_loop), self.edits.explaining():
+                self.registry.register()
+                self._user_loop.start(lambda: self.stopping.is_requested)
                 try:
                     self._run(identity)
                 finally:
@@ -154,7 +129,7 @@ class StreamWorker:
         """Not at the end of a session: while the cluster is unreachable, queries still get the last commit."""
         if self.engine is not None:
             self.engine.memory.close()
-        remove_abandoned_spills(self._directory)
+        remove_abandoned_spills(self.directory)
 
     @cached_property
     def _quick_admin(self) -> Admin:
@@ -163,13 +138,13 @@ class StreamWorker:
     def _await_inputs(self, cluster: Admin) -> bool:
         """Wait until all input topics exist, and commit the start offsets. Returns False after a stop request."""
         logged = ""
-        while not self._stopping.is_requested:
+        while not self.stopping.is_requested:
             try:
-                require_inputs(cluster, self._plan)
-                prepare_outputs(cluster, self._plan, warns=self.session is None)
+                require_inputs(cluster, self.plan)
+                prepare_outputs(cluster, self.plan, warns=self.session is None)
                 problem = ""
             except MissingSourceTopic as error:
-                if self._once or self.session is not None:  # the latter: it was deleted while the program ran
+                if self.once or self.session is not None:  # the latter: it was deleted while the program ran
                     raise
                 problem = f"waiting for an input: {error}"
             self._first_start.commit(cluster)  # while it waits too, so that no record of that time is skipped
@@ -179,65 +154,40 @@ class StreamWorker:
             if not problem:
                 return True
             self.delayed.set()
-            self._stopping.wait(_MISSING_INPUT_S)
+            self.stopping.wait(_MISSING_INPUT_S)
         return False
 
-    def _missing_output(self) -> str:
-        """A write to a topic that is never created shows only as a transaction that timed out."""
-        written = [] if self.session is None else sorted(self.session.writer.counts)
-        if written:
-            with suppress(KafkaException, MoldauError):
-                for topic in written:
-                    if not self._quick_admin.has_topic(topic):
-                        return f"topic {topic} does not exist, and the cluster does not auto-create it"
+    def _missing_output(self, written: list[str]) -> str:
+        """Describe a written topic that does not exist, if any. Such a write shows only as a transaction timeout."""
+        with suppress(KafkaException, MoldauError):
+            for topic in written:
+                if not self._quick_admin.has_topic(topic):
+                    return f"topic {topic} does not exist, and the cluster does not auto-create it"
         return ""
 
     def _new_session(self, cluster: Admin, identity: ProcessIdentity) -> tuple[WorkerSession, StreamEngine]:
-        partitions = prepare_topics(cluster, self._plan)
-        self._snapshots.tombstones_ms = partial(delete_retention_ms, cluster)
-        ids = topic_ids(cluster, self._plan)
-        self._registry.begin_session(ids)
-        targets = [*self._plan.outputs, *self._plan.dead_letters, *self._plan.internal_topics]
-        self._refusals.use_batch_settings(batch_settings(cluster, targets, self._refusals.size_limited_topics))
-        self._refusals.oversized = OversizedRecords(
-            self._refusals.size_limited_topics,
+        partitions = prepare_topics(cluster, self.plan)
+        self.snapshots.tombstones_ms = partial(delete_retention_ms, cluster)
+        ids = topic_ids(cluster, self.plan)
+        self.registry.begin_session(ids)
+        targets = [*self.plan.outputs, *self.plan.dead_letters, *self.plan.internal_topics]
+        self.refusals.use_batch_settings(batch_settings(cluster, targets, self.refusals.size_limited_topics))
+        self.refusals.oversized = OversizedRecords(
+            self.refusals.size_limited_topics,
             lambda topic: max_message_bytes(self._quick_admin, topic),
             self.connection.settings,
         )
-        session = WorkerSession(
-            self._plan.app,
-            self.connection,
-            self._stopping,
-            self.options,
-            self._snapshots,
-            identity,
-            self._refusals,
-            self._registry,
-            self._tracer,
-            assignor=TaskAssignor(self._strategy, {topic: partitions[topic] for topic in self._plan.inputs}),
-            timeout=self._timeout,
-        )
-        session.once, session.ends_itself = self._once, self.ends_itself
+        assignor = TaskAssignor(self._strategy, {topic: partitions[topic] for topic in self.plan.inputs})
+        session = WorkerSession(self, identity, assignor)
         session.group.confirm_state = partial(self.edits.joined, identity.transactional_id)
         if self.session is not None:
             session.inherit(self.session)
         self.session = session
         self._close_stores()
-        memory = MemoryBudget(self.options.memory_bytes, self._directory)
-        engine = StreamEngine(
-            self._plan,
-            partitions,
-            session.writer.write,
-            EngineClock(
-                once=self._once,
-                budget=self._budget,
-                user_loop=self._user_loop,
-                size_limit=SizeLimit.from_settings(self.connection.settings),
-            ),
-            ids,
-            self._registry.formats,
-            memory,
-        )
+        memory = MemoryBudget(self.options.memory_bytes, self.directory)
+        size_limit = SizeLimit.from_settings(self.connection.settings)
+        clock = EngineClock(once=self.once, budget=self._budget, user_loop=self._user_loop, size_limit=size_limit)
+        engine = StreamEngine(self.plan, partitions, session.writer.write, clock, ids, self.registry.formats, memory)
         engine.write_many = session.writer.write_many
         engine.origins = OriginMarker(self.connection, ids)
         engine.fed.update(session.fed)
@@ -254,7 +204,7 @@ class StreamWorker:
                 "them. Raise grace=, or group by the time instead of using a window, as for several log files. The "
                 "output of another program may not be ordered by time: then add the windows to that program. This is "
                 "logged only once",
-                *(self._plan.app, count),
+                *(self.plan.app, count),
             )
 
     def _has_connected(self) -> bool:
@@ -264,17 +214,16 @@ class StreamWorker:
     def _run(self, identity: ProcessIdentity) -> None:
         backoff = Backoff(_FIRST_WAIT_S, _LONGEST_WAIT_S)
 
-        def committed() -> None:
+        def committed(session: WorkerSession) -> None:
             backoff.succeeded()
-            if self.session is not None and self.session.has_run:  # an empty commit before any work proves nothing
+            if session.has_run:  # an empty commit before any work proves nothing
                 self.retried_error = None
-            if self.session is not None:
-                self._retention.check(self.session.writer.take_timestamps(), time.time_ns() // 1_000_000)
-                self._warn_of_late(self.session.dropped.get(LATE, 0))
+            self._retention.check(session.writer.take_timestamps(), time.time_ns() // 1_000_000)
+            self._warn_of_late(session.dropped.get(LATE, 0))
             self._output_partitions.check(time.monotonic())
 
-        while not self._stopping.is_requested:
-            news = self._refusals.findings
+        while not self.stopping.is_requested:
+            news = self.refusals.findings
             try:
                 cluster = Admin(self.connection)
                 if not (self._await_inputs(cluster) and self.edits.prepare(cluster, self._user_loop, self.delayed)):
@@ -282,29 +231,28 @@ class StreamWorker:
                 self._output_partitions.check(time.monotonic())
                 session, engine = self._new_session(cluster, identity)
                 session.run(engine, committed)
-                self._snapshots.take(engine.states, last=True)
+                self.snapshots.take(engine.states, last=True)
             except (KafkaException, KafkaError, TlsFailed, Unreachable, WriteFailed) as error:
                 if isinstance(error, TlsFailed) and not self._has_connected():
                     raise  # wrong settings; later a broker is restarting, or its certificate changed before ours
-                self._timeout.failed()
-                self._refusals.transaction_failed()
+                self.timeout.failed()
+                self.refusals.transaction_failed()
                 if isinstance(error, KafkaException) and error.args[0].code() == ErrorCode.INVALID_TRANSACTION_TIMEOUT:
-                    self._timeout.reset()  # the broker allows less
-                if self._refusals.findings > news:
+                    self.timeout.reset()  # the broker allows less
+                if self.refusals.findings > news:
                     logger.info("the broker rejected a record; repeating the transaction to find it")
                     continue
-                if self.session is not None and self.session.writer.counts:
-                    # A denied write only shows as a failed delivery, and trying again cannot help.
-                    written = sorted(self.session.writer.counts)
+                written = [] if self.session is None else sorted(self.session.writer.counts)
+                if written:  # a denied write only shows as a failed delivery, and trying again cannot help
                     require_permissions(self.connection, [RequiredAcl("write", TOPIC, topic) for topic in written])
                 wait_s = backoff.failed()
-                if self._once and backoff.tries == _ONCE_TRIES:
+                if self.once and backoff.tries == _ONCE_TRIES:
                     raise
                 text = error.args[0].str() if isinstance(error, KafkaException) else str(error)
-                missing = self._missing_output()
+                missing = self._missing_output(written)
                 text = with_limit_note(self.connection, f"{missing} ({text})" if missing else text)
                 self.retried_error = reported_error(f"{text}; trying again")
                 logger.warning("%s; trying again in %.1f s", text, wait_s)
-                self._stopping.wait(wait_s)
-        if self._tracer is not None:
-            self._tracer.close()
+                self.stopping.wait(wait_s)
+        if self.tracer is not None:
+            self.tracer.close()

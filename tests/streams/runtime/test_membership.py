@@ -6,16 +6,13 @@ from moldau.client.config import Connection
 from moldau.streams.runtime.assignors import COOPERATIVE, TaskAssignor
 from moldau.streams.runtime.config import StreamsConfig
 from moldau.streams.runtime.membership import GroupMembership
-from moldau.worker.shutdown import ShutdownFlag
 
 
 def test_a_consumer_that_is_closing_is_not_asked_for_its_member_id(monkeypatch):
     consumer = Mock(**{"memberid.return_value": "m"})
     monkeypatch.setattr(Connection, "consumer", lambda *_: consumer)
     connection, assignor = Connection.build("127.0.0.1:1", ""), TaskAssignor(COOPERATIVE, {"in": 1})
-    group = GroupMembership(
-        "app", connection, ShutdownFlag(), StreamsConfig(), Mock(), Mock(), Mock(), assignor=assignor
-    )
+    group = GroupMembership(Mock(connection=connection, options=StreamsConfig()), Mock(), Mock(), assignor)
     members = [group.member]
     consumer.close.side_effect = lambda: members.append(group.member)
     group.close()

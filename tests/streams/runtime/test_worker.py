@@ -31,7 +31,7 @@ from moldau.streams import App, count, tumbling
 from moldau.streams.engine.engine import StreamEngine
 from moldau.streams.errors import WriteFailed
 from moldau.streams.runtime import session as sessions
-from moldau.streams.runtime import transactional_writer, worker
+from moldau.streams.runtime import transactional_writer, worker, worker_context
 from moldau.streams.runtime.state_restorer import pieces
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.streams.state.formats.table_copy_format import parse_offset_marker
@@ -262,7 +262,7 @@ def test_a_raised_transaction_timeout_returns_to_the_default(tmp_path: Path, mon
         connection = Connection.build(address, "")
         running = StreamWorker(app.plan(), connection, ShutdownFlag(), once=True)
         running.options = replace(running.options, commit_interval_ms=0)
-        running._timeout.ms = 40_000
+        running.timeout.ms = 40_000
         running.run()
     assert timeouts == [40_000, 10_000]
     assert running.session is not None
@@ -358,7 +358,7 @@ def test_a_running_program_handles_added_partitions(tmp_path: Path) -> None:
 def test_traces_go_through_the_program(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     provider, exporter = TracerProvider(), InMemorySpanExporter()
     provider.add_span_processor(SimpleSpanProcessor(exporter))
-    monkeypatch.setattr(worker, "tracer_from_environment", lambda service: Tracer(provider))
+    monkeypatch.setattr(worker_context, "tracer_from_environment", lambda service: Tracer(provider))
     parent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 
     def copying() -> App:

@@ -1,0 +1,37 @@
+"""The part of a stream worker that its sessions use. It outlasts them."""
+
+from __future__ import annotations
+
+import math
+from functools import partial
+
+from moldau.client.config import Connection
+from moldau.client.consumer.fingerprints import fetch_fingerprints
+from moldau.streams.dsl.plan import ExecutionPlan
+from moldau.streams.runtime.config import split_settings
+from moldau.streams.runtime.registry_gate import RegistryGate
+from moldau.streams.runtime.rejected_records import RejectedRecords
+from moldau.streams.runtime.transaction_timeout import TransactionTimeout
+from moldau.streams.state.snapshot_manager import StateSnapshotManager
+from moldau.worker.shutdown import ShutdownFlag
+from moldau.worker.tracing import tracer_from_environment
+
+
+class WorkerContext:
+    """Holds a worker's settings and the resources that its sessions share. Raises ConfigError."""
+
+    def __init__(self, plan: ExecutionPlan, connection: Connection, stopping: ShutdownFlag, *, once: bool) -> None:
+        self.options, self.connection = split_settings(connection)
+        self.plan = plan
+        self.stopping = stopping
+        self.once = once
+        self.ends_itself = True  # with `once`; else its owner watches `WorkerSession.activity`
+        wait_s = self.options.registry_wait_ms / 1000 if once else math.inf
+        self.registry = RegistryGate(plan, connection, stopping, wait_s)
+        self.directory = self.options.directory(plan.app, tenant=self.connection.tenant)
+        self.snapshots = StateSnapshotManager(
+            self.directory, self.options.snapshot_interval_ms, fingerprints=partial(fetch_fingerprints, self.connection)
+        )
+        self.tracer = tracer_from_environment(plan.app)
+        self.refusals = RejectedRecords()
+        self.timeout = TransactionTimeout(self.connection.settings)
