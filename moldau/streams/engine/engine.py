@@ -25,11 +25,11 @@ from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.materialized import RecentResultsNode
 from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, OperatorPlan, TablePlan
-from moldau.streams.dsl.topology import TOTAL, AggregationNode, Step, needs_old_values, needs_retractions, steps
+from moldau.streams.dsl.topology import TOTAL, Step, needs_old_values, needs_retractions
 from moldau.streams.dsl.windowing import early_interval_of
 from moldau.streams.engine.error_handling import BulkWriter, DroppedRecords, ErrorPolicy, OriginalRecord, RecordWriter
 from moldau.streams.engine.frontiers import Frontier, Frontiers, flow_name, frontier_key
-from moldau.streams.engine.join_tables import JoinTables, TableCopier, table_shape
+from moldau.streams.engine.join_tables import JoinTables, TableContext, TableCopier, table_shape
 from moldau.streams.engine.joins import StreamTableJoin
 from moldau.streams.engine.missing_fields import MissingFields
 from moldau.streams.engine.operator_task import OperatorTask
@@ -41,14 +41,7 @@ from moldau.streams.engine.shuffle import ShuffleWriter
 from moldau.streams.engine.sources.change_shuffle import ChangeShuffleWriter
 from moldau.streams.engine.step_runner import result_batch
 from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, EngineClock, StreamTime, TimeProgress, combined_progress
-from moldau.streams.engine.tasks import (
-    JoinTask,
-    MergeTask,
-    SourceTask,
-    StreamReader,
-    StreamTask,
-    Subtopology,
-)
+from moldau.streams.engine.tasks import JoinTask, MergeTask, SourceTask, StreamReader, StreamTask, Subtopology
 from moldau.streams.engine.topic_formats import SchemaIds, TopicFormats
 from moldau.streams.state.changelog import Changelog
 from moldau.streams.state.memory_budget import MemoryBudget
@@ -92,7 +85,7 @@ class StreamEngine:
         self.origins: OriginMarker | None = None  # for dead letters; a worker sets it
         self.fed: Counter[str] = Counter()  # records, by topic
         self.tables: dict[tuple[str, int], TablePartition] = {}
-        self.join_tables = JoinTables(plan, partitions, self.formats, self.memory, write, self._drop)
+        self.join_tables = JoinTables(plan, partitions, TableContext(self.formats, self.memory, write, self._drop))
         self.partitions = partitions
         self.start_offsets: dict[Partition, int] = {}  # streams skip earlier records, tables do not
         self.stored_frontiers: dict[Partition, Frontiers] = {}  # the committed ones, with which tasks are opened
@@ -105,6 +98,10 @@ class StreamEngine:
         self.sent: dict[Partition, SentResults] = {}  # by changelog partition
         self._sides = self.join_tables.joins
 
+    def _tables_in(self, topic: str) -> list[TablePlan]:
+        """Return the aggregations whose state is in the tasks of a topic."""
+        return [table for table in self.plan.tables.values() if (table.repartition or table.source) == topic]
+
     def logs(self, topic: str) -> list[str]:
         """The topics whose partition must be read completely before `open`."""
         if topic in self._sides:
@@ -112,8 +109,7 @@ class StreamEngine:
         sent = [log for log, plan in self.plan.sent.items() if plan.source == topic]
         if topic in self._operators:
             return [self._operators[topic].changelog, *sent]
-        tables = self.plan.tables.values()
-        return [table.changelog for table in tables if (table.repartition or table.source) == topic] + sent
+        return [table.changelog for table in self._tables_in(topic)] + sent
 
     def shape(self, log: str) -> str:
         """The state schema that a snapshot of one of `logs` must have."""
@@ -196,8 +192,7 @@ class StreamEngine:
         elif topic in self._joins:
             join = self._joins[topic]
             flow = self._flow(join.step, topic, partition, int(times) if times else UNKNOWN, logs)
-            joining = self._joining(join, partition)
-            self._tasks[topic, partition] = JoinTask(join.what.name, joining, flow, _step_before(join), times)
+            self._tasks[topic, partition] = JoinTask(join, self._joining(join, partition), flow, times)
         else:
             self._tasks[topic, partition] = self._source(topic, partition, times, logs)
         self._open_sent(topic, partition, logs)
@@ -222,10 +217,8 @@ class StreamEngine:
         ):
             task.close()
         self.join_tables.close(topic, partition)
-        for plan in self.plan.tables.values():
-            if (plan.repartition or plan.source) == topic and (
-                table := self.tables.pop((plan.what.name, partition), None)
-            ):
+        for plan in self._tables_in(topic):
+            if table := self.tables.pop((plan.what.name, partition), None):
                 table.state.close()
 
     def schema_ids(self, topic: str, partition: int, records: RecordColumns) -> SchemaIds:
@@ -297,8 +290,8 @@ class StreamEngine:
     def _has_backlog(self, place: Partition) -> bool:
         if isinstance(task := self._tasks.get(place), OperatorTask):
             return task.has_backlog
-        names = (name for name, plan in self.plan.tables.items() if (plan.repartition or plan.source) == place[0])
-        return any((table := self.tables.get((name, place[1]))) is not None and table.has_backlog for name in names)
+        tables = (self.tables.get((plan.what.name, place[1])) for plan in self._tables_in(place[0]))
+        return any(table is not None and table.has_backlog for table in tables)
 
     def times(self, topic: str, partition: int) -> str:
         """The stream times to store with the partition's committed offset."""
@@ -322,7 +315,7 @@ class StreamEngine:
             flow = self._flow(root, topic, partition, time.shown, logs)
             streams.append(StreamReader((topic, partition), flow, time, self._warned))
         copies = [
-            TableCopier(join, partition, self.partitions[join.table], self.formats, self.write, self._drop)
+            TableCopier(join, partition, self.partitions[join.table], self.join_tables.context)
             for join in self.plan.table_sources.get(topic, [])
         ]
         return SourceTask(streams, copies, lambda: self.start_offsets.get((topic, partition), 0))
@@ -340,12 +333,8 @@ class StreamEngine:
             if plan.root is not root:
                 continue
             if plan.repartition:
-                separate = plan.what.reduces and flow.policy.source.tolerant
                 targets = self.partitions[plan.repartition]
-                flow.attach(
-                    plan.step,
-                    AggregateRepartitioner(plan, place, targets, self.write, separate=separate, policy=flow.policy),
-                )
+                flow.attach(plan.step, AggregateRepartitioner(plan, place, targets, self.write, flow.policy))
             else:
                 table = self._table(plan, partition)
                 table.restore(logs[plan.changelog], time)
@@ -354,15 +343,14 @@ class StreamEngine:
             if join.root is root and not join.repartition:
                 flow.attach(join.step, self._joining(join, partition))
             elif join.root is root:
-                later = [step.what.group for _, step in steps([join.step]) if isinstance(step.what, AggregationNode)]
                 targets = self.partitions[join.repartition]
-                flow.attach(join.step, JoinRepartitioner(join, place, targets, self.write, later, self.clock))
+                flow.attach(join.step, JoinRepartitioner(join, place, targets, self.write, self.clock))
         for operator in self.plan.operators.values():
             for each in operator.inputs.values():
                 if each.root is root:
                     target = (operator.repartition, self.partitions[operator.repartition])
                     writer = _SHUFFLE_WRITERS.get(type(operator.what), ShuffleWriter)
-                    flow.attach(each.step, writer(each, place, target, self.write, flow.policy, self.clock))
+                    flow.attach(each.step, writer(each, place, target, self.write, flow.policy))
         return flow
 
     def _operator(self, plan: OperatorPlan, partition: int, logs: Logs) -> OperatorTask:
@@ -428,8 +416,3 @@ class StreamEngine:
     def _drop(self, reason: str, record: tuple[str, int, int]) -> None:
         self.dropped[reason] += 1
         self.recent_drops.add(reason, record, self.clock.now_ms)
-
-
-def _step_before(join: JoinPlan) -> Step:
-    """The step whose values come into the join."""
-    return next(step for _, step in steps([join.root]) if join.step in step.next)

@@ -270,5 +270,10 @@ def _error_headers(told: dict[str, str]) -> Headers:
 def _task_failed(record: OriginalRecord, why: str) -> TaskFailed:
     if record.offset is None:
         return TaskFailed(f"the result for key {record.key!r} of table {record.topic}: {why}")
-    error = TaskFailed(f"{record.topic}-{record.partition}, offset {record.offset}: {why}")
-    return caused_by(error, RecordPosition(record.topic, record.partition, record.offset))
+    return record_failed(record.topic, record.partition, record.offset, why)
+
+
+def record_failed(topic: str, partition: int, offset: int, why: str) -> TaskFailed:
+    """Return the error that stops a program at a record."""
+    error = TaskFailed(f"{topic}-{partition}, offset {offset}: {why}")
+    return caused_by(error, RecordPosition(topic, partition, offset))

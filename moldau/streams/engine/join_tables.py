@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from functools import partial
+from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
 
-from moldau.client.pipeline.model import RecordPosition
 from moldau.serialization.wire_format import schema_in
 from moldau.streams.columnar.keys import partitions_of
 from moldau.streams.columnar.records import RecordColumns
@@ -16,19 +14,17 @@ from moldau.streams.columnar.serde import Broken
 from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan
 from moldau.streams.dsl.topology import REGISTRY_FORMATS, TableSource
 from moldau.streams.dsl.values.timestamps import event_times
-from moldau.streams.engine.error_handling import BROKEN, NULL_KEY, RecordWriter
-from moldau.streams.engine.sources.lookup_rows import GlobalChanges, LookupRows
+from moldau.streams.engine.error_handling import BROKEN, NULL_KEY, record_failed
+from moldau.streams.engine.sources.lookup_rows import GlobalChanges, LookupRows, TableContext
 from moldau.streams.engine.sources.source_records import JSON_NULL, is_json
 from moldau.streams.engine.stream_time import UNKNOWN
 from moldau.streams.engine.topic_formats import SchemaIds, TopicFormats, in_topic
-from moldau.streams.errors import TaskFailed, Unwritable
+from moldau.streams.errors import Unwritable
 from moldau.streams.state.changelog import Changelog, Pair
 from moldau.streams.state.formats import table_copy_format as copy_format
 from moldau.streams.state.keyed_store import KeyedStore
-from moldau.streams.state.memory_budget import MemoryBudget
 from moldau.streams.state.row_history import RowHistory
 from moldau.streams.state.snapshot_file import PendingSnapshot
-from moldau.worker.failures import caused_by
 
 logger = logging.getLogger("moldau.streams")
 
@@ -37,7 +33,6 @@ _PRUNED_AT_ONCE = 20_000  # besides as many as were added
 _LAST_MS = 1 << 61
 
 Partition = tuple[str, int]
-Dropped = Callable[[str, tuple[str, int, int]], None]
 
 
 class RowTimes:
@@ -62,23 +57,14 @@ class RowTimes:
 class JoinTable:
     """One partition of a table, or all of a global one, and the task that reads it. `joins` are those that use it."""
 
-    def __init__(
-        self,
-        joins: Sequence[JoinPlan],
-        partition: int,
-        formats: TopicFormats,
-        memory: MemoryBudget,
-        write: RecordWriter,
-        dropped: Dropped,
-    ) -> None:
+    def __init__(self, joins: Sequence[JoinPlan], partition: int, context: TableContext) -> None:
         tables = [join.what.table for join in joins]
         self.offset = 0  # the next one of the topic that it is read from
         self.source_offsets: dict[int, int] = {}  # it has the source topic's records before these
         self.schema_ids: set[int | str] = set()  # of the values, which are decoded only when they are looked up
         self._place = (joins[0].table, partition)
-        skipped = partial(dropped, BROKEN)
-        self._source_rows = LookupRows(tables[0], partition, formats, skipped)
-        self.changes = GlobalChanges(tables[0], formats, memory, skipped, self.put) if tables[0].changes else None
+        self._source_rows = LookupRows(tables[0], partition, context)
+        self.changes = GlobalChanges(tables[0], context, self.put) if tables[0].changes else None
         self._is_json = all(is_json(table.format, table.value) for table in tables)
         self.sample_key: bytes | None = None
         self._has_field_times = tables[0].timestamp is not None
@@ -86,10 +72,9 @@ class JoinTable:
         self._has_schemas = any(table.format in REGISTRY_FORMATS for table in tables)
         self._history_ms = max(table.history_ms for table in tables)
         self._history_rows = max(table.history_rows for table in tables)
-        self._times = RowTimes(tables[0], formats)
-        self._memory = memory
-        self._write = write
-        self._store = KeyedStore(memory, logged=False)
+        self._times = RowTimes(tables[0], context.formats)
+        self._context = context
+        self._store = KeyedStore(context.memory, logged=False)
         self.rows = RowHistory(self._store)
         self._added = 0  # since the last commit
         self._watermark: int | None = None  # the lowest that a join has reported since the last commit
@@ -108,7 +93,7 @@ class JoinTable:
             if not self._is_copy:  # a copy has the tombstones of what was pruned
                 self._prune()
             self._store.committed()
-            self._memory.enforce()
+            self._context.memory.enforce()
         self.rows.prune(UNKNOWN, self.rows.prunable, 0)
         self._store.committed()
         self.reached(self._place[1], log.end)
@@ -168,7 +153,7 @@ class JoinTable:
         watermark, self._watermark = self._watermark, None
         for key, time, _ in self._prune(UNKNOWN if watermark is None else watermark):
             if self._is_copy:
-                self._write(self._place[0], copy_format.version_key(key, time), None, None, self._place[1])
+                self._context.write(self._place[0], copy_format.version_key(key, time), None, None, self._place[1])
 
     def _prune(self, watermark: int = UNKNOWN) -> list[tuple[bytes, int, int]]:
         most, self._added = self._added + _PRUNED_AT_ONCE, 0
@@ -205,16 +190,14 @@ def table_shape(join: JoinPlan) -> str:
 class TableCopier:
     """Copies a partition of a table's source topic to the join's co-partitioned topic."""
 
-    def __init__(
-        self, plan: JoinPlan, partition: int, targets: int, formats: TopicFormats, write: RecordWriter, dropped: Dropped
-    ) -> None:
+    def __init__(self, plan: JoinPlan, partition: int, targets: int, context: TableContext) -> None:
         self._source = (plan.what.table.topic, partition)
-        self._source_rows = LookupRows(plan.what.table, partition, formats, partial(dropped, BROKEN))
+        self._source_rows = LookupRows(plan.what.table, partition, context)
         self._topic = plan.table
         self._targets = targets
-        self._times = RowTimes(plan.what.table, formats)
-        self._write = write
-        self._dropped = dropped
+        self._times = RowTimes(plan.what.table, context.formats)
+        self._write = context.write
+        self._dropped = context.dropped
         self._is_tolerant = plan.what.table.errors == "skip"
         self._marked = 0
 
@@ -237,12 +220,9 @@ class TableCopier:
                     self._topic, copy_format.version_key(key, time), copy_format.version_value(value), None, target
                 )
             except Unwritable as error:
-                if self._is_tolerant:
-                    self._dropped(BROKEN, (*self._source, offset))
-                    continue
-                record = RecordPosition(*self._source, offset)
-                failed = TaskFailed(f"{record.topic}-{record.partition}, offset {offset}: {error}")
-                raise caused_by(failed, record) from error
+                if not self._is_tolerant:
+                    raise record_failed(*self._source, offset, str(error)) from error
+                self._dropped(BROKEN, (*self._source, offset))
 
     def reached(self, offset: int) -> None:
         """Tell every target partition how far the copy is, so that the records that wait for it may be joined."""
@@ -255,19 +235,9 @@ class TableCopier:
 class JoinTables:
     """All tables that the joins of one process use. `partitions`: the partition count of each topic."""
 
-    def __init__(
-        self,
-        plan: ExecutionPlan,
-        partitions: Mapping[str, int],
-        formats: TopicFormats,
-        memory: MemoryBudget,
-        write: RecordWriter,
-        dropped: Dropped,
-    ) -> None:
-        self._formats = formats
+    def __init__(self, plan: ExecutionPlan, partitions: Mapping[str, int], context: TableContext) -> None:
+        self.context = context
         self._partitions = partitions
-        self._options = (formats, memory, write, dropped)
-        self._memory = memory
         self.joins: dict[str, list[JoinPlan]] = {}  # by the topic that their table is read from, unless it is global
         self._waiting: dict[str, list[JoinPlan]] = {}  # by the topic of their stream
         by_table: dict[TableSource, list[JoinPlan]] = {}
@@ -280,10 +250,10 @@ class JoinTables:
         self._awaited_topics = {operator.repartition: operator.awaited_topics for operator in plan.operators.values()}
         self._source_ends: dict[Partition, dict[Partition, int]] = {}
         self.opened: dict[Partition, JoinTable] = {}
-        self._globals = {table: JoinTable(joins, 0, *self._options) for table, joins in by_table.items()}
+        self._globals = {table: JoinTable(joins, 0, self.context) for table, joins in by_table.items()}
 
     def open(self, topic: str, partition: int, log: Changelog) -> JoinTable:
-        table = JoinTable(self.joins[topic], partition, *self._options)
+        table = JoinTable(self.joins[topic], partition, self.context)
         try:
             table.restore(log)
         except BaseException:
@@ -333,7 +303,7 @@ class JoinTables:
         return found
 
     def row_schema_ids(self, topic: str, records: RecordColumns) -> SchemaIds:
-        return self._formats.schema_ids(topic, records)
+        return self.context.formats.schema_ids(topic, records)
 
     def prepare_lookups(self, topic: str) -> None:
         """Before a stream's records are fed, and so after `have_rows`."""

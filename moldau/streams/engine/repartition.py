@@ -15,7 +15,7 @@ from moldau.streams.aggregation.partial.table_rows import fail_part
 from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, ORIGIN, STREAM_TIME, TIME, ColumnBatch, with_keys
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.plan import JoinPlan, TablePlan
-from moldau.streams.dsl.topology import Grouping, InputNode, steps
+from moldau.streams.dsl.topology import AggregationNode, Grouping, InputNode, steps
 from moldau.streams.engine.error_handling import NULL_KEY, DroppedRecords, ErrorPolicy, RecordWriter, reported_row
 from moldau.streams.engine.joins import join_keys
 from moldau.streams.engine.stream_time import REPEAT_MS, EngineClock, TimeProgress
@@ -86,16 +86,9 @@ class AggregateRepartitioner:
     """Sends partial aggregates to the partition that owns their key."""
 
     def __init__(
-        self,
-        plan: TablePlan,
-        source: tuple[int, int],
-        targets: int,
-        write: RecordWriter,
-        *,
-        separate: bool,
-        policy: ErrorPolicy,
+        self, plan: TablePlan, source: tuple[int, int], targets: int, write: RecordWriter, policy: ErrorPolicy
     ) -> None:
-        self._separate = separate
+        self._separate = plan.what.reduces and policy.source.tolerant
         self._policy = policy
         self._targets = targets
         self.aggregator = Aggregator(plan.what, plan.layout)
@@ -151,19 +144,14 @@ class JoinRepartitioner:
     """Sends stream records to the partition that owns their join key."""
 
     def __init__(
-        self,
-        plan: JoinPlan,
-        source: tuple[int, int],
-        targets: int,
-        write: RecordWriter,
-        groups: Iterable[Grouping],
-        clock: EngineClock,
+        self, plan: JoinPlan, source: tuple[int, int], targets: int, write: RecordWriter, clock: EngineClock
     ) -> None:
         self._plan = plan
         self._write = write
         self._partition = source[0] % targets
-        has_operators = any(isinstance(step.what, InputNode) for _, step in steps([plan.step]))
-        step_ms = IDLE_STEP_MS if has_operators else _HISTORY_STEP_MS
+        later = [step.what for _, step in steps([plan.step])]
+        groups = [what.group for what in later if isinstance(what, AggregationNode)]
+        step_ms = IDLE_STEP_MS if any(isinstance(what, InputNode) for what in later) else _HISTORY_STEP_MS
         self._times = StreamTimeBroadcaster(plan.repartition, source, targets, groups, write, clock, step_ms=step_ms)
 
     def add(self, batch: ColumnBatch, rejections: DroppedRecords) -> None:

@@ -50,7 +50,7 @@ from moldau.streams.engine.error_handling import (
 )
 from moldau.streams.engine.repartition import idle_step_ms
 from moldau.streams.engine.source_offsets import Offsets
-from moldau.streams.engine.stream_time import FUTURE, ClockMode, EngineClock, TimeProgress
+from moldau.streams.engine.stream_time import FUTURE, ClockMode, TimeProgress
 from moldau.streams.errors import Unwritable
 from moldau.streams.operators.operator import GROUP_KEY, TOPIC, VALUE
 from moldau.streams.operators.over.candidates import candidate_filter_of
@@ -71,14 +71,13 @@ class ShuffleWriter:
         target: tuple[str, int],
         write: RecordWriter,
         policy: ErrorPolicy,
-        clock: EngineClock,
     ) -> None:
         self._what = plan.what
         self._partition, self._partitions = source
         self._topic, self._targets = target
         self._write = write
         self._policy = policy
-        self._clock = clock
+        self._clock = policy.clock
         value = plan.step.value
         self._keys = ColumnReader({f"\0by_{index}": expr for index, expr in enumerate(plan.what.by)}, value.schema)
         self._sent_fields = plan.what.fields

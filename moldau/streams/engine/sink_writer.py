@@ -26,7 +26,7 @@ from moldau.streams.columnar.headers import unpack_headers
 from moldau.streams.columnar.json_encoder import json_values
 from moldau.streams.dsl.sinks import TOPIC_END, EncodeNode
 from moldau.streams.dsl.stateless import RouteNode
-from moldau.streams.dsl.topology import JSON, REGISTRY_FORMATS, SinkNode
+from moldau.streams.dsl.topology import JSON, SinkNode
 from moldau.streams.dsl.values.schema import ValueType
 from moldau.streams.engine.error_handling import BulkWriter, DroppedRecords, Headers, RecordWriter
 from moldau.streams.engine.removed_rows import TARGET
@@ -56,30 +56,6 @@ class SinkWriter:
             for origin in origins:
                 self._send_tombstone(sink, sink.topic, origin, rejections)
 
-    def send(self, sink: SinkNode, batch: ColumnBatch, rejections: DroppedRecords, *, is_table: bool) -> None:
-        """`is_table`: a value that cannot be written deletes its key, whose earlier value is out of date."""
-        topics = repeat(sink.topic, len(batch))
-        self._send(sink, topics, self._formats.encoder(sink), batch, rejections, is_table=is_table)
-
-    def route(
-        self,
-        route: RouteNode,
-        sinks: Sequence[SinkNode],
-        batch: ColumnBatch,
-        rejections: DroppedRecords,
-        *,
-        is_table: bool,
-    ) -> None:
-        """Write each record to the topic in its TARGET. `sinks`: the declared topics."""
-        topics = batch.frame[TARGET]
-        if route.format not in REGISTRY_FORMATS:
-            encode = self._formats.new_encoder("", route.format, batch.value)
-            self._send(route, topics.to_list(), encode, batch, rejections, is_table=is_table)
-            return
-        by_topic = {sink.topic: sink for sink in sinks}
-        for topic in topics.unique(maintain_order=True):  # each has its own schema
-            self.send(by_topic[topic], batch.having(batch.frame.filter(topics == topic)), rejections, is_table=is_table)
-
     def encoded(
         self, what: EncodeNode, result: ValueType, batch: ColumnBatch, rejections: DroppedRecords
     ) -> ColumnBatch:
@@ -107,20 +83,21 @@ class SinkWriter:
         by_topic = {sink.topic: self._formats.encoder(sink) for sink in what.sinks}
         return [by_topic[topic] for topic in batch.frame[TARGET]]
 
-    def _send(
-        self,
-        output: SinkNode | RouteNode,
-        topics: Iterable[str],
-        encode: ValueEncoder,
-        batch: ColumnBatch,
-        rejections: DroppedRecords,
-        *,
-        is_table: bool,
+    def send(
+        self, output: SinkNode | RouteNode, batch: ColumnBatch, rejections: DroppedRecords, *, is_table: bool
     ) -> None:
-        """`topics` has the topic of each record."""
+        """Write each record to a sink's topic, or for a route to the topic in its TARGET.
+
+        `is_table`: a value that cannot be written deletes its key, whose earlier value is out of date.
+        """
         frame, write = batch.frame, self._writer(output)
-        tombstones = self._tombstones.get(output) if isinstance(output, SinkNode) else None
-        partition = self.partitions.get(output.topic, -1) if isinstance(output, SinkNode) else -1
+        topics: Iterable[str]
+        if isinstance(output, SinkNode):
+            topics, encode = repeat(output.topic), self._formats.encoder(output)
+            tombstones, partition = self._tombstones.get(output), self.partitions.get(output.topic, -1)
+        else:
+            topics, encode = frame[TARGET].to_list(), self._formats.new_encoder("", output.format, batch.value)
+            tombstones, partition = None, -1
         values: Sequence[Any] | None = json_values(batch) if output.format == JSON else None
         is_encoded = output.is_encoded or values is not None
         keys, times, written = frame[KEY].to_list(), frame[TIME].to_list(), 0

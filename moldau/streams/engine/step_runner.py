@@ -46,6 +46,7 @@ from moldau.streams.dsl.stateless import (
 )
 from moldau.streams.dsl.topology import (
     REDUCED,
+    REGISTRY_FORMATS,
     WINDOW_END,
     AggregationNode,
     FilterNode,
@@ -140,64 +141,59 @@ class StepRunner:
                 return
         elif CHANGE in batch.frame.columns and not plans and not needs_old_values(following):
             batch = without_old_values(_settled(batch, step))
-        if isinstance(what, FilterNode):
-            for kept in self._evaluator.filtered(what.predicate, batch, rejections):
-                self._run(following, kept, rejections)
-        elif isinstance(what, LateNode):
-            times = (batch.frame[name].to_numpy() for name in (TIME, STREAM_TIME))
-            late = batch.frame.filter(pl.Series(late_records(what.window, what.delay_ms, *times)))
-            self._run(following, batch.having(late), rejections)
-        elif isinstance(what, MapNode):
-            values = mapped(what, following.value, batch, rejections, skips_old_values=ignores_old_values(following))
-            self._run(following, values, rejections)
-        elif isinstance(what, AggregationNode | JoinNode | InputNode | SinkNode | RouteNode):
+        if isinstance(what, AggregationNode | JoinNode | InputNode | SinkNode | RouteNode):
             for some in self._routed(what, following, batch, rejections) if isinstance(what, RouteNode) else [batch]:
                 if following in self.sent:
                     self.sent[following].hold(some, rejections)
                 else:
                     self._deliver(step, following, some, rejections)
-        elif isinstance(what, StatelessNode):
-            self._stateless(following, batch, rejections)
+        elif isinstance(what, BranchNode):
+            self._branch(following.next, batch, rejections)
+        elif isinstance(what, RecordMapNode):
+            self._map_records(what, following, _before_new_keys(batch, following), rejections)
+        else:
+            for output in self._outputs(following, batch, rejections):
+                self._run(following, output, rejections)
 
     def _deliver(self, step: Step, receiver: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
         """Pass the output of `step` to a sink, a route or a stateful step."""
-        if isinstance(what := receiver.what, SinkNode):
+        if isinstance(what := receiver.what, RouteNode) and what.format in REGISTRY_FORMATS:
+            batch, sinks = for_topics(batch, step), {sink.topic: sink for sink in _sinks_of(receiver)}
+            for topic in batch.frame[TARGET].unique(maintain_order=True):  # each has its own schema
+                own = batch.having(batch.frame.filter(batch.frame[TARGET] == topic))
+                self.sinks.send(sinks[topic], own, rejections, is_table=step.is_table)
+        elif isinstance(what, SinkNode | RouteNode):
             self.sinks.send(what, for_topics(batch, step), rejections, is_table=step.is_table)
-        elif isinstance(what, RouteNode):
-            self.sinks.route(what, _sinks_of(receiver), for_topics(batch, step), rejections, is_table=step.is_table)
         else:
             self._forward(receiver, _handed_over(_settled(batch, step), receiver), rejections)
 
-    def _stateless(self, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
-        what = step.what
-        if (
-            step.is_updating
-            and isinstance(what, KeyNode | FieldsKeyNode | RecordMapNode)
-            and ROW_KEY not in batch.frame.columns
-        ):
-            batch = with_row_keys(batch)
-        if isinstance(what, SelectNode):
-            for selected in attempted(batch, rejections, partial(self._evaluator.selected, what, step.value)):
-                self._run(step, selected, rejections)
-        elif isinstance(what, KeyNode):
-            for keyed in self._evaluator.keyed(what.key, batch, rejections):
-                self._run(step, keyed, rejections)
-        elif isinstance(what, FieldsKeyNode):
-            for keyed in attempted(batch, rejections, partial(keyed_by_fields, what.fields)):
-                self._run(step, keyed, rejections)
-        elif isinstance(what, PeekNode) and self.replay is not None:
-            self._run(step, batch, rejections)
-        elif isinstance(what, PeekNode):
-            # The retraction of a failed row would pass, so an operator must get the row too.
-            keeps_failed = step.is_updating and needs_retractions(step)
-            self._run(step, peeked(what.function, batch, rejections, keeps_failed=keeps_failed), rejections)
-        elif isinstance(what, BranchNode):
-            self._branch(step.next, batch, rejections)
-        elif isinstance(what, EncodeNode):
-            self._encode(what, step, batch, rejections)
-        else:
-            assert isinstance(what, RecordMapNode)
-            self._map_records(what, step, batch, rejections)
+    def _outputs(self, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> Iterator[ColumnBatch]:
+        """Yield the results of a stateless step. A batch with failing records may give several."""
+        match what := step.what:
+            case FilterNode():
+                yield from self._evaluator.filtered(what.predicate, batch, rejections)
+            case LateNode():
+                times = (batch.frame[name].to_numpy() for name in (TIME, STREAM_TIME))
+                yield batch.having(batch.frame.filter(pl.Series(late_records(what.window, what.delay_ms, *times))))
+            case MapNode():
+                yield mapped(what, step.value, batch, rejections, skips_old_values=ignores_old_values(step))
+            case SelectNode():
+                yield from attempted(batch, rejections, partial(self._evaluator.selected, what, step.value))
+            case KeyNode():
+                yield from self._evaluator.keyed(what.key, _before_new_keys(batch, step), rejections)
+            case FieldsKeyNode():
+                yield from attempted(_before_new_keys(batch, step), rejections, partial(keyed_by_fields, what.fields))
+            case PeekNode() if self.replay is not None:
+                yield batch
+            case PeekNode():
+                # The retraction of a failed row would pass, so an operator must get the row too.
+                keeps_failed = step.is_updating and needs_retractions(step)
+                yield peeked(what.function, batch, rejections, keeps_failed=keeps_failed)
+            case EncodeNode() if isinstance(what.output, RouteNode):
+                for routed in self._with_targets(what.output, what.sinks, batch, rejections):
+                    yield self.sinks.encoded(what, step.value, routed, rejections)
+            case EncodeNode():
+                yield self.sinks.encoded(what, step.value, batch, rejections)
 
     def _branch(self, arms: Sequence[Step], batch: ColumnBatch, rejections: DroppedRecords) -> None:
         arm = arms[0].what
@@ -213,13 +209,6 @@ class StepRunner:
         if what.is_encoded:
             return [_split_targets(batch)]
         return list(self._with_targets(what, _sinks_of(step), batch, rejections))
-
-    def _encode(self, what: EncodeNode, step: Step, batch: ColumnBatch, rejections: DroppedRecords) -> None:
-        output = what.output
-        for some in (
-            [batch] if isinstance(output, SinkNode) else self._with_targets(output, what.sinks, batch, rejections)
-        ):
-            self._run(step, self.sinks.encoded(what, step.value, some, rejections), rejections)
 
     def _with_targets(
         self, what: RouteNode, sinks: Sequence[SinkNode], batch: ColumnBatch, rejections: DroppedRecords
@@ -271,6 +260,11 @@ def _skips_stored_rows(step: Step, plans: Sequence[SentPlan], batch: ColumnBatch
     """
     sets_headers = any(isinstance(later.what, RecordMapNode) for plan in plans for later in plan.path)
     return any(plan.first is step for plan in plans) and not sets_headers and SAME_VALUE not in batch.frame.columns
+
+
+def _before_new_keys(batch: ColumnBatch, step: Step) -> ColumnBatch:
+    """Keep the keys that identify updated rows, because `step` changes them."""
+    return with_row_keys(batch) if step.is_updating and ROW_KEY not in batch.frame.columns else batch
 
 
 def _sinks_of(route: Step) -> list[SinkNode]:

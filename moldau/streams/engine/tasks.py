@@ -48,6 +48,7 @@ from moldau.streams.columnar.projection import passes_json
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.captured_tables import captured_row
+from moldau.streams.dsl.plan import JoinPlan
 from moldau.streams.dsl.row_metadata import SOURCE_OFFSET, SOURCE_PARTITION, SOURCE_TIMESTAMP, reads_source_columns
 from moldau.streams.dsl.topology import AggregationNode, SinkNode, Step, steps
 from moldau.streams.dsl.values.row_formats import row_format
@@ -429,8 +430,9 @@ class MergeTask:
 
 
 class JoinTask:
-    def __init__(self, name: str, joining: StreamTableJoin, flow: Subtopology, left: Step, times: str) -> None:
-        self._name = name
+    def __init__(self, plan: JoinPlan, joining: StreamTableJoin, flow: Subtopology, times: str) -> None:
+        left = next(step for _, step in steps([plan.root]) if plan.step in step.next)
+        self._name = plan.what.name
         self._joining = joining
         self._flow = flow
         self._value = left.value

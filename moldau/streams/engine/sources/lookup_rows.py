@@ -4,35 +4,41 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from functools import cache, partial
+from typing import NamedTuple
 
-from moldau.client.pipeline.model import RecordPosition
 from moldau.streams.columnar.records import RecordColumns
 from moldau.streams.columnar.serde import Broken, ValueSerde
 from moldau.streams.dsl.topology import TableSource
+from moldau.streams.engine.error_handling import BROKEN, RecordWriter, record_failed
 from moldau.streams.engine.repeated_rows import TableRows, repeated_kinds
 from moldau.streams.engine.sources.change_events import TableChanges
 from moldau.streams.engine.sources.source_records import PlainRecords
 from moldau.streams.engine.topic_formats import TopicFormats
-from moldau.streams.errors import TaskFailed
 from moldau.streams.state.captured_rows import CapturedRows, IncompleteRow
 from moldau.streams.state.changelog import Pair
 from moldau.streams.state.formats.captured_format import decode_message
 from moldau.streams.state.keyed_store import KeyedStore
 from moldau.streams.state.memory_budget import MemoryBudget
-from moldau.worker.failures import caused_by
 
 _SWEPT_AT_ONCE = 10_000
 
-Skipped = Callable[[tuple[str, int, int]], None]
+
+class TableContext(NamedTuple):
+    """What all joined tables of an engine share. `dropped` counts a record, given the reason and its position."""
+
+    formats: TopicFormats
+    memory: MemoryBudget
+    write: RecordWriter
+    dropped: Callable[[str, tuple[str, int, int]], None]
 
 
 class LookupRows:
     """For a topic whose values are rows."""
 
-    def __init__(self, table: TableSource, partition: int, formats: TopicFormats, skipped: Skipped) -> None:
+    def __init__(self, table: TableSource, partition: int, context: TableContext) -> None:
         self._table_rows = TableRows(table.topic, partition)
-        self._converter = PlainRecords(table, table.value, formats, is_table=True)
-        self._reject = partial(_reject, table, skipped)
+        self._converter = PlainRecords(table, table.value, context.formats, is_table=True)
+        self._reject = partial(_reject, table, context)
 
     def read(self, records: RecordColumns, partition: int) -> RecordColumns:
         """Raises TaskFailed."""
@@ -44,16 +50,11 @@ class GlobalChanges:
     """For a global table with change events. `put` gets the key and the JSON of each version, and its time."""
 
     def __init__(
-        self,
-        table: TableSource,
-        formats: TopicFormats,
-        memory: MemoryBudget,
-        skipped: Skipped,
-        put: Callable[[Sequence[Pair], Sequence[int]], None],
+        self, table: TableSource, context: TableContext, put: Callable[[Sequence[Pair], Sequence[int]], None]
     ) -> None:
-        self._converter = cache(partial(TableChanges, table, table.value, formats))
-        self._reject = partial(_reject, table, skipped)
-        serde, store = ValueSerde(table.value, is_external=True), KeyedStore(memory, logged=False)
+        self._converter = cache(partial(TableChanges, table, table.value, context.formats))
+        self._reject = partial(_reject, table, context)
+        serde, store = ValueSerde(table.value, is_external=True), KeyedStore(context.memory, logged=False)
         self._rows = CapturedRows(
             store, lambda key, time, _, new: put([(key, new)], [time]), lambda row: serde.decode([row])
         )
@@ -79,11 +80,10 @@ class GlobalChanges:
 
 
 def _reject(
-    table: TableSource, skipped: Skipped, partition: int, records: RecordColumns, index: int, error: Exception
+    table: TableSource, context: TableContext, partition: int, records: RecordColumns, index: int, error: Exception
 ) -> None:
     offset = int(records.offsets[index])
     if table.errors != "skip":
         advice = 'to skip such records, set errors="skip" on the table'
-        failed = TaskFailed(f"{table.topic}-{partition}, offset {offset}: {error}; {advice}")
-        raise caused_by(failed, RecordPosition(table.topic, partition, offset)) from error
-    skipped((table.topic, partition, offset))
+        raise record_failed(table.topic, partition, offset, f"{error}; {advice}") from error
+    context.dropped(BROKEN, (table.topic, partition, offset))
