@@ -24,7 +24,7 @@ import threading
 import time
 from collections import OrderedDict
 from collections.abc import Callable, Collection, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 
 from moldau.client.admin.metadata import describe_cluster, topic_metadata
@@ -106,15 +106,9 @@ class BrokerAuthenticator:
         name = hashlib.blake2b((authorization or "").encode(), key=self._secret).digest()
         rights = self._rights(name)
         first = credentials.get("sasl.mechanism") or rights.mechanism or self._own_mechanism()
-        caller = self._caller_for(credentials, first, rights)
         if rights.cluster is not None:
-            return caller
-        try:
-            caller.log_in()
-        except RestError as refused:
-            if refused.status != UNAUTHORIZED or "sasl.mechanism" in credentials:
-                raise
-            caller = self._try_other_mechanisms(credentials, first, rights, refused)
+            return self._caller_for(credentials, first, rights)
+        caller = self._try_mechanisms(credentials, first, rights)
         rights.is_foreign = rights.cluster_id != self._own_cluster_id()
         with self._lock:
             self._known[name] = rights
@@ -131,27 +125,26 @@ class BrokerAuthenticator:
                 raise RestError(UNAVAILABLE, f"This server cannot reach its cluster: {error}") from None
         return self._cluster_id
 
-    def _try_other_mechanisms(
-        self, credentials: Mapping[str, str], tried: str, rights: _AuthorizedOperations, refused: RestError
-    ) -> _BrokerCaller:
-        """Try the broker's other mechanisms. Raises RestError if all fail."""
-        try:
-            accepted = accepted_mechanisms(without_login(self._connection), self._client_id)
-        except MoldauError:
-            raise refused from None
-        rejections = [refused]
-        for mechanism in PASSWORD_MECHANISMS:
-            if mechanism in accepted and mechanism != tried:
-                caller = self._caller_for(credentials, mechanism, rights)
-                try:
-                    caller.log_in()
-                except RestError as error:
-                    if error.status != UNAUTHORIZED:
-                        raise
-                    rejections.append(error)
-                else:
-                    return caller
+    def _try_mechanisms(self, credentials: Mapping[str, str], first: str, rights: _AuthorizedOperations) -> Permissions:
+        """Log in with one mechanism after the other. Raises RestError if all fail."""
+        rejections = []
+        for mechanism in [first] if "sasl.mechanism" in credentials else self._password_mechanisms(first):
+            caller = self._caller_for(credentials, mechanism, rights)
+            try:
+                caller.log_in()
+                return caller
+            except RestError as error:
+                if error.status != UNAUTHORIZED:
+                    raise
+                rejections.append(error)
         raise most_specific(rejections)
+
+    def _password_mechanisms(self, first: str) -> Iterator[str]:
+        """Yield `first`, and only then ask the broker for its other mechanisms."""
+        yield first
+        with suppress(MoldauError):  # the caller reports the first rejection
+            accepted = accepted_mechanisms(without_login(self._connection), self._client_id)
+            yield from (mechanism for mechanism in PASSWORD_MECHANISMS if mechanism in accepted and mechanism != first)
 
     def _own_mechanism(self) -> str:
         mechanism = mechanism_of(self._connection.settings)

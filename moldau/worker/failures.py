@@ -97,11 +97,10 @@ class LastFailure(Generic[R]):
 
     def added_to(self, report: R, is_past: Callable[[RecordPosition | None], bool]) -> R:
         """The report, FAILED with the previous error until `is_past` says that its record is processed."""
-        error = self._error
-        if error is not None and not self._has_failed and is_past(error.record):
-            self.forget()
+        if (error := self._error) is None:
             return report
-        if error is None:
+        if not self._has_failed and is_past(error.record):
+            self.forget()
             return report
         return structs.replace(report, state=NodeState.FAILED, errors=[error, *report.errors])
 

@@ -55,12 +55,7 @@ class Tracer:
 
     def __init__(self, provider: Any) -> None:
         self._provider = provider
-        self._tracer = provider.get_tracer("moldau")
-
-    @property
-    def opentelemetry_tracer(self) -> Any:
-        """For a library that creates its own spans."""
-        return self._tracer
+        self.opentelemetry_tracer = provider.get_tracer("moldau")  # also for a library that creates its own spans
 
     def start(self, name: str, parents: Iterable[str | bytes | None], **attributes: str | int) -> Span:
         """`parents`: the `traceparent` headers of the records in the batch. One is the parent, several are links."""
@@ -71,7 +66,7 @@ class Tracer:
         parent = trace.set_span_in_context(trace.NonRecordingSpan(contexts[0])) if len(contexts) == 1 else None
         links = [trace.Link(context) for context in contexts] if len(contexts) > 1 else []
         named = _dotted_names({"messaging.system": "kafka", **attributes})
-        return Span(self._tracer.start_span(name, context=parent, links=links, attributes=named))
+        return Span(self.opentelemetry_tracer.start_span(name, context=parent, links=links, attributes=named))
 
     def close(self) -> None:
         """Export the remaining spans."""
