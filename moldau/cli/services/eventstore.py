@@ -35,20 +35,13 @@ SHOWN_MAX = 200  # characters of a rejected event in the error message
 COLUMNS = ("stream", "version", "time", "type", "data")
 
 
-@click.group()
+@click.group(commands=[forget, project, view_commands, *SUBSCRIPTION_COMMANDS])
 def eventstore() -> None:
     """Create, read and append to event stores, and run projections.
 
     `read`, `streams` and `append` work without the program's event types. Personal fields are shown encrypted, and
     `append` does not encrypt them.
     """
-
-
-eventstore.add_command(forget)
-eventstore.add_command(project)
-eventstore.add_command(view_commands)
-for _command in SUBSCRIPTION_COMMANDS:
-    eventstore.add_command(_command)
 
 
 def _with_log(log: TopicLog, work: Callable[[EventLog], Awaitable[T]]) -> T:

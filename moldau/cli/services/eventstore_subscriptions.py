@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from contextlib import AsyncExitStack, ExitStack
 from datetime import UTC, datetime
 from typing import Any
@@ -71,7 +70,8 @@ def subscribe(
     store: str,
     target: tuple[str, ...],
     http: str | None,
-    **modes: bool,
+    once: bool,
+    skip_deleted: bool,
 ) -> None:
     """Run a subscription or a process manager.
 
@@ -82,6 +82,8 @@ def subscribe(
     Example:
       moldau eventstore subscribe shop.mail:emails shop.events:store
     """
+    from moldau.cli.common.readiness import notify_ready, notify_until_running
+
     if not http and (security.certificate or security.login or security.names):
         raise CliError("--certificate, --login and --name need --http HOST:PORT", code=Exit.USAGE)
     it = find_subscription(subscription)
@@ -91,6 +93,17 @@ def subscribe(
     with usage_errors():
         it.check_types(stores[0])
     status = SubscriptionStatus(it.name, stores[0].topic)
+
+    async def work() -> None:
+        async with AsyncExitStack() as opened:
+            source, *targets = [await opened.enter_async_context(events) for events in stores]
+            notify_until_running(status.report)
+            notify_ready()
+            if isinstance(it, ProcessManager):
+                await it.run(source, targets=targets, once=once, skip_deleted=skip_deleted, status=status)
+            else:
+                await it.run(source, once=once, skip_deleted=skip_deleted, status=status)
+
     with ExitStack() as stack:
         if (tracer := tracer_from_environment("moldau-eventstore")) is not None:
             stack.callback(tracer.close)
@@ -102,32 +115,12 @@ def subscribe(
             stack.callback(listener.close)
             listener.start()
             message(f"{it.name} reports its status at {listener.url}/status")
-        run_until_signal(_run(it, stores, status, once=modes["once"], skip_deleted=modes["skip_deleted"]))
+        run_until_signal(work())
     message(f"{it.name}: events handled {status.events}")
     if status.newly_parked:
         hint = f"moldau eventstore parked {stores[0].topic} {it.name} lists them"
         raise CliError(f"{it.name} has reached the end; parked events: {status.newly_parked:,}", hint=hint)
     message(f"{it.name} is up to date")
-
-
-async def _run(
-    it: Subscription | ProcessManager[Any],
-    stores: Sequence[Store],
-    status: SubscriptionStatus,
-    *,
-    once: bool,
-    skip_deleted: bool,
-) -> None:
-    from moldau.cli.common.readiness import notify_ready, notify_until_running
-
-    async with AsyncExitStack() as stack:
-        store, *targets = [await stack.enter_async_context(each) for each in stores]
-        notify_until_running(status.report)
-        notify_ready()
-        if isinstance(it, ProcessManager):
-            await it.run(store, targets=targets, once=once, skip_deleted=skip_deleted, status=status)
-        else:
-            await it.run(store, once=once, skip_deleted=skip_deleted, status=status)
 
 
 @click.command()

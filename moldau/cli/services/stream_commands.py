@@ -17,22 +17,16 @@ def edit_commands(section: str = "") -> dict[str, str]:
 
     context = click.get_current_context()
     program = context.params["program"]
-    if section:
-        return {
-            REBUILD: shlex.join(["moldau", "up", "--set", f"{section}.rebuild=true"]),
-            KEEP_STATE: shlex.join(["moldau", "up", "--set", f"{section}.keep-state=true"]),
-            RESET: shlex.join(
-                ["moldau", "streams", "reset", program]
-            ),  # with -b, it would not get the platform's login
-        }
-    options = _given_options(context)
-    run = ["moldau", "streams", "run", program, *(word for words in options.values() for word in words)]
-    reset = ["moldau", "streams", "reset", program, *(word for name in _CONNECTION for word in options.get(name, ()))]
-    return {
-        REBUILD: shlex.join([*run, "--rebuild"]),
-        KEEP_STATE: shlex.join([*run, "--keep-state"]),
-        RESET: shlex.join(reset),
-    }
+    reset = ["moldau", "streams", "reset", program]
+    if section:  # with -b, the reset would not get the platform's login
+        run = ["moldau", "up", "--set"]
+        rebuild, keep_state = f"{section}.rebuild=true", f"{section}.keep-state=true"
+    else:
+        options = _given_options(context)
+        run = ["moldau", "streams", "run", program, *(word for words in options.values() for word in words)]
+        rebuild, keep_state = "--rebuild", "--keep-state"
+        reset += [word for name in _CONNECTION for word in options.get(name, ())]
+    return {REBUILD: shlex.join([*run, rebuild]), KEEP_STATE: shlex.join([*run, keep_state]), RESET: shlex.join(reset)}
 
 
 def _given_options(context: click.Context) -> dict[str, list[str]]:
