@@ -13,6 +13,7 @@ from uuid import UUID
 
 from moldau.client.config import Connection, from_java
 from moldau.client.default_address import warn_of_default_address
+from moldau.core.base.batching import batched
 from moldau.core.protocol.event_records import DELETED_VERSION
 from moldau.eventstore.decider import Decider
 from moldau.eventstore.errors import EventsLost, StoreError, StreamDeleted
@@ -29,7 +30,7 @@ from moldau.eventstore.records import Appended, Batch, Committed, Deletion, Reco
 from moldau.eventstore.states.loader import StateLoader
 from moldau.eventstore.writing.arguments import check_append, checked_id, text_of, writable_stream
 from moldau.eventstore.writing.deletion import delete_stream
-from moldau.eventstore.writing.importing import Imported, ImportRun, PastEvent, chunks
+from moldau.eventstore.writing.importing import IMPORT_CHUNK, Imported, ImportRun, PastEvent
 from moldau.eventstore.writing.stream_writer import StreamWriter
 from moldau.eventstore.writing.transaction_cache import TransactionCache
 from moldau.eventstore.writing.transaction_runner import TransactionFunction, TransactionRun, require_no_transaction
@@ -426,7 +427,7 @@ class Store:
             ValueError: A name, version, time or id is not valid.
         """
         run = ImportRun()
-        for chunk in chunks(events):
+        for chunk in batched(events, IMPORT_CHUNK):
             await self._import(run, chunk)
         return run.counts
 

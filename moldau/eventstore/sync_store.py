@@ -21,6 +21,7 @@ from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 from uuid import UUID
 
 from moldau.client.config import Connection
+from moldau.core.base.batching import batched
 from moldau.eventstore.blocking.background import Background
 from moldau.eventstore.blocking.call import Call, StoreClosed
 from moldau.eventstore.blocking.lifecycle import Lifecycle
@@ -30,7 +31,7 @@ from moldau.eventstore.logs.log import EventLog
 from moldau.eventstore.positions import Position
 from moldau.eventstore.records import Appended, Batch, Committed, Deletion, Recorded
 from moldau.eventstore.store import Store
-from moldau.eventstore.writing.importing import Imported, ImportRun, PastEvent, chunks
+from moldau.eventstore.writing.importing import IMPORT_CHUNK, Imported, ImportRun, PastEvent
 from moldau.eventstore.writing.transaction import Transaction
 from moldau.worker.tracing import Tracer
 from moldau.worker.user_code import require_sync, sync_result
@@ -430,7 +431,8 @@ class SyncStore:
             ValueError: A name, version, time or id is not valid.
         """
         run = ImportRun()
-        for chunk in chunks(events):  # in the caller's thread, which may own the cursor that they come from
+        # The events are read in the caller's thread, which may own the cursor that they come from.
+        for chunk in batched(events, IMPORT_CHUNK):
             self.run(Store._import, run, chunk)
         return run.counts
 

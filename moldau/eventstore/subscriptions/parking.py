@@ -25,12 +25,12 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
-from itertools import islice
 from typing import Literal
 
 import msgspec
 
 from moldau.client.errors import NotFound
+from moldau.core.base.batching import batched
 from moldau.eventstore.logs.log import EventLog
 from moldau.eventstore.subscriptions.table import StreamTable
 
@@ -205,12 +205,9 @@ async def request(log: EventLog, name: str, action: Request, stream: str | None,
     count = 0
     async with _ledgers(log, name) as ledgers:
         for ledger in ledgers:
-            chosen = (
-                each.key
-                for each in parked_in(ledger)
-                if stream in (None, each.stream) and version in (None, each.version)
-            )
-            while keys := list(islice(chosen, _MARKS_PER_APPEND)):
+            of_stream = [entry for entry in parked_in(ledger) if stream in (None, entry.stream)]
+            chosen = [entry.key for entry in of_stream if version in (None, entry.version)]
+            for keys in batched(chosen, _MARKS_PER_APPEND):
                 await ledger.update(partial(marked, ledger, keys))
                 count += len(keys)
     return count

@@ -7,10 +7,9 @@ An import can be repeated and continued. It encrypts personal fields. Plain Kafk
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from itertools import islice
 from typing import Any, NamedTuple
 from uuid import UUID
 
@@ -27,7 +26,7 @@ from moldau.eventstore.writing.arguments import new_id, text_of, writable_stream
 from moldau.eventstore.writing.receipts import receipt_write
 from moldau.eventstore.writing.retries import ConflictRetries
 
-_CHUNK_EVENTS = 200
+IMPORT_CHUNK = 200
 _BATCH_BYTES = 256 << 10
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
@@ -69,12 +68,6 @@ class Imported(NamedTuple):
 
 def _total(*counts: Imported) -> Imported:
     return Imported(*map(sum, zip(*counts, strict=True)))
-
-
-def chunks(events: Iterable[PastEvent]) -> Iterator[list[PastEvent]]:
-    left = iter(events)
-    while chunk := list(islice(left, _CHUNK_EVENTS)):
-        yield chunk
 
 
 class _Encoded(EncodedEvent, DatedEvent):

@@ -172,11 +172,5 @@ async def traced(parts: StoreParts, write: Callable[[str], Awaitable[T]]) -> T:
     """Run a write in a span, and give it the span's `traceparent`."""
     if parts.tracer is None:
         return await write("")
-    span = parts.tracer.start(f"append {parts.topic}", (), messaging__destination__name=parts.topic)
-    try:
-        result = await write(span.traceparent)
-    except BaseException as error:
-        span.end(error)
-        raise
-    span.end()
-    return result
+    with parts.tracer.start(f"append {parts.topic}", (), messaging__destination__name=parts.topic) as span:
+        return await write(span.traceparent)

@@ -29,6 +29,7 @@ from contextvars import ContextVar
 from typing import Any
 
 from moldau.client.errors import Unreachable
+from moldau.core.base.batching import batched
 from moldau.core.protocol.event_records import receipt_name
 from moldau.eventstore.errors import Conflict
 from moldau.eventstore.logs.log import StreamPage, StreamQuery, StreamWrite
@@ -211,7 +212,6 @@ class TransactionRun:
         for query in queries:
             by_partition.setdefault(log.partition_of(query.stream), []).append(query)
         for own in by_partition.values():
-            for start in range(0, len(own), _QUERIES_AT_ONCE):
-                asked = own[start : start + _QUERIES_AT_ONCE]
+            for asked in batched(own, _QUERIES_AT_ONCE):
                 pages.update(zip((query.stream for query in asked), await log.read_streams(asked), strict=True))
         return pages

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from moldau.client.events.event_batches import encode_events
-from moldau.core.protocol.batch import CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM, MAGIC, checksum
+from moldau.core.protocol.batch import HEADER_SIZE, pack_batch
 from moldau.core.protocol.primitives import read_zigzag, zigzag
 from moldau.eventstore.logs.kafka.planning import WriteRequest
 from moldau.eventstore.logs.log import StreamWrite
@@ -28,8 +28,4 @@ def encode_group(writes: Sequence[tuple[WriteRequest, StreamWrite]], now_ms: int
             body = batch[start:offset_at] + zigzag(count) + batch[rest:position]
             parts += (zigzag(len(body)), body)
             count += 1
-    records = b"".join(parts)
-    length = HEADER_SIZE - LENGTH_FROM + len(records)
-    head = HEADER.pack(0, length, -1, MAGIC, 0, 0, count - 1, now_ms, now_ms, -1, -1, -1, count)
-    covered = head[CRC_FROM:] + records
-    return head[: CRC_FROM - 4] + checksum(covered).to_bytes(4, "big") + covered
+    return pack_batch(b"".join(parts), count=count, timestamp=now_ms, leader_epoch=-1)
