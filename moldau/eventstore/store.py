@@ -194,7 +194,7 @@ class Store:
             if parts.privacy is not None:
                 await parts.privacy.keyring.open(parts.log)
         except BaseException:
-            await self._close()
+            await self.__aexit__()
             raise
         self._start_empty()
         parts.tracer = parts.tracer or ambient_tracer()
@@ -202,9 +202,6 @@ class Store:
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await self._close()
-
-    async def _close(self) -> None:
         parts = self.parts
         parts.is_open = False
         async with AsyncExitStack() as closing:  # in reverse order, and each even if another fails

@@ -68,20 +68,6 @@ async def fold_stream(
 
     Raises StreamDeleted.
     """
-    while True:
-        if (fold := await _try_fold(parts, decider, stream, start, upto, time_ms)) is not None:
-            return fold
-
-
-async def _try_fold(
-    parts: StoreParts,
-    decider: Decider[Any, Any],
-    stream: str,
-    start: Restored | None,
-    upto: int | None,
-    time_ms: int | None,
-) -> Fold | None:
-    """None if events that it has folded may have been lost meanwhile."""
 
     async def read(after: int) -> StreamPage:
         (page,) = await parts.log.read_streams([StreamQuery(stream, after, upto)])
@@ -99,17 +85,17 @@ async def _try_fold(
     while fold.version < last:
         if not events:
             following = await read(fold.version)
-            if following.history != page.history:
-                return None
+            if following.history != page.history:  # the folded events may be gone
+                return await fold_stream(parts, decider, stream, start, upto=upto, time_ms=time_ms)
             events = following.events
         require_next(parts, stream, fold.version, events, last)
-        later = None if time_ms is None else next((each for each in events if each.time_ms > time_ms), None)
+        later = None if time_ms is None else next((event for event in events if event.time_ms > time_ms), None)
         if later is not None:
             events, last = events[: later.version - fold.version - 1], later.version - 1
         if events:
             revealed = await parts.reveal(events, fold.subjects)
             fold.state = evolve(decider, fold.state, parts.codec.decode_many(revealed))
             fold.first_offset = fold.first_offset if fold.version else events[0].offset
-            fold.latest_ms = max(fold.latest_ms, *(each.time_ms for each in events))
+            fold.latest_ms = max(fold.latest_ms, *(event.time_ms for event in events))
             fold.last, fold.version, events = events[-1], events[-1].version, ()
     return fold

@@ -66,10 +66,6 @@ class Imported(NamedTuple):
     deleted: int = 0
 
 
-def _total(*counts: Imported) -> Imported:
-    return Imported(*map(sum, zip(*counts, strict=True)))
-
-
 class _Encoded(EncodedEvent, DatedEvent):
     stream: str
     version: int
@@ -88,12 +84,16 @@ class ImportRun:
             self._history = parts.log.history
             if isinstance(parts.log, TopicLog):
                 await parts.log.require_own_times()
-        self.counts = _total(self.counts, await _import_chunk(parts, chunk, conflict_timeout_s))
+        for partition, events in (await _encode_by_partition(parts, chunk)).items():
+            for batch in _batches(events):
+                counts = await _write(parts, partition, batch, ConflictRetries(conflict_timeout_s))
+                self.counts = Imported(*map(sum, zip(self.counts, counts, strict=True)))
         if self._history != parts.log.history:
             raise EventsLost(f"{parts.topic} has lost records, which may include imported ones: repeat the import")
 
 
-async def _import_chunk(parts: StoreParts, chunk: Sequence[PastEvent], conflict_timeout_s: float) -> Imported:
+async def _encode_by_partition(parts: StoreParts, chunk: Sequence[PastEvent]) -> dict[int, list[_Encoded]]:
+    """Check and encode all events of a chunk, and group them by partition."""
     by_partition: dict[int, list[_Encoded]] = {}
     for past in chunk:
         try:
@@ -103,11 +103,7 @@ async def _import_chunk(parts: StoreParts, chunk: Sequence[PastEvent], conflict_
                 error.add_note(f"while importing version {past.version} of stream {past.stream!r}")
             raise
         by_partition.setdefault(parts.log.partition_of(event.stream), []).append(event)
-    counts = Imported()
-    for partition, events in by_partition.items():
-        for batch in _batches(events):
-            counts = _total(counts, await _write(parts, partition, batch, ConflictRetries(conflict_timeout_s)))
-    return counts
+    return by_partition
 
 
 async def _encode(parts: StoreParts, past: PastEvent) -> _Encoded:

@@ -157,12 +157,9 @@ async def decide(
         return [], state
     events, read_back = await parts.encode(stream, decided, metadata)
     # `decide` may have changed a mutable state, so the events are tried on the one that a load would give.
-    return events, evolve_new(decider, stream, rebuild(), read_back)
-
-
-def evolve_new(decider: Decider[Any, Any], stream: str, state: Any, events: Sequence[Any]) -> Any:
+    state = rebuild()
     try:
-        return evolve(decider, state, events)
+        return events, evolve(decider, state, read_back)
     except Exception as error:
         error.add_note(f"evolve failed on a new event of stream {stream!r}: nothing was appended")
         raise

@@ -7,7 +7,7 @@ import asyncio
 from moldau.client.events.async_topic import AsyncTopic
 from moldau.eventstore.errors import StoreError
 from moldau.eventstore.logs.kafka.turns import POLL_MS, TurnQueue
-from moldau.eventstore.logs.log import Deletions, EventLog, EventPage
+from moldau.eventstore.logs.log import EventLog, EventPage
 
 _CLEANUP_S = 20  # twice Kafka's default `transaction.abort.timed.out.transaction.cleanup.interval.ms`
 
@@ -17,6 +17,9 @@ class StableSource:
 
     def __init__(self, log: EventLog, topic: AsyncTopic, queue: TurnQueue) -> None:
         self.partitions, self.identity = log.partitions, log.identity
+        self.end = log.end
+        self.deleted_since = log.deleted_since
+        self.partition_of = log.partition_of
         self._log = log
         self._topic = topic
         self._queue = queue
@@ -25,15 +28,6 @@ class StableSource:
     @property
     def interruptions(self) -> int:
         return self._log.interruptions
-
-    async def end(self, partition: int) -> int:
-        return await self._log.end(partition)
-
-    async def deleted_since(self, partition: int, offset: int) -> Deletions:
-        return await self._log.deleted_since(partition, offset)
-
-    def partition_of(self, stream: str) -> int:
-        return self._log.partition_of(stream)
 
     async def fetch(self, partition: int, offset: int) -> EventPage:
         """Never waits for an open transaction. The page's end is past everything that was acknowledged.
