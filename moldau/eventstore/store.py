@@ -32,9 +32,7 @@ from moldau.eventstore.writing.arguments import check_append, checked_id, text_o
 from moldau.eventstore.writing.deletion import delete_stream
 from moldau.eventstore.writing.importing import IMPORT_CHUNK, Imported, ImportRun, PastEvent
 from moldau.eventstore.writing.stream_writer import StreamWriter
-from moldau.eventstore.writing.transaction_cache import TransactionCache
 from moldau.eventstore.writing.transaction_runner import TransactionFunction, TransactionRun, require_no_transaction
-from moldau.eventstore.writing.write_queues import WriteQueues
 from moldau.worker.tracing import Tracer, ambient_tracer
 
 DEFAULT_SERVER = "localhost:9092"
@@ -148,12 +146,8 @@ class Store:
 
     def _start_empty(self) -> None:
         """Caches and locks belong to one opening: the next may find another topic, or run on another event loop."""
-        self._queues = WriteQueues()
-        self._transactions = TransactionCache()
         self._loader = StateLoader(self.parts, self._cache_bytes)
-        self._writer = StreamWriter(
-            self.parts, self._loader, self._queues, self._conflict_timeout_s, writes_receipts=self._command_receipts
-        )
+        self._writer = StreamWriter(self.parts, self._loader, self._conflict_timeout_s, self._command_receipts)
 
     @property
     def tracer(self) -> Tracer | None:
@@ -346,8 +340,7 @@ class Store:
             [('acc-1', 2), ('acc-2', 1)]
         """
         self._require_writable()
-        run = TransactionRun(self.parts, self._loader, self._transactions, function, checked_id(id), metadata)
-        return await run.run(self._queues, self._conflict_timeout_s)
+        return await TransactionRun(self._writer, function, checked_id(id), metadata).run()
 
     async def forget(self, subject: str | UUID | int) -> None:
         """Destroy a subject's encryption key, so that its personal fields read as their masks.
@@ -394,7 +387,7 @@ class Store:
         check_append(1, expected)
         self._require_writable()
         kept = await parts.log.keeps_deleted() if isinstance(parts.log, TopicLog) else ""
-        async with self._queues.take(list_name(parts.log.partition_of(stream))):
+        async with self._writer.queues.take(list_name(parts.log.partition_of(stream))):
             end = await delete_stream(
                 parts.log,
                 stream,

@@ -58,9 +58,9 @@ def test_a_guess_does_not_outlive_its_events(run: Run, backend: str) -> None:
     async def case(logs: Any) -> None:
         log = logs()
         async with Store("t", EVENTS, log=log) as store:
-            store._transactions.running = BUSY
+            store._writer.transactions.running = BUSY
             await store.atomically(lambda tx: tx.handle(totals, "a", 5))
-            assert store._transactions.guess(totals, "a", 0) is not None
+            assert store._writer.transactions.guess(totals, "a", 0) is not None
 
             await asyncio.to_thread(delete_records, log.connection, {(log._topic.name, 0): -1})
             if backend == "native":  # only Moldau knows the version of a trimmed stream

@@ -114,7 +114,7 @@ def test_a_busy_store_does_not_guess_a_lost_state(broker, new_store):
             await store.atomically(lambda transaction: transaction.handle(DOUBLING, "a", None), id="again")
             await asyncio.to_thread(broker.restore)
             await other.atomically(lambda transaction: transaction.append("a", [Deposited(1)]), id="again")
-            store._transactions.running += BUSY
+            store._writer.transactions.running += BUSY
             await store.atomically(lambda transaction: transaction.handle(DOUBLING, "a", None))
             assert await other.load(AMOUNTS, "a") == ([10, 1, 11], 3)
 

@@ -10,7 +10,7 @@ record, which needs brokers of version 0.3 or newer.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
 from moldau.core.protocol.event_records import DELETED_VERSION, receipt_name
@@ -24,6 +24,7 @@ from moldau.eventstore.states.loader import LoadedState, StateLoader, evolve
 from moldau.eventstore.writing.arguments import new_id
 from moldau.eventstore.writing.receipts import receipt_write, versions_in
 from moldau.eventstore.writing.retries import ConflictRetries
+from moldau.eventstore.writing.transaction_cache import TransactionCache
 from moldau.eventstore.writing.write_queues import WriteQueues
 from moldau.worker.user_code import sync_result
 
@@ -36,9 +37,10 @@ class StreamWriter:
 
     parts: StoreParts
     loader: StateLoader
-    queues: WriteQueues
     conflict_timeout_s: float
     writes_receipts: bool
+    queues: WriteQueues = field(default_factory=WriteQueues)
+    transactions: TransactionCache = field(default_factory=TransactionCache)  # shared by all runs of `atomically`
 
     def append(self, stream: str, events: Sequence[EncodedEvent], expected: int | None, id: str) -> Awaitable[Appended]:
         if expected is None or (id and expected):

@@ -37,14 +37,12 @@ from moldau.eventstore.logs.outages import HistoryChanged
 from moldau.eventstore.parts import StoreParts
 from moldau.eventstore.positions import Position
 from moldau.eventstore.records import Committed
-from moldau.eventstore.states.loader import StateLoader
 from moldau.eventstore.writing.arguments import new_id
 from moldau.eventstore.writing.receipts import receipt_write, versions_in
 from moldau.eventstore.writing.retries import ConflictRetries
-from moldau.eventstore.writing.stream_writer import traced
+from moldau.eventstore.writing.stream_writer import StreamWriter, traced
 from moldau.eventstore.writing.transaction import TouchedStream, Transaction
-from moldau.eventstore.writing.transaction_cache import BUSY, Guess, TransactionCache
-from moldau.eventstore.writing.write_queues import WriteQueues
+from moldau.eventstore.writing.transaction_cache import BUSY, Guess
 
 TransactionFunction = Callable[[Transaction], Awaitable[Any]]
 
@@ -64,32 +62,26 @@ class TransactionRun:
     """One call of `Store.atomically`. An empty `id` means that the caller gave none."""
 
     def __init__(
-        self,
-        parts: StoreParts,
-        loader: StateLoader,
-        cache: TransactionCache,
-        function: TransactionFunction,
-        id: str,
-        metadata: Mapping[str, Any] | None,
+        self, writer: StreamWriter, function: TransactionFunction, id: str, metadata: Mapping[str, Any] | None
     ) -> None:
-        self._parts = parts
-        self._loader = loader
-        self._cache = cache
+        self._writer = writer
+        self._parts = writer.parts
+        self._cache = writer.transactions
         self._guessed: Sequence[str] = ()
         self._function = function
         self._metadata = metadata
         self._id = id or new_id()
         self._caller_gave_id = bool(id)
         # Without a caller's id, the receipt goes to the partition of the first write.
-        self._receipt = receipt_name(parts.log.partition_of(id), id) if id else ""
+        self._receipt = receipt_name(writer.parts.log.partition_of(id), id) if id else ""
         self._touched: Mapping[str, TouchedStream] = {}
         self._is_consistent = True  # what the function saw was true at one moment
         self._history = 0  # of the log, when the function was called
 
-    async def run(self, queues: WriteQueues, conflict_timeout_s: float) -> Committed:
+    async def run(self) -> Committed:
         self._cache.running += 1
         try:
-            return await self._retry(await self._first_outcome(), queues, ConflictRetries(conflict_timeout_s))
+            return await self._retry(await self._first_outcome(), ConflictRetries(self._writer.conflict_timeout_s))
         finally:
             self._cache.running -= 1
 
@@ -105,13 +97,13 @@ class TransactionRun:
             return await self._attempt()
         return outcome
 
-    async def _retry(self, outcome: Committed | Conflict, queues: WriteQueues, retries: ConflictRetries) -> Committed:
+    async def _retry(self, outcome: Committed | Conflict, retries: ConflictRetries) -> Committed:
         while isinstance(outcome, Conflict):
             await retries.pause(outcome)
             # Writers of this process now take turns on the contended streams. One order for all prevents deadlocks.
             async with AsyncExitStack() as turns:
                 for stream in sorted(self._touched):
-                    await turns.enter_async_context(queues.take(stream))
+                    await turns.enter_async_context(self._writer.queues.take(stream))
                 outcome = await self._attempt()
         return outcome
 
@@ -143,7 +135,7 @@ class TransactionRun:
 
     async def _call_function(self, may_guess: bool) -> Any:
         self._history = self._parts.log.history
-        transaction = Transaction(self._parts, self._loader, self._metadata, self._cache, may_guess=may_guess)
+        transaction = Transaction(self._parts, self._writer.loader, self._metadata, self._cache, may_guess=may_guess)
         token = _RUNNING.set(transaction)
         try:
             called = self._function(transaction)
@@ -173,7 +165,7 @@ class TransactionRun:
         for stream, version in versions.items():
             result = self._touched[stream].result
             if result is not None and result[0].snapshots is not None:
-                self._loader.snapshots.reached(result[0], stream, version)
+                self._writer.loader.snapshots.reached(result[0], stream, version)
             if result is not None and len(ends) == 1 and self._parts.privacy is None:
                 ((partition, end),) = ends.items()
                 self._cache.remember(stream, Guess(*result, version, self._receipt, partition, end, self._history))
