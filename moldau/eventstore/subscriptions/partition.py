@@ -22,7 +22,7 @@ from collections import OrderedDict, deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from functools import partial
 from itertools import count
-from typing import Any, Protocol, TypeVar
+from typing import Any, TypeVar
 
 from msgspec import structs
 
@@ -56,28 +56,27 @@ _LAST_COMMIT_S = 3.0
 _POLLS_PER_COMMIT = 4  # each commit adds a checkpoint to the parking topic
 
 
-class Handling(Protocol):
-    """What is done with the events of one partition: the part in which subscriptions and process managers differ."""
+class Handling:
+    """What is done with the events of one partition. The defaults suit a subscription: no steps and no timeouts."""
+
+    is_idle = True  # the timeouts that were due at the start have been handled
 
     async def handle(self, recorded: Recorded, subjects: set[str], delivery: Delivery) -> None:
-        """`subjects`: those whose personal values the event contains."""
+        """Handle one event, which contains personal values of `subjects`."""
+        raise NotImplementedError
 
-    async def has_begun(self, entry: Parked, /) -> bool:
-        """Whether a parked event has an unfinished step in the process under which it was parked."""
+    async def has_begun(self, _entry: Parked, /) -> bool:
+        """Return whether a parked event has an unfinished step in the process under which it was parked."""
+        return False
 
     async def discard(self, entry: Parked) -> None:
-        """A parked event will not be delivered again."""
-
-
-class Timeouts(Protocol):
-    """The timeouts of one partition."""
-
-    is_idle: bool  # those that were due at the start have been handled
+        """Note that a parked event will not be delivered again."""
 
     async def recover(self, start: Start) -> None:
         """Called before the first event."""
 
-    async def run(self) -> None: ...
+    async def run(self) -> None:
+        """Fire the timeouts when they are due."""
 
     async def resume(self, parked: Parked) -> None:
         """Replay or discard a parked timeout."""
@@ -105,7 +104,6 @@ class PartitionWorker:
         self._failure: asyncio.Future[BaseException] = asyncio.Future()
         self._committed = -1
         self._checkpointed: object = None  # the progress that the last checkpoint has
-        self._timeouts: Timeouts | None = None
         self.has_claimed = False
 
     @property
@@ -117,11 +115,11 @@ class PartitionWorker:
     def is_idle(self) -> bool:
         """Nothing is left to catch up on or to replay, and no timeout was left over."""
         is_current = self.has_claimed and self._offset >= self._committed and not self.is_replaying
-        return is_current and (self._timeouts is None or self._timeouts.is_idle)
+        return is_current and self._handling.is_idle
 
-    async def run(self, handling: Handling, timeouts: Timeouts | None, end: int | None) -> None:
+    async def run(self, handling: Handling, end: int | None) -> None:
         """`end`: the offset at which reading stops."""
-        self._handling, self._timeouts = handling, timeouts
+        self._handling: Handling = handling
         self.context.offsets[self.partition] = -1  # the committed offset may not be valid, so nobody may rely on it
         try:
             await self._claim()
@@ -131,8 +129,7 @@ class PartitionWorker:
         self._publish()
         self.spawn(self._read(end))
         self.spawn(self._maintain())
-        if timeouts is not None:
-            self.spawn(timeouts.run())
+        self.spawn(handling.run())
         try:
             raise await self._failure
         finally:
@@ -172,8 +169,7 @@ class PartitionWorker:
         self._next = await self._backlog.load(
             self._ledger, start.offset, follows_earlier_release=start.follows_earlier_release
         )
-        if self._timeouts is not None:
-            await self._timeouts.recover(start)
+        await self._handling.recover(start)
         await self._checkpoint(start.offset, start.read, start.written)
         await self._back_up()
 
@@ -415,10 +411,10 @@ class PartitionWorker:
             self._enqueue(entry.lane, partial(self._resume, entry, deliveries))
 
     async def _resume(self, entry: Parked, deliveries: AsyncIterator[Delivery]) -> None:
-        if not entry.timeout:
+        if entry.timeout:
+            await self._handling.resume(entry)
+        else:
             await self._replay(entry, deliveries)
-        elif self._timeouts is not None:
-            await self._timeouts.resume(entry)
         self._resuming.remove(entry.key)
 
     async def _replay(self, entry: Parked, deliveries: AsyncIterator[Delivery]) -> None:

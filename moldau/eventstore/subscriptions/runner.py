@@ -6,7 +6,6 @@ import asyncio
 import contextvars
 import logging
 import re
-from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from typing import ClassVar, Unpack
@@ -36,7 +35,7 @@ from moldau.eventstore.subscriptions.context import RunContext
 from moldau.eventstore.subscriptions.groups import Group, LocalGroup
 from moldau.eventstore.subscriptions.options import OptionArguments, Options
 from moldau.eventstore.subscriptions.parking import PARKED_SUFFIX, Parked, Registration, Request
-from moldau.eventstore.subscriptions.partition import Handling, PartitionWorker, Timeouts
+from moldau.eventstore.subscriptions.partition import Handling, PartitionWorker
 from moldau.eventstore.subscriptions.processes.step_log import PROCESSES_SUFFIX
 from moldau.eventstore.subscriptions.start import OffsetUnknown
 from moldau.eventstore.subscriptions.status import SubscriptionStatus
@@ -48,13 +47,14 @@ _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,99}")
 _STANDBY_CHECK_S = 5.0
 _LONGEST_PAUSE_S = 5.0
 
-HandlingFactory = Callable[[PartitionWorker], tuple[Handling, Timeouts | None]]
+HandlingFactory = Callable[[PartitionWorker], Handling]
 
 
-class Subscriber(ABC):
+class Subscriber:
     """The base of `Subscription` and `ProcessManager`."""
 
     kind: ClassVar[str]
+    _event_types: Collection[type]  # a subclass sets it to its table of handlers
 
     def __init__(self, name: str, **options: Unpack[OptionArguments]) -> None:
         if not isinstance(name, str) or not _NAME.fullmatch(name):
@@ -140,18 +140,14 @@ class Subscriber(ABC):
         Raises:
             ValueError: There is no event handler, or one is for a type that the store does not have.
         """
-        if not self._event_types():
+        if not self._event_types:
             raise ValueError(f"{self.kind} {self.name} has no handler for any event")
-        for each in self._event_types():
-            if each not in store.parts.codec.names and each not in (Forgotten, Deleted):
-                raise ValueError(f"{self.kind} {self.name}: {each.__name__} is not an event type of {store.topic}")
-        for kind in store.parts.codec.names.keys() - self._event_types():
-            if issubclass(kind, tuple(self._event_types())):
+        for kind in self._event_types:
+            if kind not in store.parts.codec.names and kind not in (Forgotten, Deleted):
+                raise ValueError(f"{self.kind} {self.name}: {kind.__name__} is not an event type of {store.topic}")
+        for kind in store.parts.codec.names.keys() - self._event_types:
+            if issubclass(kind, tuple(self._event_types)):
                 logger.warning("%s %s skips %s: a subclass needs its own handler", self.kind, self.name, kind.__name__)
-
-    @abstractmethod
-    def _event_types(self) -> Collection[type]:
-        """Those with a handler."""
 
     async def _run(
         self,
@@ -171,7 +167,7 @@ class Subscriber(ABC):
             context = RunContext(
                 name=self.name,
                 options=self.options,
-                types=frozenset(self._event_types()),
+                types=frozenset(self._event_types),
                 parts=parts,
                 parking=parked,
                 first_offsets=(await self._register(parts, parked, steps_id, skip_deleted=skip_deleted)).offsets,
@@ -349,7 +345,7 @@ class _GroupMember:
             while True:
                 worker = self._workers[partition] = PartitionWorker(context, partition)
                 try:
-                    await worker.run(*self._factory(worker), None if self._end is None else self._end[partition])
+                    await worker.run(self._factory(worker), None if self._end is None else self._end[partition])
                 except Exception as error:  # noqa: BLE001 - raised by `run`
                     if not is_outage(error):
                         self.failed(error)

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import TypeVar, Unpack
 
@@ -24,7 +24,7 @@ from moldau.eventstore.subscriptions.attempts import StillRunning
 from moldau.eventstore.subscriptions.basis import Basis
 from moldau.eventstore.subscriptions.delivery import Delivery
 from moldau.eventstore.subscriptions.options import OptionArguments
-from moldau.eventstore.subscriptions.parking import Parked
+from moldau.eventstore.subscriptions.partition import Handling
 from moldau.eventstore.subscriptions.runner import Subscriber
 from moldau.eventstore.subscriptions.status import SubscriptionStatus
 from moldau.eventstore.subscriptions.threads import call_in_thread
@@ -73,6 +73,7 @@ class Subscription(Subscriber):
             raise TypeError("keep_finished is an option of process managers")
         super().__init__(name, **options)
         self._handlers: dict[type, Handler] = {}
+        self._event_types = self._handlers
 
     def on(self, *events: type) -> Callable[[H], H]:
         """Register the decorated function as the handler of some event types.
@@ -99,9 +100,6 @@ class Subscription(Subscriber):
             return handler
 
         return register
-
-    def _event_types(self) -> Collection[type]:
-        return self._handlers
 
     async def run(
         self, store: Store, *, once: bool = False, skip_deleted: bool = False, status: SubscriptionStatus | None = None
@@ -130,7 +128,7 @@ class Subscription(Subscriber):
         try:
             await self._run(
                 store.parts,
-                lambda _: (calls, None),
+                lambda _: calls,
                 once=once,
                 skip_deleted=skip_deleted,
                 status=status,
@@ -141,8 +139,8 @@ class Subscription(Subscriber):
             threads.shutdown(wait=False)
 
 
-class _HandlerCalls:
-    """A `Handling`."""
+class _HandlerCalls(Handling):
+    """Calls the handlers of a subscription, the plain ones in threads."""
 
     def __init__(self, handlers: Mapping[type, Handler], threads: DaemonExecutor) -> None:
         self._handlers = handlers
@@ -160,9 +158,3 @@ class _HandlerCalls:
                     raise StillRunning from None  # `Attempts` restores a cancellation that was not its timeout
             if inspect.isawaitable(result):
                 await result
-
-    async def has_begun(self, _entry: Parked) -> bool:
-        return False
-
-    async def discard(self, entry: Parked) -> None:
-        """Nothing is stored about it."""

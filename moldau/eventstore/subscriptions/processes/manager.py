@@ -20,16 +20,15 @@ parked event on.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Iterable
 from datetime import UTC, datetime
-from typing import Any, TypeVar, Unpack
+from typing import TypeVar, Unpack
 from uuid import UUID
 
 from moldau.client.errors import NotFound
 from moldau.eventstore.store import Store
 from moldau.eventstore.subscriptions.options import OptionArguments
 from moldau.eventstore.subscriptions.parking import opened_sibling
-from moldau.eventstore.subscriptions.partition import PartitionWorker
 from moldau.eventstore.subscriptions.processes.commands import CommandSender
 from moldau.eventstore.subscriptions.processes.process import Process
 from moldau.eventstore.subscriptions.processes.rules import Correlate, Errors, EventRule, ProcessRules, RejectionRule
@@ -90,6 +89,7 @@ class ProcessManager(Subscriber, ProcessRules[S]):
     def __init__(self, name: str, state: type[S] = dict, **options: Unpack[OptionArguments]) -> None:  # type: ignore[assignment]
         Subscriber.__init__(self, name, **options)
         ProcessRules.__init__(self, state)
+        self._event_types = self.event_rules
 
     def on(self, *events: type, correlate: Correlate | None = None) -> Callable[[H], H]:
         """Register the decorated function as the handler of some event types.
@@ -165,9 +165,6 @@ class ProcessManager(Subscriber, ProcessRules[S]):
 
         return register
 
-    def _event_types(self) -> Collection[type]:
-        return self.event_rules
-
     async def run(
         self,
         store: Store,
@@ -205,14 +202,9 @@ class ProcessManager(Subscriber, ProcessRules[S]):
         sender = CommandSender(store, others)
         async with opened_sibling(store.parts.log, PROCESSES_SUFFIX) as log:
             steps = ProcessSteps(self.name, self, store.parts, log, sender, clock)
-
-            def factory(worker: PartitionWorker) -> tuple[ProcessPartition, ProcessPartition]:
-                partition = ProcessPartition(steps, worker)
-                return partition, partition
-
             await self._run(
                 store.parts,
-                factory,
+                lambda worker: ProcessPartition(steps, worker),
                 once=once,
                 skip_deleted=skip_deleted,
                 status=status,
@@ -238,7 +230,6 @@ class ProcessManager(Subscriber, ProcessRules[S]):
         try:
             async with opened_sibling(store.parts.log, PROCESSES_SUFFIX, create=False) as log:
                 steps = ProcessSteps(self.name, self, store.parts, log, CommandSender(store, {}), _now)
-                found: Process[Any] | None = await steps.load(text_of(id, "id"))
-                return found
+                return await steps.load(text_of(id, "id"))
         except NotFound:
             return None

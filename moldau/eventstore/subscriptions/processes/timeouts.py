@@ -36,7 +36,7 @@ from moldau.eventstore.subscriptions.backlog import Hold, backlog_table
 from moldau.eventstore.subscriptions.basis import short_id
 from moldau.eventstore.subscriptions.delivery import Delivery
 from moldau.eventstore.subscriptions.parking import Parked
-from moldau.eventstore.subscriptions.partition import PartitionWorker
+from moldau.eventstore.subscriptions.partition import Handling, PartitionWorker
 from moldau.eventstore.subscriptions.processes.shrinking import Shrinker
 from moldau.eventstore.subscriptions.processes.step_log import Timeout, Trigger
 from moldau.eventstore.subscriptions.processes.steps import REPAIR, ProcessSteps, Revealed
@@ -58,7 +58,7 @@ class Reminder(msgspec.Struct, frozen=True):
     digest: int = 0
 
 
-class ProcessPartition:
+class ProcessPartition(Handling):
     """A `Handling` with `Timeouts`."""
 
     def __init__(self, steps: ProcessSteps, worker: PartitionWorker) -> None:
