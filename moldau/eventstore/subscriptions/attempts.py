@@ -56,9 +56,8 @@ class Attempts:
         self.finished = 0  # deliveries that succeeded
         self._run = run
         self._blocked = 0  # events that wait for room among the parked ones
-        self._running = 0
+        self._calls: set[asyncio.Future[None]] = set()  # this partition's part of `RunContext.calls`
         self._is_stopping = False
-        self._stopped = asyncio.Event()
 
     @property
     def problem(self) -> str:
@@ -114,27 +113,24 @@ class Attempts:
     async def stop(self, timeout_s: float) -> None:
         """Start no more calls, and wait for the running ones."""
         self._is_stopping = True
-        if self._running:
-            try:
-                await asyncio.wait_for(self._stopped.wait(), timeout_s)
-            except TimeoutError:
+        if self._calls:
+            _, unfinished = await asyncio.wait(self._calls, timeout=timeout_s)
+            if unfinished:
                 text = "subscription %s: unfinished events: %d. They will repeat, and later events may repeat too"
-                logger.warning(text, self._run.name, self._running)
+                logger.warning(text, self._run.name, len(unfinished))
 
     async def _attempt(self, call: Call) -> BaseException | None:
         async with self._run.slots:
             await self._run.basis.verify()
             if not self._is_stopping:
-                self._running += 1
                 self._run.calls.add(returned := asyncio.get_running_loop().create_future())
+                self._calls.add(returned)
                 try:
                     return await self._call(call)
                 finally:
                     self._run.calls.remove(returned)
+                    self._calls.remove(returned)
                     returned.set_result(None)
-                    self._running -= 1
-                    if self._is_stopping and not self._running:
-                        self._stopped.set()
         await asyncio.Future()  # until it is cancelled
         return None
 

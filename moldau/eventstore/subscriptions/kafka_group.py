@@ -27,13 +27,12 @@ from typing import Any, TypeVar
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 
-from moldau.client.config import Connection
 from moldau.client.diagnostics.tenant_limits import with_limit_note
 from moldau.client.errors import Unreachable
 from moldau.client.net.tls_renewal import RenewedClient
 from moldau.eventstore.blocking.native_threads import Inbox, NativeThread
 from moldau.eventstore.errors import StoreError
-from moldau.eventstore.logs.log import EventLog
+from moldau.eventstore.logs.topic_log import TopicLog
 from moldau.eventstore.subscriptions.groups import Member
 
 T = TypeVar("T")
@@ -64,8 +63,7 @@ class KafkaGroup:
 
     def __init__(
         self,
-        connection: Connection,
-        log: EventLog,
+        log: TopicLog,
         topic: str,
         group: str,
         stop_timeout_s: float,
@@ -75,11 +73,11 @@ class KafkaGroup:
         self.reset: set[int] = set()
         self._parking_id = parking_id
         self._parking_lost = parking_lost
-        self._connection = connection.with_settings({"group.id": group, "enable.auto.commit": "false"})
+        self._connection = log.connection.with_settings({"group.id": group, "enable.auto.commit": "false"})
         self._log = log
         self._topic = topic
         self._group = group
-        self._revoke_timeout_s = stop_timeout_s + connection.timeout_s
+        self._revoke_timeout_s = stop_timeout_s + log.connection.timeout_s
         self._loop = asyncio.get_running_loop()
         self._calls: Inbox[tuple[Callable[[Consumer], Any], Future[Any]] | None] = Inbox()
         self._ended: Future[None] | None = None
@@ -131,12 +129,17 @@ class KafkaGroup:
         if self._ended is None or self._ended.done():
             raise Unreachable(f"this process has left the group {self._group}")
         self._calls.put((function, result))
+        response = asyncio.wrap_future(result)
         try:
-            return await _result_of(asyncio.wrap_future(result), self._connection.timeout_s)
-        except TimeoutError:
-            raise Unreachable(f"the coordinator of group {self._group} does not respond") from None
+            # In Python 3.11, `wait_for` can lose a cancellation, and `timeout` can fail in a task that was cancelled.
+            await asyncio.wait([response], timeout=self._connection.timeout_s)
+            if not response.done():
+                raise Unreachable(f"the coordinator of group {self._group} does not respond")
+            return response.result()
         except KafkaException as error:
             raise self._fatal(error.args[0]) or Unreachable(f"group {self._group}: {error.args[0].str()}") from None
+        finally:
+            response.cancel()
 
     def _fatal(self, error: KafkaError) -> StoreError | None:
         if error.code() in _DENIED:
@@ -220,14 +223,3 @@ def _checked(partitions: list[TopicPartition]) -> list[TopicPartition]:
         if each.error is not None:
             raise KafkaException(each.error)
     return partitions
-
-
-async def _result_of(future: asyncio.Future[T], timeout_s: float) -> T:
-    """In Python 3.11, `wait_for` can lose a cancellation, and `timeout` can fail in a task that was cancelled."""
-    try:
-        await asyncio.wait([future], timeout=timeout_s)
-        if not future.done():
-            raise TimeoutError
-        return future.result()
-    finally:
-        future.cancel()

@@ -201,8 +201,7 @@ class Subscriber:
         group = parking.group_id(parts.topic, self.name)
         what = "its parked events, and those held behind them,"
         lost = partial(self._topic_lost, f"{parts.topic}-{PARKED_SUFFIX}", what, skip_deleted=skip_deleted)
-        stop_timeout_s = self.options.stop_timeout
-        return KafkaGroup(parts.log.connection, parts.log, parts.topic, group, stop_timeout_s, parked.identity, lost)
+        return KafkaGroup(parts.log, parts.topic, group, self.options.stop_timeout, parked.identity, lost)
 
     def _topic_lost(self, topic: str, what: str, *, skip_deleted: bool) -> None:
         text = f"{topic} was deleted since {self.kind} {self.name} last ran, so {what} are lost"
