@@ -81,6 +81,11 @@ class StoreParts:
             parts.append(recorded)
         return parts
 
+    async def decode(self, stored: StoredEvent, subjects: set[str]) -> list[Recorded]:
+        """Decrypt and decode one record. The subjects of its personal values are added to `subjects`."""
+        (revealed,) = await self.reveal([stored], subjects)
+        return self.recorded(revealed, self.position_after(stored.stream, stored.offset + 1))
+
     def position_after(self, stream: str, next_offset: int) -> Position:
         """A position that covers only the stream's partition."""
         log = self.log

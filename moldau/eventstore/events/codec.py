@@ -192,7 +192,7 @@ class EventCodec:
 
     def _check_fields(self, stored: StoredEvent) -> None:
         """Warn if the event seems to have a renamed field. `decode` reports what is wrong with an unreadable one."""
-        name = stored.type or self.name_in(stored.data)
+        name = self.type_of(stored)
         with contextlib.suppress(*_UNREADABLE):
             kind = None if is_encrypted(stored.data) else self.class_of(name)
             if kind and isinstance(fields := msgspec.json.decode(stored.data), dict):
@@ -233,6 +233,10 @@ class EventCodec:
         if self.upcast:
             return [part for event in found for part in (event if type(event) is Split else (event,))]
         return found
+
+    def type_of(self, stored: StoredEvent) -> str:
+        """Return the stored name of a record's type. Other producers may omit the header."""
+        return stored.type or self.name_in(stored.data)
 
     def name_in(self, data: bytes) -> str:
         with contextlib.suppress(*_UNREADABLE, KeyError):

@@ -48,9 +48,6 @@ class Input:
         """Whether an event that is stored under this name could reach a handler."""
         return not name or name in self.codec.upcast or self.handles(self.codec.class_of(name))
 
-    def stored_name(self, stored: StoredEvent) -> str:
-        return stored.type or self.codec.name_in(stored.data)  # other producers may omit the header
-
     def name_of(self, kind: type) -> str:
         return self._names.get(kind) or kind.__name__
 

@@ -51,14 +51,14 @@ class Intake:
         last: dict[tuple[str, type], int] = {}
         for stored, events in records:
             if not events:
-                name = input.stored_name(stored)
+                name = input.codec.type_of(stored)
                 source.note_skipped(name, UNKNOWN if events is None else DROPPED, stored.partition, stored.offset)
             elif stored.type == DELETED_TYPE and not input.handles(Deleted):
                 self.require_unaffected(input, source, stored, events[0].event)
                 source.undelivered.setdefault(stored.partition, stored.offset)
             else:
                 for recorded in events:
-                    key = stored.type or input.stored_name(stored), type(recorded.event)
+                    key = stored.type or input.codec.type_of(stored), type(recorded.event)
                     if key not in last:
                         first[key] = stored.offset
                     last[key] = stored.offset

@@ -118,7 +118,7 @@ class Resumer:
             if page.start_offset > first and not is_sample:
                 return first  # trimmed, so nothing shows that the view is complete
             for stored in page.events:
-                if stored.offset >= stop or input.stored_name(stored) != name:
+                if stored.offset >= stop or input.codec.type_of(stored) != name:
                     continue
                 events = await input.decode(stored)
                 kinds = {input.name_of(type(recorded.event)): type(recorded.event) for recorded in events or ()}

@@ -116,7 +116,7 @@ class Backlog:
 
     async def skip(self, stored: StoredEvent) -> None:
         """Record an event whose type this release does not know."""
-        name = self._run.type_of(stored)
+        name = self._run.parts.codec.type_of(stored)
         if stored.offset >= self._end:
             if await self._add(Skipped(stored.offset, name)):
                 logger.warning("subscription %s skips events of the unknown type %r", self._run.name, name)
@@ -125,7 +125,7 @@ class Backlog:
 
     async def skip_held(self, stored: StoredEvent) -> None:
         """Another release may have handled the type's other events, and only a process manager ignores repeats."""
-        skipped = Skipped(stored.offset, self._run.type_of(stored))
+        skipped = Skipped(stored.offset, self._run.parts.codec.type_of(stored))
         if not self._covers(skipped):
             await self._add(msgspec.structs.replace(skipped, stream="" if self._run.process_id else stored.stream))
 
@@ -134,7 +134,7 @@ class Backlog:
         stored = delivery.stored
         if not self._due:
             return delivery
-        name = self._run.type_of(stored)
+        name = self._run.parts.codec.type_of(stored)
         for key in (name, "", ""), (name, stored.stream, ""), ("", stored.stream, ""), ("", "", delivery.lane):
             if key in self._due and self._due[key] <= stored.offset:
                 return delivery._replace(is_late=bool(key[0]))

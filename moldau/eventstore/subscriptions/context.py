@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from moldau.eventstore.logs.log import EventLog, StoredEvent
+from moldau.eventstore.logs.log import EventLog
 from moldau.eventstore.parts import StoreParts
 from moldau.eventstore.records import Recorded
 from moldau.eventstore.subscriptions.basis import Basis
@@ -42,10 +42,6 @@ class RunContext:
     def prefix(self) -> str:
         """Of its streams in the parking topic."""
         return f"{self.name}/{self.parts.log.identity}"
-
-    def type_of(self, stored: StoredEvent) -> str:
-        """Return the name of a record's type. Other producers may omit the header."""
-        return stored.type or self.parts.codec.name_in(stored.data)
 
     async def has_reached(self, end: Sequence[int]) -> bool:
         """Whether the group has finished all events before `end`, in whichever process."""

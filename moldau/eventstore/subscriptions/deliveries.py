@@ -40,18 +40,13 @@ class Deliveries:
         return not stored.stream.startswith(RECEIPT_PREFIX) and run.parts.codec.may_be(stored, run.types)
 
     def is_unknown(self, unwanted: StoredEvent) -> bool:
-        run = self._run
-        return not unwanted.stream.startswith(RECEIPT_PREFIX) and not run.parts.codec.class_of(run.type_of(unwanted))
-
-    async def decode(self, stored: StoredEvent, subjects: set[str]) -> list[Recorded]:
-        parts = self._run.parts
-        (revealed,) = await parts.reveal([stored], subjects)
-        return parts.recorded(revealed, parts.position_after(stored.stream, stored.offset + 1))
+        codec = self._run.parts.codec
+        return not unwanted.stream.startswith(RECEIPT_PREFIX) and not codec.class_of(codec.type_of(unwanted))
 
     async def of(self, stored: StoredEvent) -> list[Delivery]:
         """Return the deliveries of a wanted record. What fails here fails again when it is delivered, and is parked."""
         run = self._run
-        if run.process_id is None and run.type_of(stored) not in run.parts.codec.upcast:
+        if run.process_id is None and run.parts.codec.type_of(stored) not in run.parts.codec.upcast:
             return [Delivery(stored, stored.stream)]
         if (events := await self._try_decode(stored)) is None:
             return [Delivery(stored, stored.stream, is_routed=run.process_id is None)]
@@ -62,7 +57,7 @@ class Deliveries:
 
     async def _try_decode(self, stored: StoredEvent) -> list[Recorded] | None:
         try:
-            return await self.decode(stored, set())
+            return await self._run.parts.decode(stored, set())
         except Exception as error:
             if isinstance(error, KeyMissing) or is_outage(error):
                 raise

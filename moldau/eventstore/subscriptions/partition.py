@@ -370,7 +370,7 @@ class PartitionWorker:
     async def _handle(self, delivery: Delivery, trace: str = "") -> None:
         """It decodes for each attempt anew, so that a retry does not use values that were forgotten meanwhile."""
         subjects: set[str] = set()
-        for recorded in await self._deliveries.decode(delivery.stored, subjects):
+        for recorded in await self.context.parts.decode(delivery.stored, subjects):
             if delivery.part in (None, recorded.part) and type(recorded.event) in self.context.types:
                 with handler_span(self.context, delivery.stored, trace):
                     await self._handling.handle(recorded, subjects, delivery)

@@ -442,7 +442,6 @@ class ProcessSteps:
 
     async def _read_events(self, id: str, trigger: Trigger, subjects: set[str]) -> list[Recorded]:
         """There are several if an upcaster now splits an event that the process has had whole."""
-        parts = self.parts
         if (stored := await self._history.event(trigger)) is None:
             logger.warning(
                 "process manager %s: process %r continues without version %d of the deleted stream %r, and without "
@@ -450,8 +449,7 @@ class ProcessSteps:
                 *(self.name, id, trigger.version, trigger.stream),
             )
             return []
-        (stored,) = await parts.reveal([stored], subjects)
-        events = parts.recorded(stored, parts.position_after(stored.stream, stored.offset + 1))
+        events = await self.parts.decode(stored, subjects)
         if problem := changed_split(trigger.parts, len(events)):
             raise NeedsOperator(f"process {id!r} needs version {trigger.version} of {trigger.stream!r}, but {problem}")
         if trigger.is_split:
