@@ -18,9 +18,9 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from concurrent.futures import Future
-from contextlib import suppress
+from contextlib import asynccontextmanager, closing, suppress
 from functools import partial
 from typing import Any, Protocol, TypeVar
 
@@ -28,6 +28,7 @@ from sqlalchemy import Connection, Engine
 
 from moldau.eventstore.blocking.daemon_executor import NativeExecutor, run_into
 from moldau.eventstore.blocking.native_threads import Inbox
+from moldau.eventstore.projections.database import Database
 from moldau.eventstore.projections.view_connection import AsyncViewConnection
 
 T = TypeVar("T")
@@ -46,8 +47,15 @@ class Bridge(Protocol):
     def close(self) -> None: ...
 
 
-def bridge_for(engine: Engine, name: str) -> Bridge:
-    return GreenletBridge(engine) if engine.dialect.is_async else ThreadBridge(name)
+@asynccontextmanager
+async def bridge_for(database: Database, name: str) -> AsyncIterator[Bridge]:
+    """Yield the bridge that suits the database's driver, and close both afterwards."""
+    bridge: Bridge = GreenletBridge(database.engine) if database.engine.dialect.is_async else ThreadBridge(name)
+    with closing(bridge):
+        try:
+            yield bridge
+        finally:
+            await bridge.call(database.close)
 
 
 class GreenletBridge:

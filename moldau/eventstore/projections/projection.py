@@ -210,17 +210,11 @@ class Projection:
             raise ValueError(f"projection {self.name}: pass at least one store, and each topic only once")
         intake = Intake(self.name, inputs, self._parked_rows(), self.max_parked, self.skips)
         view = ViewDatabase(self.name, self.tables, apply, database, self.version, intake.require_live_types)
-        bridge = bridge_for(view.database.engine, self.name)
-        try:
+        async with bridge_for(view.database, self.name) as bridge:
             self._warn_of_unused_handlers([kind for input in intake.inputs.values() for kind in input.codec.names])
             await ProjectionRunner(
                 self.name, intake, view, bridge, once, rebuild, revert, progress, status, keep_state, watched
             ).run()
-        finally:
-            try:
-                await bridge.call(view.close)
-            finally:
-                bridge.close()
 
     def _warn_of_unused_handlers(self, listed: Sequence[type]) -> None:
         reached = {Deleted, Forgotten, *(base for kind in listed for base in kind.__mro__)}
@@ -361,12 +355,8 @@ class Projection:
         from moldau.eventstore.projections.view_database import ViewDatabase
 
         view = ViewDatabase(self.name, self.tables, self.apply, database, self.version)
-        bridge = bridge_for(view.database.engine, self.name)
-        try:
+        async with bridge_for(view.database, self.name) as bridge:
             return await bridge.call(partial(function, view))
-        finally:
-            await bridge.call(view.close)
-            bridge.close()
 
 
 def _require_sqlalchemy() -> None:

@@ -196,9 +196,6 @@ class ViewDatabase:
                 self._lineage_row.delete(connection)
             return existed
 
-    def close(self) -> None:
-        self.database.close()
-
     def _open_build(self, unread: Lineage, *, rebuild: bool, revert: bool) -> bool:
         """Return False if the live version must be replaced in place."""
         self._create(VERSIONS)

@@ -270,7 +270,7 @@ def test_a_second_process_may_run_before_any_statement(database: Engine, rebuild
                 with suppress(DatabaseUnavailable):  # the first one holds the lock
                     at = open_view(other, store.identity, 1, rebuild=rebuild)
                     advance(other, events[-1].position, events[at.offsets[0] :])
-                other.close()
+                other.database.close()
 
         for moment in count():
             statements = count()
@@ -359,7 +359,7 @@ def test_deleted_events_that_another_process_applied_do_not_stop_a_view(tmp_path
             at = open_view(other, store.identity, 1, rebuild=False)
             if at.offsets == (18,):
                 advance(other, events[18].position, events[18:19])
-            other.close()
+            other.database.close()
 
         delete_before(store, 19, overtake)
         await BALANCES.run(store, url, once=True)

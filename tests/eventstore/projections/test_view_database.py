@@ -58,7 +58,7 @@ def test_a_view_of_a_recreated_topic_must_be_rebuilt(tmp_path: Path) -> None:
     with pytest.raises(StoreError, match="rebuild it"):
         open_view(view, "two", 2, rebuild=False)
     assert open_view(view, "two", 1, rebuild=True) == Position((0,))
-    view.close()
+    view.database.close()
 
 
 def test_a_rebuild_that_crashed_while_recreating_tables_starts_empty(tmp_path: Path) -> None:
@@ -70,7 +70,7 @@ def test_a_rebuild_that_crashed_while_recreating_tables_starts_empty(tmp_path: P
     assert open_view(view, "one", 1, rebuild=False) == Position((0,))
     with view.database.engine.begin() as database:
         assert database.execute(select(balances)).all() == []
-    view.close()
+    view.database.close()
 
 
 def test_a_stale_checkpoint_is_rejected(tmp_path: Path) -> None:
@@ -82,7 +82,7 @@ def test_a_stale_checkpoint_is_rejected(tmp_path: Path) -> None:
     with pytest.raises(CheckpointConflict):
         advance(view, Position((6,)))
     assert open_view(view, "one", 1, rebuild=False) == Position((5,))
-    view.close()
+    view.database.close()
 
 
 @pytest.mark.parametrize(
@@ -105,7 +105,7 @@ def test_opening_fails_while_the_database_is_away_and_works_later(tmp_path: Path
     assert not view.opened
     (tmp_path / "later").mkdir()
     assert open_view(view, "one", 1, rebuild=False) == Position((0,))
-    view.close()
+    view.database.close()
 
 
 def test_a_lock_that_another_one_holds_is_waited_for(tmp_path: Path) -> None:
@@ -117,4 +117,4 @@ def test_a_lock_that_another_one_holds_is_waited_for(tmp_path: Path) -> None:
             advance(view, Position((1,)))
         other.execute("ROLLBACK")
     advance(view, Position((1,)))
-    view.close()
+    view.database.close()
