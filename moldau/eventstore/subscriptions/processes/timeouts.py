@@ -59,7 +59,7 @@ class Reminder(msgspec.Struct, frozen=True):
 
 
 class ProcessPartition(Handling):
-    """A `Handling` with `Timeouts`."""
+    """Runs the steps for the events and timeouts of one partition."""
 
     def __init__(self, steps: ProcessSteps, worker: PartitionWorker) -> None:
         self.is_idle = False
