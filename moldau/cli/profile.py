@@ -11,7 +11,8 @@ import click
 from moldau.cli.common import profile_files
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.invocation import with_invocation
-from moldau.cli.common.options import KEY_VALUE, output_option, validate_text_params
+from moldau.cli.common.option_kinds import pairs_option
+from moldau.cli.common.options import output_option, validate_text_params
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message
 from moldau.cli.common.profile_files import Profile, Profiles
 from moldau.client.config import split_address
@@ -74,7 +75,7 @@ def show(output: str, name: str | None) -> None:
 @click.argument("name")
 @click.option("-b", "--bootstrap", required=True, metavar="HOST:PORT", help="The bootstrap servers.")
 @click.option("--command-config", default="", metavar="FILE", help="A properties file with client settings.")
-@click.option("-X", "settings", type=KEY_VALUE, multiple=True, metavar="KEY=VALUE", help="A client setting.")
+@pairs_option("-X", "settings", help="A client setting.")
 @click.option("--registry", default="", metavar="URL", help="The cluster's schema registry.")
 @click.option("--replace", is_flag=True, help="Overwrite an existing profile of that name.")
 def create(

@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.option_kinds import choice_option
 from moldau.cli.common.options import client_overrides, connection_options_without_x, option_group
 from moldau.cli.common.output import confirm, message
 from moldau.cli.common.platform_defaults import platform_url
@@ -145,9 +146,7 @@ def diff(connection: Connection, **options: Any) -> int:
 
 @click.command()
 @click.argument("sections", nargs=-1, type=click.Choice(list(SECTIONS)), metavar="[SECTION]...")
-@click.option(
-    "--format", "form", type=click.Choice(FORMATS), default="toml", show_default=True, help="The output format."
-)
+@choice_option("--format", "form", choices=FORMATS, default="toml", help="The output format.")
 @client_overrides
 @connect_option
 @connection_options_without_x

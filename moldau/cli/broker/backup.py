@@ -12,6 +12,7 @@ import click
 
 from moldau.cli.broker.storage import running_settings_of, settings_of, settings_options
 from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.option_kinds import limit_option
 from moldau.cli.common.options import output_option
 from moldau.cli.common.output import emit_object, message
 from moldau.core.base.errors import StorageError, some_of
@@ -33,14 +34,13 @@ _PROTECT = "Protect the bucket separately, with versioning or replication, and k
     metavar="N",
     help="Create a timestamped directory in TARGET, and keep only the last N backups there.",
 )
-@click.option(
+@limit_option(
     "--max-skew",
-    type=click.FloatRange(0, 300),
-    default=10,
-    show_default=True,
-    metavar="SECONDS",
-    help="In a cluster with share groups: how far apart the nodes' backups may start. The groups' state is taken this "
+    click.FloatRange(0, 300),
+    10,
+    "In a cluster with share groups: how far apart the nodes' backups may start. The groups' state is taken this "
     "much earlier than the topics.",
+    metavar="SECONDS",
 )
 @settings_options
 @output_option

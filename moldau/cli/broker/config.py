@@ -11,7 +11,8 @@ from typing import Any
 import click
 
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import KEY_VALUE, option_group, output_option
+from moldau.cli.common.option_kinds import choice_option, pairs_option
+from moldau.cli.common.options import option_group, output_option
 from moldau.cli.common.output import emit_rows, message
 from moldau.core.base.errors import ConfigError
 from moldau.core.server.config.sasl_config import is_secret
@@ -31,7 +32,7 @@ def config() -> None:
 
 source_options = option_group(
     click.argument("files", metavar="[FILE]...", nargs=-1, type=click.Path(exists=True, dir_okay=False)),
-    click.option("-X", "overrides", type=KEY_VALUE, multiple=True, metavar="KEY=VALUE", help="Set a config."),
+    pairs_option("-X", "overrides", help="Set a config."),
     click.option("--no-environment", is_flag=True, help="Ignore MOLDAU_... and KAFKA_... variables."),
 )
 
@@ -98,14 +99,7 @@ def validate(**sources: Any) -> int:
 @config.command()
 @click.argument("file", metavar="[FILE]", required=False, type=click.Path(exists=True, dir_okay=False))
 @click.option("--environment", is_flag=True, help="Also read KAFKA_... variables; they override the file.")
-@click.option(
-    "--to",
-    "form",
-    type=click.Choice(("toml", "properties")),
-    default="toml",
-    show_default=True,
-    help="The format of the new file.",
-)
+@choice_option("--to", "form", choices=("toml", "properties"), default="toml", help="The format of the new file.")
 @click.option("--report", is_flag=True, help="Only show how each setting is treated.")
 @output_option
 def migrate(output: str, file: str | None, environment: bool, form: str, report: bool) -> int:

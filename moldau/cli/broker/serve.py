@@ -13,7 +13,7 @@ import click
 from moldau.cli.broker import container as container_mode
 from moldau.cli.common.data_dir import check_data_dir, data_dir_option, default_data_dir
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import KEY_VALUE
+from moldau.cli.common.option_kinds import pairs_option
 from moldau.cli.common.output import message
 from moldau.core.server.config.sources import LoadedSettings, RawSetting, load
 from moldau.core.server.monitoring.log_format import json_line
@@ -39,14 +39,7 @@ DEVELOPMENT = {"group.initial.rebalance.delay.ms": "0"}
     metavar="FILE",
     help="A server.properties or .toml file; may be repeated, and the last one wins.",
 )
-@click.option(
-    "-X",
-    "overrides",
-    type=KEY_VALUE,
-    multiple=True,
-    metavar="KEY=VALUE",
-    help="Set a broker config, by its Kafka name.",
-)
+@pairs_option("-X", "overrides", help="Set a broker config, by its Kafka name.")
 @click.option(
     "--brokers",
     type=click.IntRange(1),

@@ -10,7 +10,8 @@ import click
 from moldau.cli.broker.serve import load_settings, stored_join_settings
 from moldau.cli.common.data_dir import data_dir_option
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import KEY_VALUE, option_group, output_option
+from moldau.cli.common.option_kinds import file_option, pairs_option
+from moldau.cli.common.options import option_group, output_option
 from moldau.cli.common.output import confirm, emit_rows, message
 from moldau.cli.common.platform_defaults import platform_data_settings
 from moldau.cli.security.user import password_from
@@ -32,7 +33,7 @@ from moldau.core.server.config.node_config import NodeConfig, parse_node_config
 settings_options = option_group(
     data_dir_option,
     click.option("-c", "--config", "files", multiple=True, metavar="FILE", help="A server.properties or a .toml file."),
-    click.option("-X", "overrides", type=KEY_VALUE, multiple=True, metavar="KEY=VALUE", help="Set a broker config."),
+    pairs_option("-X", "overrides", help="Set a broker config."),
 )
 
 
@@ -62,10 +63,9 @@ def info(output: str, **given: Any) -> int:
 @click.option("-t", "--cluster-id", metavar="ID", default="", help="The cluster id.  [default: a new one]")
 @click.option("--ignore-formatted", is_flag=True, help="Skip directories that are already formatted.")
 @click.option("--user", metavar="NAME", help="Create an initial SCRAM user.")
-@click.option(
+@file_option(
     "--password-file",
-    type=click.Path(exists=True, dir_okay=False, allow_dash=True),
-    metavar="FILE",
+    allow_dash=True,
     help="Read that user's password from the first line of FILE; - for standard input.  [default: prompt]",
 )
 @click.option("--standalone", is_flag=True, help="Start a controller quorum with this node as its only voter.")
@@ -76,13 +76,8 @@ def info(output: str, **given: Any) -> int:
     help="The initial voters, the same on each of them: ID@HOST:PORT:DIRECTORY_ID, separated by commas.",
 )
 @click.option("--no-initial-controllers", is_flag=True, help="This node joins an existing controller quorum.")
-@click.option(
-    "--feature",
-    "levels",
-    type=KEY_VALUE,
-    multiple=True,
-    metavar="NAME=LEVEL",
-    help="The level of a feature in a new cluster; may be repeated.",
+@pairs_option(
+    "--feature", "levels", metavar="NAME=LEVEL", help="The level of a feature in a new cluster; may be repeated."
 )
 @settings_options
 @output_option

@@ -8,7 +8,8 @@ from typing import Any
 import click
 
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import KEY_VALUE, connection_options, output_option
+from moldau.cli.common.option_kinds import pairs_option
+from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import confirm, emit_rows, message
 from moldau.client.admin.features import SAFE_DOWNGRADE, UNSAFE_DOWNGRADE, UPGRADE, describe_features, update_features
 from moldau.client.admin.propagation import read_until
@@ -18,14 +19,8 @@ from moldau.client.net.broker_pool import BrokerPool
 LEVEL = click.IntRange(0, 32767)
 _HINT_LIST = "`moldau cluster features` lists the features and their levels"
 
-feature_option = click.option(
-    "--feature",
-    "pairs",
-    type=KEY_VALUE,
-    multiple=True,
-    required=True,
-    metavar="NAME=LEVEL",
-    help="A feature and its new level; may be repeated.",
+feature_option = pairs_option(
+    "--feature", "pairs", required=True, metavar="NAME=LEVEL", help="A feature and its new level; may be repeated."
 )
 dry_run_option = click.option("--dry-run", is_flag=True, help="Validate the levels and change nothing.")
 

@@ -13,8 +13,8 @@ from typing import Any, NamedTuple
 import click
 
 from moldau.cli.common.errors import usage_errors
+from moldau.cli.common.option_kinds import pairs_option
 from moldau.cli.common.options import (
-    KEY_VALUE,
     command_config_option,
     timeout_option,
     validate_text_params,
@@ -59,7 +59,7 @@ def rest_options(
         @command_config_option(
             "Client settings: sasl.username and sasl.password as credentials, ssl.ca.location for https."
         )
-        @click.option("-X", "settings", type=KEY_VALUE, multiple=True, metavar="KEY=VALUE", help="A client setting.")
+        @pairs_option("-X", "settings", help="A client setting.")
         @timeout_option(timeout_s, "Seconds to wait.")
         @functools.wraps(command)
         def with_client(*args: Any, **kwargs: Any) -> Any:

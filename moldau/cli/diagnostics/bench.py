@@ -17,6 +17,7 @@ from moldau.cli.common.ack_monitor import AckMonitor
 from moldau.cli.common.consumer_errors import affects_groupless_consumer
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.invocation import with_invocation
+from moldau.cli.common.option_kinds import choice_option
 from moldau.cli.common.options import NumberRange, connection_options, output_option
 from moldau.cli.common.output import emit_object, message
 from moldau.cli.common.signals import ShutdownGuard, no_exit_message
@@ -34,13 +35,7 @@ _COUNT = click.option(
 _SIZE = click.option(
     "-s", "--size", type=click.IntRange(1, 1 << 30), default=100, show_default=True, help="Value size in bytes."
 )
-_ACKS = click.option(
-    "--acks",
-    type=click.Choice(["0", "1", "all"]),
-    default="all",
-    show_default=True,
-    help="The acknowledgements to wait for.",
-)
+_ACKS = choice_option("--acks", choices=["0", "1", "all"], default="all", help="The acknowledgements to wait for.")
 
 
 @click.group()

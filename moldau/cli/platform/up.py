@@ -13,7 +13,7 @@ import click
 
 from moldau.cli.common.data_dir import VARIABLE, default_data_dir
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import KEY_VALUE
+from moldau.cli.common.option_kinds import pairs_option
 from moldau.cli.common.output import message
 from moldau.cli.common.platform_socket import DEFAULT_FILE
 from moldau.core.base.errors import ConfigError
@@ -24,13 +24,8 @@ from moldau.core.base.extras import install_command
 @click.argument("file", required=False, type=click.Path(exists=True))
 @click.option("--once", is_flag=True, help="Process the available data through all stages, then exit.")
 @click.option("--watch", is_flag=True, help="Restart a part when its code or its section changes.")
-@click.option(
-    "--set",
-    "overrides",
-    type=KEY_VALUE,
-    multiple=True,
-    metavar="KEY=VALUE",
-    help="Override a key of the file, such as broker.listener=127.0.0.1:19092; may be repeated.",
+@pairs_option(
+    "--set", "overrides", help="Override a key of the file, such as broker.listener=127.0.0.1:19092; may be repeated."
 )
 @click.option(
     "--without", multiple=True, metavar="SECTION", help="Ignore a section, such as services.generate; may be repeated."

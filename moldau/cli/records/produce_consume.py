@@ -14,7 +14,8 @@ import click
 from click.core import ParameterSource
 
 from moldau.cli.common.errors import CliError, Exit, usage_errors
-from moldau.cli.common.options import KEY_VALUE, connection_options, output_option
+from moldau.cli.common.option_kinds import choice_option, pairs_option
+from moldau.cli.common.options import connection_options, output_option
 from moldau.cli.common.output import emit_object, message
 from moldau.cli.common.profile_files import REGISTRY_VARIABLE
 from moldau.cli.common.signals import ShutdownGuard, check_pipe_open
@@ -59,28 +60,19 @@ _NOT_SHARED = {
 @click.argument("topic")
 @click.option("-k", "--key", help="The key of every record.")
 @click.option("-K", "--key-separator", metavar="TEXT", help="Split each line into key and value at this text.")
-@click.option(
-    "-H", "--header", "headers", type=KEY_VALUE, multiple=True, help="A header of every record; may be repeated."
-)
+@pairs_option("-H", "--header", "headers", help="A header of every record; may be repeated.")
 @click.option("-p", "--partition", type=click.IntRange(min=0), help="The partition.  [default: by key]")
 @click.option("-z", "--compression", type=click.Choice(_CODECS), help="The compression codec.")
-@click.option(
-    "--acks",
-    type=click.Choice(["0", "1", "all"]),
-    default="all",
-    show_default=True,
-    help="The replica acknowledgements to wait for.",
-)
+@choice_option("--acks", choices=["0", "1", "all"], default="all", help="The replica acknowledgements to wait for.")
 @click.option(
     "-Z", "--tombstones", is_flag=True, help="Send empty values as null, which deletes the key in a compacted topic."
 )
-@click.option(
+@choice_option(
     "-i",
     "--input",
     "form",
-    type=click.Choice(["lines", "ndjson"]),
+    choices=["lines", "ndjson"],
     default="lines",
-    show_default=True,
     help="The input format. ndjson reads key, value and headers as `consume --output ndjson` writes them.",
 )
 @value_format_option
@@ -174,11 +166,9 @@ def produce(
 )
 @click.option("--filter-key", "keys", multiple=True, metavar="GLOB", help="Only records whose key matches.")
 @click.option("--filter-value", "values", multiple=True, metavar="GLOB", help="Only records whose value matches.")
-@click.option(
+@pairs_option(
     "--filter-header",
     "headers",
-    type=KEY_VALUE,
-    multiple=True,
     metavar="NAME=GLOB",
     help="Only records with a matching header. Repeated filters of one kind are alternatives; -n counts matches.",
 )

@@ -16,7 +16,8 @@ from typing import Any
 import click
 
 from moldau.cli.common.errors import CliError, Exit, usage_errors
-from moldau.cli.common.options import KEY_VALUE, connection_options, option_group, output_option
+from moldau.cli.common.option_kinds import pairs_option
+from moldau.cli.common.options import connection_options, option_group, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message, table
 from moldau.cli.common.tenant_errors import check_own_name
 from moldau.cli.security.tenant_login import LoginFile, has_user, login_file
@@ -51,7 +52,7 @@ def tenant() -> None:
 settings_options = option_group(
     *(click.option(f"--{each.name}", metavar=each.unit, help=each.text) for each in LIMITS),
     *(
-        click.option(flag, type=KEY_VALUE, multiple=True, help=f"The {word} value of a topic config; may be repeated.")
+        pairs_option(flag, help=f"The {word} value of a topic config; may be repeated.")
         for flag, word in (("--topic-min", "lowest"), ("--topic-max", "highest"))
     ),
     click.option(

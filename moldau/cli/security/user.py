@@ -16,6 +16,7 @@ from typing import Any, BinaryIO
 import click
 
 from moldau.cli.common.errors import CliError, Exit, usage_errors
+from moldau.cli.common.option_kinds import file_option
 from moldau.cli.common.options import F, connection_options, option_group, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message
 from moldau.cli.common.tenant_errors import check_own_name
@@ -45,10 +46,9 @@ def user() -> None:
 
 
 password_options = option_group(
-    click.option(
+    file_option(
         "--password-file",
-        type=click.Path(exists=True, dir_okay=False, allow_dash=True),
-        metavar="FILE",
+        allow_dash=True,
         help="Read the password from the first line of FILE; - for standard input.  [default: prompt]",
     ),
     click.option("--generate", is_flag=True, help="Generate a password and print it once."),

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from moldau.cli.common.errors import CliError, Exit, describe_error, usage_errors
+from moldau.cli.common.option_kinds import limit_option
 from moldau.cli.common.options import deferred_connection_options
 from moldau.cli.common.output import emit_rows, message
 from moldau.cli.common.platform_defaults import names_cluster, platform_connection
@@ -28,9 +29,7 @@ if TYPE_CHECKING:
 @files_argument
 @connector_option
 @click.option("-n", "--count", type=click.IntRange(1), default=5, show_default=True, help="Records per connector.")
-@click.option(
-    "--wait", type=click.FloatRange(0.1), default=10.0, show_default=True, help="Seconds to wait for them, at most."
-)
+@limit_option("--wait", click.FloatRange(0.1), 10.0, "Seconds to wait for them, at most.")
 @click.option("-o", "--output", type=click.Choice(["text", "json", "ndjson"]), default="text", help="Output format.")
 @deferred_connection_options
 def preview(

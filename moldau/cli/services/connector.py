@@ -11,6 +11,7 @@ from typing import Any
 import click
 
 from moldau.cli.common.errors import CliError, Exit, usage_errors
+from moldau.cli.common.option_kinds import file_option
 from moldau.cli.common.options import output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message, table
 from moldau.cli.common.platform_defaults import platform_use
@@ -211,11 +212,10 @@ def stop(client: ConnectClient, name: str) -> None:
 
 @connector.command()
 @click.argument("name")
-@click.option(
+@file_option(
     "--set",
     "file",
-    type=click.Path(exists=True, dir_okay=False, allow_dash=True),
-    metavar="FILE",
+    allow_dash=True,
     help="Set the offsets in FILE, which has the form of --output json. An offset of null is deleted.",
 )
 @click.option("--reset", is_flag=True, help="Delete all offsets, so that the connector starts from the beginning.")

@@ -11,6 +11,7 @@ from urllib.parse import urlsplit
 import click
 
 from moldau.cli.common.errors import CliError, Exit, usage_errors
+from moldau.cli.common.option_kinds import file_option, limit_option
 from moldau.cli.common.options import NumberRange, connection_options
 from moldau.cli.common.output import message
 from moldau.cli.common.platform_defaults import platform_url
@@ -41,12 +42,7 @@ _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
     metavar="TENANT:KIND=URL",
     help="A tenant's connect, program or projection, which only its users see; may be repeated.",
 )
-@click.option(
-    "--masking",
-    type=click.Path(exists=True, dir_okay=False),
-    metavar="FILE",
-    help="A TOML file that lists record fields to hide.",
-)
+@file_option("--masking", help="A TOML file that lists record fields to hide.")
 @click.option(
     "--idle",
     "idle_min",
@@ -55,52 +51,29 @@ _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
     show_default=True,
     help="Session idle timeout in minutes.",
 )
-@click.option(
+@limit_option(
     "--max-characters",
-    type=click.IntRange(1, 100_000_000),
-    default=200_000,
-    show_default=True,
+    click.IntRange(1, 100_000_000),
+    200_000,
+    "The most characters of a key or value that a record's page shows.",
     metavar="N",
-    help="The most characters of a key or value that a record's page shows.",
 )
-@click.option(
-    "--max-map-nodes",
-    type=click.IntRange(1, 5000),
-    default=500,
-    show_default=True,
-    metavar="N",
-    help="The most nodes that the pipeline map shows.",
+@limit_option(
+    "--max-map-nodes", click.IntRange(1, 5000), 500, "The most nodes that the pipeline map shows.", metavar="N"
 )
-@click.option(
-    "--sql-timeout",
-    type=NumberRange(1, 3600),
-    default=60.0,
-    show_default=True,
-    help="The seconds after which a SQL query is stopped.",
+@limit_option("--sql-timeout", NumberRange(1, 3600), 60.0, "The seconds after which a SQL query is stopped.")
+@limit_option(
+    "--sql-memory", click.IntRange(512, 1 << 20), 1024, "The memory of a SQL query's process, in MiB.", metavar="MIB"
 )
-@click.option(
-    "--sql-memory",
-    type=click.IntRange(512, 1 << 20),
-    default=1024,
-    show_default=True,
-    metavar="MIB",
-    help="The memory of a SQL query's process, in MiB.",
+@limit_option(
+    "--sql-max-rows", click.IntRange(1, 100_000), 10_000, "The most rows of a SQL result that are shown.", metavar="N"
 )
-@click.option(
-    "--sql-max-rows",
-    type=click.IntRange(1, 100_000),
-    default=10_000,
-    show_default=True,
-    metavar="N",
-    help="The most rows of a SQL result that are shown.",
-)
-@click.option(
+@limit_option(
     "--sql-max-queries",
-    type=click.IntRange(0, 64),
-    default=4,
-    show_default=True,
+    click.IntRange(0, 64),
+    4,
+    "The most SQL queries that run at a time; 0 disables SQL.",
     metavar="N",
-    help="The most SQL queries that run at a time; 0 disables SQL.",
 )
 @click.option("--with-parent", type=int, default=0, hidden=True, help="Exit when the parent process exits.")
 @connection_options

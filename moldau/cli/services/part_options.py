@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from moldau.cli.common.option_kinds import limit_option
 from moldau.cli.common.options import NumberRange
 from moldau.client.pipeline.model import HEALTH_TIMEOUT_MS
 
@@ -24,12 +25,11 @@ def part_option(kind: str, title: str) -> Callable[[F], F]:
 
 def watch_options(command: F) -> F:
     """Add --health-timeout, --connect, --program and --projection to a command."""
-    timeout = click.option(
+    timeout = limit_option(
         "--health-timeout",
-        type=NumberRange(1, 604_800),
-        default=HEALTH_TIMEOUT_MS / 1000,
-        show_default=True,
-        help="The seconds without progress after which a part is blocked.",
+        NumberRange(1, 604_800),
+        HEALTH_TIMEOUT_MS / 1000,
+        "The seconds without progress after which a part is blocked.",
     )
     connect = click.option("--connect", default="", metavar="URL", help="A Kafka Connect or `moldau connect` REST API.")
     command = part_option("program", "a stream program")(part_option("projection", "a projection")(command))

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 import click
 
 from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.option_kinds import limit_option
 from moldau.cli.common.options import connection_options
 from moldau.cli.common.output import message
 from moldau.cli.services.listener_options import certificate_option
@@ -38,29 +39,18 @@ if TYPE_CHECKING:
 )
 @click.option("--topic", default="_schemas", show_default=True, help="The topic that stores the schemas.")
 @click.option("--group", default="moldau-registry", show_default=True, help="The group that elects the leader.")
-@click.option(
-    "--max-json-depth",
-    type=click.IntRange(10, 250),
-    default=100,
-    show_default=True,
-    metavar="N",
-    help="The maximum nesting depth of a request's JSON.",
+@limit_option(
+    "--max-json-depth", click.IntRange(10, 250), 100, "The maximum nesting depth of a request's JSON.", metavar="N"
 )
-@click.option(
+@limit_option(
     "--tenant-max-bytes",
-    type=click.IntRange(0),
-    default=16 << 20,
-    show_default=True,
+    click.IntRange(0),
+    16 << 20,
+    "The maximum size of one tenant's schemas and settings.",
     metavar="N",
-    help="The maximum size of one tenant's schemas and settings.",
 )
-@click.option(
-    "--tenant-max-contexts",
-    type=click.IntRange(1, 1000),
-    default=100,
-    show_default=True,
-    metavar="N",
-    help="The maximum number of one tenant's contexts.",
+@limit_option(
+    "--tenant-max-contexts", click.IntRange(1, 1000), 100, "The maximum number of one tenant's contexts.", metavar="N"
 )
 @connection_options
 def registry(

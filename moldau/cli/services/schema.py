@@ -13,7 +13,8 @@ from typing import Any
 import click
 
 from moldau.cli.common.errors import CliError, Exit
-from moldau.cli.common.options import KEY_VALUE, option_group, output_option
+from moldau.cli.common.option_kinds import pairs_option
+from moldau.cli.common.options import option_group, output_option
 from moldau.cli.common.output import confirm, emit_object, emit_rows, message
 from moldau.cli.common.platform_defaults import platform_use
 from moldau.cli.common.profile_files import REGISTRY_VARIABLE
@@ -114,11 +115,9 @@ schema_options = option_group(
         type=click.Choice(tuple(KINDS.values()), case_sensitive=False),
         help="The schema type.  [default: by file extension: .avsc, .json, .proto]",
     ),
-    click.option(
+    pairs_option(
         "--reference",
         "references",
-        type=KEY_VALUE,
-        multiple=True,
         metavar="NAME=SUBJECT:VERSION",
         help="A schema that this one references by NAME; may be repeated.",
     ),
