@@ -54,16 +54,13 @@ _RangeLookup = Callable[[Sequence[PartitionKey]], _Ranges]
 _NO_SHARE_GROUPS = "share groups cannot be read with this login; use PEM files, PLAIN, SCRAM or OAUTHBEARER"
 
 
-@click.group()
+@click.group(commands=[retry])
 def group() -> None:
     """Manage consumer groups and share groups.
 
     All commands support the classic group protocol, KIP-848 (group.protocol=consumer) and share groups. A share
     group has a start offset in place of a committed one: all records before it are finished.
     """
-
-
-group.add_command(retry)
 
 
 @group.command("list")

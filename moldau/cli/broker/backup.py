@@ -6,7 +6,7 @@ import os
 import sys
 import time
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -16,9 +16,11 @@ from moldau.cli.common.option_kinds import limit_option
 from moldau.cli.common.options import output_option
 from moldau.cli.common.output import emit_object, message
 from moldau.core.base.errors import StorageError, some_of
-
-if TYPE_CHECKING:
-    from moldau.core.offline.backup.creation import BackupManifest
+from moldau.core.offline.backup.creation import BackupManifest, back_up
+from moldau.core.offline.backup.restore import restore_folder, restore_stream
+from moldau.core.offline.backup.series import BackupSeries
+from moldau.core.offline.backup.targets import FolderTarget, TarTarget
+from moldau.core.offline.storage_tool import directories_of, metadata_directory_of
 
 STREAM = "-"
 _REPEAT = "Back up all nodes again at the same time, or raise --max-skew"
@@ -64,8 +66,6 @@ def backup(output: str, target: str, previous: str | None, keep: int | None, max
       moldau backup /backup --keep 7 -c /etc/moldau/moldau.toml
       moldau backup - | ssh archive 'cat > moldau.tar'
     """
-    from moldau.core.offline.backup.series import BackupSeries
-    from moldau.core.offline.storage_tool import directories_of
 
     def wait() -> float:
         message(f"the cluster has share groups: the backups of all its nodes must start within {max_skew:g} s")
@@ -99,9 +99,6 @@ def _to_folder(
     paths: list[str], target: str, previous: str | None, wait: Callable[[], float]
 ) -> tuple[dict[str, Any], str]:
     """Back up to a directory. Returns the result as a JSON object and as a line of text."""
-    from moldau.core.offline.backup.creation import back_up
-    from moldau.core.offline.backup.targets import FolderTarget
-
     place = FolderTarget(target, previous)
     try:
         manifest = back_up(paths, place, wait)
@@ -122,9 +119,6 @@ def _to_folder(
 
 
 def _to_archive(paths: list[str], target: str, wait: Callable[[], float]) -> BackupManifest:
-    from moldau.core.offline.backup.creation import back_up
-    from moldau.core.offline.backup.targets import TarTarget
-
     if target == STREAM:
         try:
             return back_up(paths, TarTarget(sys.stdout.buffer), wait)
@@ -192,9 +186,6 @@ def restore(source: str, **given: Any) -> None:
     Run as root, it gives the files the owner of their data directory. An incomplete backup is rejected, and a failed
     restore leaves the directories empty. If a restore is killed, the broker does not start until you repeat it.
     """
-    from moldau.core.offline.backup.restore import restore_folder, restore_stream
-    from moldau.core.offline.storage_tool import directories_of, metadata_directory_of
-
     settings = settings_of(**given)
     paths, metadata_path = directories_of(settings), metadata_directory_of(settings)
     if source != STREAM and os.path.isdir(source):

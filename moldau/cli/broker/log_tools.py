@@ -131,15 +131,12 @@ def verify(output: str, paths: tuple[str, ...]) -> int:
     Example:
       moldau log verify data
     """
-    files = OsFiles()
-    found = [
-        verify_repair.verify_partition(each, files) for path in paths for each in verify_repair.partitions_below(path)
-    ]
-    emit_rows(output, _CHECKED_COLUMNS, [_checked_row(each) for each in found])
-    for each in found:
-        for problem in each.problems:
+    reports = _verified(paths, OsFiles())
+    emit_rows(output, _CHECKED_COLUMNS, [_checked_row(report) for report in reports])
+    for report in reports:
+        for problem in report.problems:
             message(f"{problem.path}: {problem.what}")
-    return Exit.CHECK_FAILED if any(each.problems for each in found) else Exit.OK
+    return Exit.CHECK_FAILED if any(report.problems for report in reports) else Exit.OK
 
 
 @log.command()
@@ -159,26 +156,29 @@ def repair(output: str, paths: tuple[str, ...], dry_run: bool, yes: bool) -> Non
     can still get the error, and must be started again.
     """
     files = OsFiles()
-    found = [
-        verify_repair.verify_partition(each, files) for path in paths for each in verify_repair.partitions_below(path)
-    ]
-    broken = [each for each in found if each.problems]
+    broken = [report for report in _verified(paths, files) if report.problems]
     # Lock each log directory only once: a second attempt would conflict with our own lock.
-    for path in {os.path.dirname(os.path.abspath(each.path)): each.path for each in broken}.values():
+    for path in {os.path.dirname(os.path.abspath(report.path)): report.path for report in broken}.values():
         verify_repair.lock_log_directory(path, files)
-    for each in broken:
-        for problem in each.problems:
+    for report in broken:
+        for problem in report.problems:
             message(f"{problem.path}: {problem.what}: {problem.repair or 'left alone'}")
     if broken and not dry_run:
         confirm(f"Repair {len(broken)} partitions?", yes=yes)
-        for each in broken:
-            verify_repair.repair_partition(each, files)
-    emit_rows(output, _CHECKED_COLUMNS, [_checked_row(each) for each in broken])
+        for report in broken:
+            verify_repair.repair_partition(report, files)
+    emit_rows(output, _CHECKED_COLUMNS, [_checked_row(report) for report in broken])
     if dry_run:
         message("nothing was changed")
 
 
 _CHECKED_COLUMNS = ("partition", "segments", "batches", "records", "bytes", "start", "end", "problems")
+
+
+def _verified(paths: Iterable[str], files: OsFiles) -> list[verify_repair.PartitionReport]:
+    """Verify all partitions in these directories."""
+    partitions = (partition for path in paths for partition in verify_repair.partitions_below(path))
+    return [verify_repair.verify_partition(partition, files) for partition in partitions]
 
 
 def _checked_row(found: verify_repair.PartitionReport) -> dict[str, Any]:

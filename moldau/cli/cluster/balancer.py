@@ -11,9 +11,9 @@ import msgspec
 
 from moldau.cli.cluster.balancer_text import status_lines
 from moldau.cli.cluster.node_membership import NODE_ID
-from moldau.cli.common.errors import CliError, Exit, describe_error
+from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import connection_options, output_option
-from moldau.cli.common.output import emit_object, emit_rows, message
+from moldau.cli.common.output import emit_object, emit_rows, message, read_if_reachable
 from moldau.client.admin.balancer import balancer_status
 from moldau.client.admin.configs import alter_default_list
 from moldau.client.admin.propagation import read_until
@@ -47,7 +47,7 @@ def balancer(connection: Connection, output: str, everything: bool, watch: bool)
       moldau cluster alter --default --set moldau.balancer.enable=true
     """
     while True:
-        status = _status_if_reached(connection) if watch else _status(connection)
+        status = read_if_reachable(partial(_status, connection)) if watch else _status(connection)
         if status is not None:
             if watch and output == "table" and sys.stdout.isatty():
                 click.clear()
@@ -137,15 +137,3 @@ def _status(connection: Connection) -> BalancerStatus:
             hint="`moldau reassign plan` plans moves on any cluster",
         )
     return status
-
-
-def _status_if_reached(connection: Connection) -> BalancerStatus | None:
-    """None while a broker restarts or a controller is elected."""
-    try:
-        return _status(connection)
-    except Exception as error:
-        described = describe_error(error)
-        if described is None or not (described.code is Exit.TIMEOUT or isinstance(error, NoQuorum)):
-            raise
-        message(f"{described.message}: trying again")
-        return None

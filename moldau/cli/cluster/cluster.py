@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 from dataclasses import asdict, replace
+from functools import partial
 from typing import Any
 
 import click
@@ -14,9 +15,9 @@ from moldau.cli.cluster.broker_configs import alter, cluster_defaults
 from moldau.cli.cluster.feature_levels import downgrade, features, upgrade
 from moldau.cli.cluster.leader_election import elect
 from moldau.cli.cluster.node_membership import NODE_ID, join, leave
-from moldau.cli.common.errors import CliError, Exit, describe_error
+from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import connection_options, output_option
-from moldau.cli.common.output import confirm, emit_object, emit_rows, message, table
+from moldau.cli.common.output import confirm, emit_object, emit_rows, read_if_reachable, table
 from moldau.client.admin.admin_client import Admin, ClusterDescription
 from moldau.client.admin.features import supported_apis
 from moldau.client.admin.log_dirs import log_directories
@@ -33,7 +34,7 @@ _WATCH_S = 1.0
 LEADERLESS = QuorumInfo(-1, -1, -1, ())
 
 
-@click.group()
+@click.group(commands=[join, leave, balancer, maintenance, elect, alter, features, upgrade, downgrade])
 def cluster() -> None:
     """Show and manage brokers, controllers, configs and features.
 
@@ -85,9 +86,9 @@ def health(connection: Connection, output: str, watch: bool, exit_when_healthy: 
       moldau cluster health -w --exit-when-healthy
     """
     while True:
-        item = _health_if_reached(connection) if watch else _health(connection)
+        item = read_if_reachable(partial(_health, connection)) if watch else _health(connection)
         if item is not None:
-            emit_object(output, item, lambda item=item: _health_lines(item))  # type: ignore[misc]
+            emit_object(output, item, partial(_health_lines, item))
             if not watch or (exit_when_healthy and item["healthy"]):
                 return Exit.OK if item["healthy"] else Exit.CHECK_FAILED
         time.sleep(_WATCH_S)
@@ -183,17 +184,6 @@ def unregister(connection: Connection, node: int, yes: bool) -> None:
     unregister_broker(connection, node)
 
 
-cluster.add_command(join)
-cluster.add_command(leave)
-cluster.add_command(balancer)
-cluster.add_command(maintenance)
-cluster.add_command(elect)
-cluster.add_command(alter)
-cluster.add_command(features)
-cluster.add_command(upgrade)
-cluster.add_command(downgrade)
-
-
 def _quorum(connection: Connection) -> QuorumInfo | None:
     """The controller quorum; None if it may not be described. No broker can describe it while it has no leader."""
     try:
@@ -211,18 +201,6 @@ def _description(connection: Connection) -> ClusterDescription:
     found = Admin(connection).description()
     quorum = _quorum(connection)
     return found if quorum is None else replace(found, controller=quorum.leader)
-
-
-def _health_if_reached(connection: Connection) -> dict[str, Any] | None:
-    """None if no broker responds: the bootstrap broker may be restarting."""
-    try:
-        return _health(connection)
-    except Exception as error:
-        found = describe_error(error)
-        if found is None or found.code is not Exit.TIMEOUT:
-            raise
-        message(f"{found.message}: trying again")
-        return None
 
 
 def _health(connection: Connection) -> dict[str, Any]:

@@ -18,6 +18,7 @@ from moldau.cli.cluster.reassign_throttle import RATE
 from moldau.cli.common.errors import CliError, Exit
 from moldau.cli.common.options import connection_options
 from moldau.cli.common.output import confirm, message
+from moldau.cli.platform.ports import join_address
 from moldau.client.admin.admin_client import Admin
 from moldau.client.admin.configs import (
     alter_broker_configs,
@@ -41,7 +42,6 @@ from moldau.client.admin.quorum import (
 )
 from moldau.client.config import Connection
 from moldau.client.errors import Unreachable, error_text
-from moldau.client.model import Address
 from moldau.client.net.broker_pool import BrokerPool
 from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError, MoldauError
 from moldau.core.base.options import INT_MAX
@@ -291,7 +291,7 @@ def leave(connection: Connection, node: int, rate: int | None, yes: bool) -> Non
         return
     message(f"node {node} has been drained")
     if ends_itself:
-        servers = ",".join(_address_text(found.brokers[id]) for id in sorted(others))
+        servers = ",".join(join_address(*found.brokers[id]) for id in sorted(others))
         connection = connection.with_settings({"bootstrap.servers": servers})
     is_recorded = ends_itself or _record_departure(connection, node)
     if _remove_voter(connection, node) and ends_itself:
@@ -477,8 +477,3 @@ def _warn_about_cordon(connection: Connection, node: int, running: set[int]) -> 
 
 def _settings_of(admin: Admin, node: int) -> dict[str, str | None]:
     return {entry.name: entry.value for entry in admin.broker_configs(node)}
-
-
-def _address_text(address: Address) -> str:
-    host, port = address
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"

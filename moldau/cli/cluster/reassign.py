@@ -33,7 +33,7 @@ from moldau.client.reassignment.reassignments import (
 from moldau.core.base.errors import MoldauError
 
 
-@click.group("reassign")
+@click.group("reassign", commands=[throttle, wait])
 def reassign_group() -> None:
     """Reassign partitions to other brokers."""
 
@@ -165,7 +165,3 @@ def cancel(connection: Connection, topics: tuple[str, ...]) -> None:
         reassign(connection, {(each.topic, each.partition): None for each in found})
     message(f"{len(found)} cancelled")
     release_idle(connection, lambda key: not topics or key[0] in topics)
-
-
-reassign_group.add_command(throttle)
-reassign_group.add_command(wait)

@@ -13,12 +13,12 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from decimal import Decimal
-from itertools import islice
-from typing import Any
+from typing import Any, TypeVar
 
 import click
 
-from moldau.cli.common.errors import CliError, Exit
+from moldau.cli.common.errors import CliError, Exit, describe_error
+from moldau.core.base.batching import batched
 
 REPEAT_AFTER_S = 60.0
 ROWS_PER_PAGE = 1000
@@ -30,11 +30,24 @@ FORMATS = ("table", "json", "ndjson", "name")
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
 
 OutputRow = Mapping[str, Any]
+T = TypeVar("T")
 
 
 def message(text: str) -> None:
     """Print a message to standard error."""
     click.echo(text, err=True)
+
+
+def read_if_reachable(read: Callable[[], T]) -> T | None:
+    """Return the result of `read`, for --watch. During a restart or an election, print the error and return None."""
+    try:
+        return read()
+    except Exception as error:
+        described = describe_error(error)
+        if described is None or described.code is not Exit.TIMEOUT:
+            raise
+        message(f"{described.message}: trying again")
+        return None
 
 
 class ClientErrorPrinter:
@@ -68,9 +81,8 @@ def emit_rows(form: str, columns: Sequence[str], rows: Sequence[OutputRow]) -> N
 
 def emit_pages(form: str, columns: Sequence[str], rows: Iterable[OutputRow]) -> None:
     """Like `emit_rows`, but streaming. A table is aligned page by page."""
-    remaining, separator = iter(rows), "["
-    page = list(islice(remaining, ROWS_PER_PAGE))
-    while page:
+    separator = "["
+    for page in batched(rows, ROWS_PER_PAGE):
         if form == "json":
             click.echo(separator + ",\n".join(map(json.dumps, page)), nl=False)
         elif form == "ndjson":
@@ -80,7 +92,6 @@ def emit_pages(form: str, columns: Sequence[str], rows: Iterable[OutputRow]) -> 
         else:
             click.echo("\n".join(table(columns, page)[0 if separator == "[" else 1 :]))
         separator = ",\n"
-        page = list(islice(remaining, ROWS_PER_PAGE))
     if form == "json":
         click.echo("[]" if separator == "[" else "]")
     elif form == "table" and separator == "[":

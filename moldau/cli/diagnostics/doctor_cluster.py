@@ -24,6 +24,7 @@ from __future__ import annotations
 import time
 import uuid
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set
+from contextlib import closing
 from typing import Any, NamedTuple
 
 from confluent_kafka import KafkaException, TopicPartition
@@ -399,12 +400,9 @@ def _produce_and_consume(connection: Connection, topic: str) -> Iterator[CheckRe
         yield CheckResult("produce", CheckStatus.FAIL, found, "the broker's log may say more")
         return
     yield CheckResult("produce", CheckStatus.OK, f"acknowledged by all after {stored_ms - sent_ms:.1f} ms")
-    consumer = connection.consumer({"group.id": topic, "enable.auto.commit": False})
-    try:
+    with closing(connection.consumer({"group.id": topic, "enable.auto.commit": False})) as consumer:
         consumer.assign([TopicPartition(topic, 0, 0)])
         message = consumer.poll(connection.timeout_s)
-    finally:
-        consumer.close()
     problem = None if message is None else message.error()
     if message is None or problem is not None:
         found = "no record arrived in time" if problem is None else problem.str()

@@ -9,6 +9,7 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Sequence
+from contextlib import closing
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, Message, TopicPartition
 
@@ -76,13 +77,10 @@ class LineCounter:
     def _count_until_stopped(self, number: int) -> None:
         # Static membership lets the next run rejoin at once, without waiting for this run's session timeout.
         settings = {"client.id": f"quickstart-{number}", "group.instance.id": f"quickstart-{number}"}
-        consumer = self._connection.consumer(_SETTINGS | settings)
-        try:
+        with closing(self._connection.consumer(_SETTINGS | settings)) as consumer:
             consumer.subscribe([self._topic], on_assign=self._on_assign)
             while not self._stop.is_set():
                 self._count(consumer.consume(_BATCH, _POLL_S))
-        finally:
-            consumer.close()
 
     def _on_assign(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
         with self.lock:

@@ -6,7 +6,6 @@ import os
 import socket
 import struct
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -77,7 +76,6 @@ def _address(text: str, family: socket.AddressFamily) -> str:
     """`0100007F:2382` is 127.0.0.1:9090: 32-bit words in host byte order. A wildcard address becomes localhost."""
     words, port = text.split(":")
     numbers = [int(words[at : at + 8], 16) for at in range(0, len(words), 8)]
-    order = "<" if sys.byteorder == "little" else ">"
-    packed = struct.pack(f"{order}{len(numbers)}I", *numbers)
+    packed = struct.pack(f"={len(numbers)}I", *numbers)
     host = socket.inet_ntop(family, packed) if any(packed) else "localhost"
     return f"[{host}]:{int(port, 16)}" if ":" in host else f"{host}:{int(port, 16)}"

@@ -41,14 +41,9 @@ if TYPE_CHECKING:
 _CONNECTOR_START_S = 30.0  # a start that takes longer probably waits for another system
 
 
-@click.group()
+@click.group(commands=[new, preview, verify])
 def connect() -> None:
     """Run connectors that copy data into and out of topics."""
-
-
-connect.add_command(new)
-connect.add_command(preview)
-connect.add_command(verify)
 
 
 @connect.command()

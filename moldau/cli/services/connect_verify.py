@@ -6,7 +6,7 @@ import json
 import os
 import sys
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -179,15 +179,14 @@ def _key_text(key: Mapping[str, Any]) -> str:
 class _ProgressBar:
     """A bar on a terminal, and else a line every few seconds. Both go to standard error."""
 
-    def __init__(self, now_s: Callable[[], float] = time.monotonic) -> None:
-        self._now_s = now_s
+    def __init__(self) -> None:
         self._is_terminal = sys.stderr.isatty()
-        self._due_s = now_s() + (0 if self._is_terminal else _PRINT_S)
+        self._due_s = time.monotonic() + (0 if self._is_terminal else _PRINT_S)
 
     def __call__(self, progress: Progress) -> None:
-        if self._now_s() < self._due_s:
+        if time.monotonic() < self._due_s:
             return
-        self._due_s = self._now_s() + (_REDRAW_S if self._is_terminal else _PRINT_S)
+        self._due_s = time.monotonic() + (_REDRAW_S if self._is_terminal else _PRINT_S)
         total = progress.rows if progress.suspects else max(progress.rows, progress.estimated_rows)
         text = f"{progress.rows:,} of about {total:,} rows"
         if progress.suspects:
