@@ -71,13 +71,12 @@ def as_field(data: bytes | None) -> RecordField:
     """A form field that reproduces exactly these bytes."""
     if data is None:
         return RecordField(NONE, "")
-    try:
+    with suppress(UnicodeDecodeError):
         text = data.decode()
-    except UnicodeDecodeError:
-        return RecordField(BASE64, b64encode(data).decode())
-    # Browsers normalize line ends and drop other control characters.
-    kept = not any(ord(each) < 0x20 and each not in "\n\t" for each in text)
-    return RecordField(TEXT, text) if kept else RecordField(BASE64, b64encode(data).decode())
+        # Browsers normalize line ends and drop other control characters.
+        if all(ord(character) >= 0x20 or character in "\n\t" for character in text):
+            return RecordField(TEXT, text)
+    return RecordField(BASE64, b64encode(data).decode())
 
 
 def from_field(name: str, form: str, text: str) -> bytes | None:

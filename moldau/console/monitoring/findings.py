@@ -23,6 +23,7 @@ from moldau.client.pipeline.model import Health, NodeKind, PipelineNode
 from moldau.console.monitoring.cluster_monitor import ClusterSnapshot, disk_name
 from moldau.console.monitoring.trends import TrendDirection, Trends
 from moldau.core.base.errors import ErrorCode, some_of
+from moldau.core.base.quantities import count_text
 from moldau.core.placement.status import BalancerStatus
 
 BEHIND_S = 60.0  # a group is reported if its next record is older than this and it is not catching up
@@ -91,17 +92,17 @@ def partition_findings(state: ClusterState, copies: Copies = NO_COPIES) -> Itera
         yield HealthFinding(Severity.PROBLEM, text, step, ("brokers",))
     if offline:
         step = f"They come back with {who}." if missing else "Check the log directories of their brokers."
-        text = f"{_count(offline, 'offline partition')}: {some_of(list(offline))}"
+        text = f"{count_text(len(offline), 'offline partition')}: {some_of(list(offline))}"
         yield HealthFinding(Severity.PROBLEM, text, step, *_topic(offline))
     catching_up = "If it persists, check the disks and network of their brokers."
     if missing:
         catching_up = f"They catch up once {who} is back."
     if last:
-        text = f"{_count(last, 'partition')} with only one in-sync replica: {some_of(list(last))}"
+        text = f"{count_text(len(last), 'partition')} with only one in-sync replica: {some_of(list(last))}"
         step = f"Do not stop its broker now: records would be unavailable or lost. {catching_up}"
         yield HealthFinding(Severity.PROBLEM, text, step, *_topic(last))
     if behind:
-        text = f"{_count(behind, 'under-replicated partition')}: {some_of(list(behind))}"
+        text = f"{count_text(len(behind), 'under-replicated partition')}: {some_of(list(behind))}"
         yield HealthFinding(Severity.WARNING, text, catching_up, *_topic(behind))
     if state.controller not in state.alive:
         step = "Start the controllers again: topics, settings and users cannot be changed without them."
@@ -117,7 +118,7 @@ def balancer_findings(status: BalancerStatus | None) -> Iterator[HealthFinding]:
         step = "It replaces no lost replica and relieves no disk meanwhile. Its page has the reason."
         yield HealthFinding(Severity.WARNING, "The balancer is paused", step, page)
     if status.problems:
-        text = f"The balancer has {_count(status.problems, 'problem')}"
+        text = f"The balancer has {count_text(len(status.problems), 'problem')}"
         first = status.problems[0].replace("`", "")
         yield HealthFinding(Severity.WARNING, text, f"{first[:1].upper()}{first[1:]}.", page)
 
@@ -198,18 +199,14 @@ def group_findings(groups: Iterable[GroupLag], trends: Trends, now_ms: int, bloc
             continue
         if series.direction(0) is TrendDirection.GROWING:
             step = "Its members are slower than the producers, or one is stuck: see which partitions are behind."
-            yield HealthFinding(
-                Severity.WARNING,
-                f"Group {name} falls further behind: {'' if lag.is_exact else 'up to '}{lag.records} records, "
-                f"{_hours(seconds)}",
-                step,
-                *page,
-            )
+            records = f"{'' if lag.is_exact else 'up to '}{lag.records} records"
+            text = f"Group {name} falls further behind: {records}, {_hours(seconds)}"
         else:
             step = "It does not catch up: see which partitions are behind, and what their members do."
-            yield HealthFinding(Severity.WARNING, f"Group {name} is {_hours(seconds)} behind", step, *page)
+            text = f"Group {name} is {_hours(seconds)} behind"
+        yield HealthFinding(Severity.WARNING, text, step, *page)
     if unused:
-        text = f"{_count(unused, 'group')} with unread records and no members: {some_of(unused)}"
+        text = f"{count_text(len(unused), 'group')} with unread records and no members: {some_of(unused)}"
         yield HealthFinding(
             Severity.NOTE,
             text,
@@ -223,7 +220,8 @@ def dead_letter_findings(share_groups: Mapping[str, InFlight]) -> Iterator[Healt
     """Share groups whose dead letters are blocked."""
     for name, in_flight in share_groups.items():
         if in_flight.blocked:
-            text = f"Group {name} cannot write its dead letters, so {_count(in_flight.blocked, 'partition')} will stall"
+            partitions = count_text(len(in_flight.blocked), "partition")
+            text = f"Group {name} cannot write its dead letters, so {partitions} will stall"
             step = "Check its dead-letter topic. The log of the partition's leader has the reason."
             yield HealthFinding(Severity.PROBLEM, text, step, ("groups", "show"), {"group": name})
 
@@ -242,10 +240,10 @@ def health_findings(nodes: Iterable[PipelineNode]) -> Iterator[HealthFinding]:
             advice = "It has started at the end of its topics, or it hangs at its first record."
             yield HealthFinding(Severity.NOTE, f"{title} has not committed an offset", advice, *page)
         if node.dead_letters:
-            text = f"{title} has {_count(range(node.dead_letters), 'dead letter')}"
+            text = f"{title} has {count_text(node.dead_letters, 'dead letter')}"
             yield HealthFinding(Severity.WARNING, text, "Retry them, or read them with a consumer group.", *page)
         elif node.error_count and not node.problem:
-            text = f"{title} has had {_count(range(node.error_count), 'error')}, but none recently"
+            text = f"{title} has had {count_text(node.error_count, 'error')}, but none recently"
             yield HealthFinding(Severity.NOTE, text, step, *page)
 
 
@@ -271,10 +269,6 @@ def connector_findings(connectors: Iterable[ConnectorStatus]) -> Iterator[Health
             text = f"Connector {each.name} waits for a server that is unavailable"
             step = "Its page has the reason. It continues by itself, and skips no record."
             yield HealthFinding(Severity.WARNING, text, step, *page)
-
-
-def _count(items: Collection[object], what: str) -> str:
-    return f"{len(items)} {what}{'' if len(items) == 1 else 's'}"
 
 
 def _topic(partitions: Mapping[str, str]) -> tuple[tuple[str, ...], dict[str, str]]:

@@ -10,6 +10,7 @@ from array import array
 from collections.abc import Iterator, Mapping, Sequence
 from enum import Enum
 from itertools import islice
+from statistics import linear_regression
 
 FINE_S, FINE_POINTS = 10.0, 180
 COARSE_S, COARSE_POINTS = 300.0, 288
@@ -91,10 +92,7 @@ class TimeSeries:
         if len(known) < 3 or known[-1][0] - known[0][0] < least_s:
             return None
         # A least-squares fit, so that one late commit does not reverse the trend.
-        mid_time = sum(time_s for time_s, _ in known) / len(known)
-        mid_value = sum(value for _, value in known) / len(known)
-        spread = sum((time_s - mid_time) ** 2 for time_s, _ in known)
-        return sum((time_s - mid_time) * (value - mid_value) for time_s, value in known) / spread
+        return linear_regression([time_s for time_s, _ in known], [value for _, value in known]).slope
 
     def direction(self, column: int = 0) -> TrendDirection | None:
         """The trend; None if there is too little data."""

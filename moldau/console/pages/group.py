@@ -32,6 +32,7 @@ from moldau.console.pages.groups import group_row
 from moldau.console.pages.topics.listing import counted_records, load_topics
 from moldau.console.rendering.tables import paginate
 from moldau.core.base.errors import MoldauError
+from moldau.core.base.quantities import count_text
 from moldau.core.protocol.share_texts import EXPIRED_LOCKS_HINT
 from moldau.security.acl import AclOperation
 
@@ -186,9 +187,7 @@ def reset(context: PageContext) -> Response:
     with context.login.brokers() as brokers:
         count = apply(brokers, name, context.form.get("plan", ""))
     where = context.url("groups", "show", group=name)
-    return context.done(
-        f"The offsets of group {name} were reset in {count} partition{'' if count == 1 else 's'}.", where
-    )
+    return context.done(f"The offsets of group {name} were reset in {count_text(count, 'partition')}.", where)
 
 
 @PAGE.post("/groups/retry")

@@ -14,6 +14,7 @@ from moldau.client.reassignment.reassignments import (
 from moldau.console.errors import PageError, input_errors
 from moldau.console.monitoring.cluster_monitor import latest_snapshot
 from moldau.console.page import ConsolePage, PageContext
+from moldau.core.base.quantities import count_text
 from moldau.core.placement.model import Plan
 from moldau.security.acl import AclOperation
 
@@ -70,10 +71,8 @@ def begin(context: PageContext) -> Response:
     with input_errors("The plan cannot be read: "):
         targets = decode_plan(context.form.get("plan", ""))
     reassign(context.login.connection, targets)
-    return context.done(
-        f"The reassignment of {len(targets)} partition{'' if len(targets) == 1 else 's'} has started.",
-        context.url("brokers", "moves"),
-    )
+    text = f"The reassignment of {count_text(len(targets), 'partition')} has started."
+    return context.done(text, context.url("brokers", "moves"))
 
 
 @PAGE.post("/brokers/moves/cancel")
@@ -81,5 +80,5 @@ def cancel(context: PageContext) -> Response:
     moving = list_reassignments(context.login.connection)
     if moving:
         reassign(context.login.connection, {(each.topic, each.partition): None for each in moving})
-    text = f"{len(moving)} reassignment{'' if len(moving) == 1 else 's'} cancelled."
+    text = f"{count_text(len(moving), 'reassignment')} cancelled."
     return context.done(text, context.url("brokers", "moves"))

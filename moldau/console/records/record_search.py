@@ -112,10 +112,8 @@ class RecordSearch:
     def run(self) -> Iterator[SearchEvent]:
         """Yield the events in order."""
         count = self.reader.partitions(self.wanted.topic)
-        chosen = [each for each in self.wanted.partitions if each < count] or (
-            [] if self.wanted.partitions else range(count)
-        )
-        keys = [(self.wanted.topic, each) for each in chosen]
+        chosen = self.wanted.partitions or range(count)
+        keys = [(self.wanted.topic, partition) for partition in chosen if partition < count]
         if not keys:
             yield SearchEnd(f"the topic has {count} partitions, numbered from 0", True)
         elif self.wanted.start == LIVE:

@@ -7,6 +7,7 @@ import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 from html import escape
+from itertools import islice
 
 from markupsafe import Markup
 
@@ -50,9 +51,7 @@ def tree(text: str) -> Markup | None:
 
     `data-step` of the elements around a value gives its path, and `data-literal` the value, in the filter language.
     """
-    tokens = [
-        (found.lastgroup, found[0]) for found, _ in zip(_TOKEN.finditer(text), range(TOKENS_MAX + 1), strict=False)
-    ]
+    tokens = [(token.lastgroup, token[0]) for token in islice(_TOKEN.finditer(text), TOKENS_MAX + 1)]
     if len(tokens) > TOKENS_MAX:
         return None
     is_long = sum(token == "," for _, token in tokens) > FOLD_LINES

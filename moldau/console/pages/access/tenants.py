@@ -89,7 +89,7 @@ def _all(connection: Connection) -> list[TenantDescription] | None:
 def _row(found: TenantDescription, shares_out: int) -> dict[str, Any]:
     usage = limit_usage(found)
     limited = (each for each in usage.values() if each.limit is not None and each.is_known)
-    fullest = max(limited, key=_fraction, default=None)
+    fullest = max(limited, key=lambda limit: limit.fraction or 0.0, default=None)
     return {
         "name": found.name,
         "state": found.state,
@@ -100,10 +100,6 @@ def _row(found: TenantDescription, shares_out: int) -> dict[str, Any]:
         "shares_out": shares_out,
         **{setting: usage[setting].used for setting in LISTED},
     }
-
-
-def _fraction(usage: LimitUsage) -> float:
-    return usage.fraction or 0.0
 
 
 @PAGE.get("/tenants")
