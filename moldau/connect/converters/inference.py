@@ -11,7 +11,25 @@ import msgspec
 
 from moldau.connect.converters.base import ConversionFailed
 from moldau.connect.converters.logical_types import scale_of
-from moldau.connect.records import Schema
+from moldau.connect.records import Schema, SchemaType
+
+# A subclass comes before its base: a bool is an int, and a datetime is a date.
+TYPE_OF_CLASS: dict[type, SchemaType] = {
+    bool: "boolean",
+    int: "int64",
+    float: "double",
+    str: "string",
+    bytes: "bytes",
+    datetime: "timestamp",
+    date: "date",
+    time: "time",
+}
+# The classes that the values of each scalar type may have, the usual one first. Decimals depend on their scale.
+CLASSES_OF_TYPE: dict[str, tuple[type, ...]] = {
+    **{name: (kind,) for kind, name in TYPE_OF_CLASS.items()},
+    **dict.fromkeys(("int8", "int16", "int32"), (int,)),
+    **dict.fromkeys(("float", "double"), (float, int)),
+}
 
 
 def infer_schema(value: Any) -> Schema:
@@ -22,9 +40,11 @@ def infer_schema(value: Any) -> Schema:
         return Schema("array", optional=True, items=_common_schema(value))
     if isinstance(value, Decimal):
         return Schema("decimal", optional=True, scale=scale_of(value))
-    for kind, name in _TYPES:
+    if value is None:
+        return Schema("string", optional=True)
+    for kind, name in TYPE_OF_CLASS.items():
         if isinstance(value, kind):
-            return Schema(name, optional=True)  # type: ignore[arg-type]
+            return Schema(name, optional=True)
     if isinstance(value, msgspec.Raw):
         return infer_schema(msgspec.json.decode(value))
     raise ConversionFailed(f"a {type(value).__name__} has no type in Kafka Connect")
@@ -47,10 +67,3 @@ def _common_schema(values: Iterable[Any]) -> Schema:
     if classes == {int, float}:
         return Schema("double", optional=True)
     return infer_schema(items[0] if items else None)
-
-
-# bool is an int, and datetime a date: the narrower first.
-_TYPES: tuple[tuple[type, str], ...] = (
-    *((type(None), "string"), (bool, "boolean"), (int, "int64"), (float, "double"), (str, "string")),
-    *((bytes, "bytes"), (datetime, "timestamp"), (date, "date"), (time, "time")),
-)

@@ -6,11 +6,12 @@ The value is checked too: a program between two topics may have changed it and k
 from __future__ import annotations
 
 from collections.abc import Callable
-from datetime import date, datetime, time
+from datetime import date, time
 from decimal import Decimal
 from functools import partial
 from typing import Any
 
+from moldau.connect.converters.inference import CLASSES_OF_TYPE
 from moldau.connect.converters.json_payloads import from_payload
 from moldau.connect.converters.logical_types import scaled, unscaled
 from moldau.connect.json_numbers import NON_FINITE
@@ -20,16 +21,7 @@ Reader = Callable[[Any], Any]
 
 _NULL = type(None)
 # The class of a value that needs no conversion. A decimal may lack its scale.
-_CLASSES: dict[str, type] = {
-    **dict.fromkeys(("int8", "int16", "int32", "int64"), int),
-    **dict.fromkeys(("float", "double"), float),
-    "boolean": bool,
-    "string": str,
-    "bytes": bytes,
-    "date": date,
-    "time": time,
-    "timestamp": datetime,
-}
+_CLASSES = {name: classes[0] for name, classes in CLASSES_OF_TYPE.items()}
 
 
 def typed_reader(schema: Schema, *, logical_text: bool = False) -> Reader:

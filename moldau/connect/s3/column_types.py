@@ -23,7 +23,7 @@ task last wrote for it. Without such a type, `parquet.empty.fields` decides:
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from datetime import date, datetime, time
+from datetime import datetime, time
 from decimal import Decimal
 from itertools import accumulate, chain
 from typing import Any, NamedTuple
@@ -31,6 +31,7 @@ from typing import Any, NamedTuple
 import msgspec
 import pyarrow as pa
 
+from moldau.connect.converters.inference import TYPE_OF_CLASS
 from moldau.connect.s3.formats import Mixed, plain_json
 
 _COLUMNS_MAX = 1000  # of a file, unless a single record has more
@@ -49,16 +50,7 @@ _ARROW = {
     "date": pa.date32(),
     "time": pa.time64("us"),
 }
-_NAMES = {
-    type(None): "null",
-    bool: "boolean",
-    float: "double",
-    str: "string",
-    bytes: "bytes",
-    datetime: "timestamp",
-    date: "date",
-    time: "time",
-}
+_NAMES: dict[type, str] = {type(None): "null", **TYPE_OF_CLASS}
 _WIDER = {frozenset({"int", "long"}): "long", frozenset({"int", "double"}): "double"}
 
 

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable
-from datetime import date, datetime, time
 from decimal import Decimal
 from typing import Any, Generic, TypeVar
 
 import msgspec
 from msgspec import structs
 
-from moldau.connect.converters.inference import infer_schema
+from moldau.connect.converters.inference import CLASSES_OF_TYPE, infer_schema
 from moldau.connect.converters.logical_types import scale_of
 from moldau.connect.records import Schema
 
@@ -19,15 +18,6 @@ T = TypeVar("T")
 _CACHE_SIZE = 1000  # bounds a source that creates a schema for each record
 
 INTEGER_BITS = {"int8": 8, "int16": 16, "int32": 32, "int64": 64}
-_PYTHON_TYPES: dict[str, tuple[type, ...]] = {
-    **dict.fromkeys(("float", "double"), (float, int)),
-    "boolean": (bool,),
-    "string": (str,),
-    "decimal": (Decimal,),
-    "date": (date,),
-    "time": (time,),
-    "timestamp": (datetime,),
-}
 
 
 class SchemaCache(Generic[T]):
@@ -94,4 +84,4 @@ def _holds(schema: Schema, value: Any) -> bool:
     # Sources pass times that Python cannot hold, such as "infinity", as text, and JSON as it is.
     is_verbatim = type(value) is msgspec.Raw or (type(value) is str and schema.micros)
     is_bytes = schema.type == "bytes" and isinstance(value, bytes)  # also a bit string
-    return is_verbatim or is_bytes or type(value) in _PYTHON_TYPES.get(schema.type, ())
+    return is_verbatim or is_bytes or type(value) in CLASSES_OF_TYPE.get(schema.type, ())

@@ -27,6 +27,7 @@ from typing import Any
 
 from msgspec import structs
 
+from moldau.connect.converters.inference import TYPE_OF_CLASS
 from moldau.connect.converters.json_payloads import to_json
 from moldau.connect.converters.logical_types import to_text
 from moldau.connect.converters.registry.names import scrubbed
@@ -36,14 +37,9 @@ OTHER_FIELDS = "other_fields"
 EMPTY = Schema("struct", fields={OTHER_FIELDS: Schema("map", True, keys=Schema("string"), items=Schema("string"))})
 
 SCALARS: dict[type, Schema] = {
-    bool: Schema("boolean"),
-    int: Schema("int64"),
-    float: Schema("double"),
-    str: Schema("string"),
-    bytes: Schema("bytes"),
+    **{kind: Schema(name) for kind, name in TYPE_OF_CLASS.items()},
     Decimal: Schema("decimal", scale=None),
     datetime: Schema("timestamp", micros=True),
-    date: Schema("date"),
     time: Schema("time", micros=True),
 }
 _CLASSES = {schema.type: kind for kind, schema in SCALARS.items()}

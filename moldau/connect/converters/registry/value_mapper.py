@@ -25,10 +25,11 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
-from datetime import date, datetime, time
+from datetime import datetime, time
 from decimal import Decimal
 from typing import Any
 
+from moldau.connect.converters.inference import CLASSES_OF_TYPE
 from moldau.connect.converters.logical_types import to_text
 from moldau.connect.converters.registry.names import field_names
 from moldau.connect.records import Schema
@@ -36,19 +37,7 @@ from moldau.serialization.schemas.errors import excerpt
 
 Mapper = Callable[[Any], Any]
 
-_CLASSES: dict[str, tuple[type, ...]] = {
-    **dict.fromkeys(("int8", "int16", "int32", "int64"), (int,)),
-    **dict.fromkeys(("float", "double"), (float, int)),
-    **dict.fromkeys(("map", "struct"), (dict,)),
-    "boolean": (bool,),
-    "string": (str,),
-    "bytes": (bytes,),
-    "array": (list, tuple),
-    "decimal": (Decimal, int),
-    "date": (date,),
-    "time": (time,),
-    "timestamp": (datetime,),
-}
+_CLASSES = CLASSES_OF_TYPE | {"decimal": (Decimal, int), "array": (list, tuple), "map": (dict,), "struct": (dict,)}
 
 
 def has_string_keys(schema: Schema) -> bool:
