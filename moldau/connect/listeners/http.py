@@ -31,7 +31,7 @@ from moldau.connect.listeners.http_protocol import BodyFormat, Rejected, Request
 from moldau.connect.listeners.limits import Malformed, ValueBudget
 from moldau.connect.listeners.message_pack import Reader
 from moldau.connect.listeners.source import listeners_setting
-from moldau.connect.parsing.json_repair import repaired
+from moldau.connect.parsing.json_repair import is_json, repaired
 
 _JSON = "application/json"
 _MESSAGE_PACK = ("application/msgpack", "application/x-msgpack")
@@ -106,9 +106,9 @@ def _json_records(body: bytes, budget: ValueBudget, media_type: str) -> Iterable
     if is_array and budget.covers_json(body):
         with suppress(ValueError, RecursionError):
             return map(bytes, msgspec.json.decode(body, type=list[msgspec.Raw]))
-    if not is_array and (not body or _is_json(io.BytesIO(body).readline())):
+    if not is_array and (not body or is_json(io.BytesIO(body).readline())):
         return _lines(body)
-    if not is_array and _is_json(body):
+    if not is_array and is_json(body):
         return [body]
     try:
         count = sum(1 for _ in lenient_json.values(body))
@@ -127,12 +127,4 @@ def _lines(body: bytes) -> Iterator[bytes]:
 
 
 def _is_event(line: bytes) -> bool:
-    return _is_json(line) or _is_json(repaired(line, 1))
-
-
-def _is_json(text: bytes) -> bool:
-    try:
-        msgspec.json.decode(text, type=msgspec.Raw)
-    except (ValueError, RecursionError):
-        return False
-    return True
+    return is_json(line) or is_json(repaired(line, 1))

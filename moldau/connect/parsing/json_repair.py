@@ -15,6 +15,16 @@ _ESCAPE = re.compile(
 )
 _NUMBER = re.compile(rb"[-+]?(?:[0-9][0-9.eE+-]*|nan|inf|infinity)", re.IGNORECASE)
 _OPENING, _CLOSING = b"[{", b"]}"
+_CHECK_SYNTAX = msgspec.json.Decoder(msgspec.Raw).decode
+
+
+def is_json(text: str | bytes) -> bool:
+    """Return whether the text has the syntax of one JSON value."""
+    try:
+        _CHECK_SYNTAX(text)
+    except (ValueError, RecursionError, msgspec.DecodeError):
+        return False
+    return True
 
 
 def repaired(text: bytes, depth_max: int) -> bytes:

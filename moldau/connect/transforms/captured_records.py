@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Iterable
+from functools import cache, partial
 from operator import attrgetter
 
 import msgspec
@@ -24,7 +25,7 @@ from moldau.connect.source_texts import Texts, find_texts
 from moldau.connect.transforms.base import Outcome, Record
 from moldau.connect.transforms.kafka.predicates import RecordIsTombstone, TopicNameMatches
 from moldau.connect.transforms.kafka.routing import Filter
-from moldau.connect.transforms.line_decisions import Apply
+from moldau.connect.transforms.line_decisions import Apply, records_of
 from moldau.connect.transforms.renamed_fields import RenamedFields
 from moldau.connect.transforms.step import Step
 from moldau.serialization.changes.headers import TEXTS_HEADER
@@ -79,7 +80,7 @@ class MarkedStep:
         self._renamed = RenamedFields(step)
         self._lost_texts: set[tuple[str, str]] = set()  # by topic and field
         self._repeated_topics: set[str] = set()
-        self._forms: dict[tuple[str, Deletes], Deletes | None] = {}
+        self._deletes_after = cache(partial(deletes_after, step))
         self._warned: dict[str, int] = {}  # the last snapshot of each topic
 
     def apply(self, apply: Apply, record: Record) -> Outcome:
@@ -112,8 +113,8 @@ class MarkedStep:
         self._renamed.check(record)
         outcome = apply(record)
         if repeated is not None and step.is_user_code:  # it may build new records, without the headers
-            for result in outcome if isinstance(outcome, list) else [outcome]:
-                if isinstance(result, Record) and repeated not in result.headers:
+            for result in records_of(outcome):
+                if repeated not in result.headers:
                     result.headers = [*result.headers, repeated]
         return outcome
 
@@ -152,11 +153,6 @@ class MarkedStep:
                 *(self._step.name, topic),
             )
         return outcome
-
-    def _deletes_after(self, topic: str, forms: Deletes) -> Deletes | None:
-        if (topic, forms) not in self._forms:
-            self._forms[topic, forms] = deletes_after(self._step, topic, forms)
-        return self._forms[topic, forms]
 
     def _warn(self, mark: SnapshotMark, *, is_certain: bool) -> None:
         if not (mark.is_counted or mark.carrier) or self._warned.get(mark.topic) == mark.id:

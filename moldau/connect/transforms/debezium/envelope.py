@@ -7,6 +7,13 @@ from typing import Any
 from moldau.connect.transforms.base import Record
 from moldau.connect.transforms.data import fields_of, parsed
 
+# The units in a second of each timestamp that is captured as a number, by the name of its schema.
+UNITS_PER_SECOND: dict[str | None, int] = {
+    "io.debezium.time.Timestamp": 10**3,
+    "io.debezium.time.MicroTimestamp": 10**6,
+    "io.debezium.time.NanoTimestamp": 10**9,
+}
+
 
 def envelope_of(record: Record) -> dict[str, Any] | None:
     """The value if it is a change event; None for a tombstone, a heartbeat and the like.

@@ -11,7 +11,7 @@ from moldau.connect.records import Schema
 from moldau.connect.settings import BadSettings, Setting
 from moldau.connect.transforms.base import Record, Transform, TransformFailed
 from moldau.connect.transforms.data import StructReader, field_schema, struct_like
-from moldau.connect.transforms.debezium.envelope import envelope_of
+from moldau.connect.transforms.debezium.envelope import UNITS_PER_SECOND, envelope_of
 from moldau.connect.transforms.debezium.json_payload import PayloadExpander
 from moldau.connect.transforms.java.regex import Rewriter
 from moldau.connect.transforms.java.values import header_value, millis_of, truncated_division
@@ -20,11 +20,6 @@ from moldau.serialization.changes.snapshot_marks import AWAITS_SNAPSHOT, RENAMES
 
 logger = logging.getLogger("moldau.connect")
 
-_PER_MILLISECOND = {
-    "io.debezium.time.Timestamp": 1,
-    "io.debezium.time.MicroTimestamp": 10**3,
-    "io.debezium.time.NanoTimestamp": 10**6,
-}
 _BEHAVIORS = ["warn", "error", "fatal"]
 _TABLE_HEADERS = (SNAPSHOT_HEADER, RENAMES_HEADER, AWAITS_SNAPSHOT[0])  # they are not true of the events
 
@@ -208,9 +203,9 @@ class EventRouter(Transform):
             return processed_ms
         if isinstance(value, datetime):
             return millis_of(value)
-        if schema is None or schema.name not in _PER_MILLISECOND:
+        if schema is None or schema.name not in UNITS_PER_SECOND:
             raise TransformFailed(f"no schema says that {self.time_column} is a timestamp without a time zone")
-        return truncated_division(value, _PER_MILLISECOND[schema.name])
+        return truncated_division(value, UNITS_PER_SECOND[schema.name] // 1000)
 
     def _note(self, counter: str, level: int, what: str) -> None:
         self.counts[counter] += 1

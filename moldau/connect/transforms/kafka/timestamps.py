@@ -10,6 +10,7 @@ from moldau.connect.records import Schema, SchemaType
 from moldau.connect.settings import BadSettings, Setting, checking
 from moldau.connect.transforms.base import NamedField, TransformFailed
 from moldau.connect.transforms.data import DataTransform, ReadsStructs, fields_of, parsed, struct_like
+from moldau.connect.transforms.debezium.envelope import UNITS_PER_SECOND
 from moldau.connect.transforms.java.date_format import DAY_MS, DateFormat
 from moldau.connect.transforms.java.values import clamped, datetime_of, millis_of, truncated_division
 from moldau.connect.transforms.kafka.log_objects import fields_named
@@ -23,11 +24,6 @@ _TARGETS: dict[str, SchemaType] = {
     "Timestamp": "timestamp",
 }
 _PER_SECOND = {"seconds": 1, "milliseconds": 10**3, "microseconds": 10**6, "nanoseconds": 10**9}
-_CAPTURED_UNITS: dict[str | None, str] = {
-    "io.debezium.time.Timestamp": "milliseconds",
-    "io.debezium.time.MicroTimestamp": "microseconds",
-    "io.debezium.time.NanoTimestamp": "nanoseconds",
-}
 
 
 class TimestampConverter(ReadsStructs, DataTransform):
@@ -87,12 +83,12 @@ class TimestampConverter(ReadsStructs, DataTransform):
 
     def _in_own_unit(self, value: Any, schema: Schema) -> Any:
         """A captured column gets another unit when its precision is altered, so its schema decides."""
-        unit = _CAPTURED_UNITS.get(schema.name, self.precision)
-        if unit == self.precision or self.target == "unix" or type(value) is not int:
+        per_second = UNITS_PER_SECOND.get(schema.name, self._per_second)
+        if per_second == self._per_second or self.target == "unix" or type(value) is not int:
             return value
-        if value * 1000 % _PER_SECOND[unit] and self._keeps_fractions:
+        if value * 1000 % per_second and self._keeps_fractions:
             self._report_loss("drops the digits below a millisecond")
-        return datetime_of(truncated_division(value * 1000, _PER_SECOND[unit]))
+        return datetime_of(truncated_division(value * 1000, per_second))
 
     def _converted(self, value: Any) -> Any:
         if value is None:

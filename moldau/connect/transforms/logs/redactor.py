@@ -15,12 +15,13 @@ from typing import Any, Protocol
 import msgspec
 
 from moldau.connect.encoded_records import JsonValues
+from moldau.connect.parsing.json_repair import is_json
 from moldau.connect.parsing.parsed_line import LAST_MARK
 from moldau.connect.records import Texts
 from moldau.connect.transforms.logs.detectors import Detector, Hints, is_card, positions
 from moldau.connect.transforms.logs.escapes import decoded_forms, matches_in, percent_decoded
 from moldau.connect.transforms.logs.secrets import is_paired_secret, is_secret_name, is_secret_option
-from moldau.connect.transforms.removal.copies import is_json, scalar_text, unused_name
+from moldau.connect.transforms.removal.copies import scalar_text, unused_name
 from moldau.connect.transforms.removal.occurrences import SearchedText
 
 _PACK = msgspec.msgpack.Encoder().encode  # unlike JSON, it has texts and bytes as they are

@@ -27,6 +27,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from moldau.connect.parsing.json_repair import is_json
 from moldau.connect.parsing.parsed_line import COMMON
 from moldau.connect.transforms.removal.assignments import value_span
 from moldau.connect.transforms.removal.names import NamedValues, json_text, json_tokens, owners
@@ -35,7 +36,6 @@ from moldau.connect.transforms.removal.occurrences import Mask, SearchedText, re
 MASK = "[REDACTED]"
 COMPUTED = COMMON - {"message"}  # parsers compute these, so they neither have nor are copies
 
-_IS_JSON = msgspec.json.Decoder(msgspec.Raw).decode
 _MESSAGES = ("message", "rest")  # the second has the parts of a line that a parser has no field for
 _NO_VALUES = frozenset(("", "-", "null"))
 _SHORTEST_WORD, _SHORTEST_CODE, _SHORTEST_DISTINCTIVE = 3, 6, 12
@@ -85,15 +85,6 @@ def neighbours_of(fields: Mapping[Any, Any]) -> dict[Any, list[str]]:
         name: [text for _, text in (*texts[max(0, index - 1) : index], *texts[index + 1 : index + 2])]
         for index, (name, _) in enumerate(texts)
     }
-
-
-def is_json(text: str) -> bool:
-    """Return whether the text is a valid JSON value."""
-    try:
-        _IS_JSON(text)
-    except (ValueError, RecursionError, msgspec.DecodeError):
-        return False
-    return True
 
 
 def unused_name(name: Any, used: Counter[Any]) -> Any:

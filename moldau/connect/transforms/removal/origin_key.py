@@ -12,8 +12,8 @@ from moldau.connect.log_keys import HEADER, ORIGIN_FIELDS, log_header
 from moldau.connect.transforms.base import Record, Transform
 
 
-def mask_origin_key(transform: Transform, record: Record, before: dict[str, Any], after: dict[str, Any]) -> bool:
-    """Give the key the mask of the field that it repeats, and return whether it changed.
+def mask_origin_key(transform: Transform, record: Record, before: dict[str, Any], after: dict[str, Any]) -> None:
+    """Give the key the mask of the field that it repeats.
 
     Such a key is no id, so records are not lost if it becomes the same for all of them.
     """
@@ -25,5 +25,4 @@ def mask_origin_key(transform: Transform, record: Record, before: dict[str, Any]
             transform.counts["keys_redacted"] += 1
             if record.headers:  # a checksum would reveal an address
                 record.headers = [log_header(masked) if header[0] == HEADER else header for header in record.headers]
-            return True
-    return False
+            return
