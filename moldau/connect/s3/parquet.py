@@ -10,23 +10,24 @@ from __future__ import annotations
 import logging
 import pickle
 from collections.abc import Iterator, Sequence
-from typing import Any, NamedTuple
+from typing import Any
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 
 from moldau.connect.converters.logical_types import PRECISION
-from moldau.connect.converters.registry.value_mapper import Mapper, ValueMapper
+from moldau.connect.converters.registry.value_mapper import ValueMapper
 from moldau.connect.records import Schema
 from moldau.connect.s3 import column_types
 from moldau.connect.s3.column_types import ColumnType
 from moldau.connect.s3.formats import Chunk, FileFormat, Mixed
 from moldau.connect.s3.settings import S3Settings
+from moldau.connect.transforms.schemas import SchemaCache
 
 logger = logging.getLogger("moldau.connect")
 
 _VALUE = "value"  # the column of values that are not objects
-_SCHEMAS_MAX = _TOPICS_MAX = 1000
+_TOPICS_MAX = 1000
 # Values are Python objects only for this many bytes of chunks at a time.
 _SLICE_BYTES = 1 << 20
 _SLICE_CELLS = 1 << 20
@@ -47,12 +48,6 @@ _SCALARS = {
 _INFIXES = {"none": "", "gzip": ".gz", "brotli": ".br"}
 
 
-class _Declared(NamedTuple):
-    schema: Schema  # held, so that its id is not reused
-    type: pa.DataType
-    convert: Mapper
-
-
 class Parquet(FileFormat):
     """A shape is an Arrow type or a `ColumnType`. A chunk is a pickled list, which never leaves this process."""
 
@@ -62,29 +57,22 @@ class Parquet(FileFormat):
         self._name = settings.name
         self._omits_valueless = settings.parquet_empty_fields == "omit"
         self._warns_of_valueless = settings.parquet_empty_fields is None
-        self._declared: dict[int, _Declared] = {}
+        self._mappers = SchemaCache(_Values(scrubs=None, replaces_nulls=False).mapper)
+        self._arrow_types = SchemaCache(_arrow_type)
         self._known: dict[str, ColumnType] = {}  # by topic: the latest type of each field in earlier files
 
     def chunk(self, values: Sequence[Any], schema: Schema | None) -> Chunk:
         if schema is not None:
             try:
-                declared = self._declaration(schema)
-                rows = list(map(declared.convert, values))
-                pa.array(rows, declared.type)
-                return Chunk(declared.type, pickle.dumps(rows))
+                convert, arrow_type = self._mappers.get(schema), self._arrow_types.get(schema)
+                rows = list(map(convert, values))
+                pa.array(rows, arrow_type)
+                return Chunk(arrow_type, pickle.dumps(rows))
             except (ValueError, TypeError, ArithmeticError, pa.ArrowException):
                 # A value that its type cannot hold, such as the timestamp "infinity", is written like one without.
                 if len(values) > 1:
                     raise Mixed from None
         return Chunk(column_types.inferred(values), pickle.dumps(values))
-
-    def _declaration(self, schema: Schema) -> _Declared:
-        if id(schema) not in self._declared:
-            if len(self._declared) >= _SCHEMAS_MAX:
-                self._declared.clear()
-            convert = _Values(scrubs=None, replaces_nulls=False).mapper(schema)
-            self._declared[id(schema)] = _Declared(schema, _arrow_type(schema), convert)
-        return self._declared[id(schema)]
 
     def joined(self, first: Any, second: Any) -> Any:
         if isinstance(first, ColumnType) and isinstance(second, ColumnType):

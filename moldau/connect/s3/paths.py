@@ -31,14 +31,13 @@ from moldau.connect.reminders import Reminders
 from moldau.connect.s3.settings import S3Settings
 from moldau.connect.settings import BadSettings, checking
 from moldau.connect.time_zones import parse_zone
-from moldau.connect.transforms.java.date_format import means_week_year
+from moldau.connect.transforms.java.date_format import DAY_MS, MONTHS, WEEKDAYS, means_week_year
 
 NULL = "__HIVE_DEFAULT_PARTITION__"  # query engines read it as NULL
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _MS = timedelta(milliseconds=1)
 _HOUR_MS = 3_600_000
-_DAY_MS = 24 * _HOUR_MS
 _VALUE_MAX = 160  # stores on a file system limit a directory's name to 255 bytes
 _STEM_MAX = 980  # S3 limits a key to 1,024 bytes
 _FIRST_MS, _LAST_MS = -62_135_424_000_000, 253_402_128_000_000  # the years 1 to 9999, in any zone
@@ -62,8 +61,6 @@ _NUMBERS: dict[str, Callable[[datetime], int]] = {
     "m": lambda at: at.minute,
     "s": lambda at: at.second,
 }
-_MONTHS = "January February March April May June July August September October November December".split()  # noqa: SIM905
-_WEEKDAYS = ("Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday")
 
 
 def escaped(text: str, longest: int = _VALUE_MAX) -> str:
@@ -106,7 +103,7 @@ class Paths:
     def _period(self) -> tuple[int, list[Callable[[datetime], str]]]:
         settings, daily = self._settings, ["'year'=YYYY", "'month'=MM", "'day'=dd"]
         duration_ms, pattern = {
-            "Daily": (_DAY_MS, self._delimiter.join(daily)),
+            "Daily": (DAY_MS, self._delimiter.join(daily)),
             "Hourly": (_HOUR_MS, self._delimiter.join([*daily, "'hour'=HH"])),
         }.get(self._kind, (settings.duration_ms, settings.path_format or ""))
         if not pattern:
@@ -209,9 +206,9 @@ class Paths:
 
     def next_scheduled_ms(self, now_ms: int) -> int:
         """The next multiple of rotate.schedule.interval.ms since midnight. The schedule begins again each day."""
-        period_ms, of_day = self._settings.schedule_ms, self._local_ms(now_ms) % _DAY_MS
+        period_ms, of_day = self._settings.schedule_ms, self._local_ms(now_ms) % DAY_MS
         wait_ms = period_ms - of_day % period_ms
-        return now_ms + (min(wait_ms, _DAY_MS - of_day) if period_ms <= _DAY_MS else wait_ms)
+        return now_ms + (min(wait_ms, DAY_MS - of_day) if period_ms <= DAY_MS else wait_ms)
 
 
 def _field(value: Any, name: str) -> Any:
@@ -239,7 +236,7 @@ def _formatter(token: re.Match[str], is_english: bool, is_week_year: bool | None
         end = 3 if width < 4 else None
         if letter == "a":
             return lambda at: "AM" if at.hour < 12 else "PM"
-        return lambda at: (_MONTHS[at.month - 1] if letter == "M" else _WEEKDAYS[at.weekday()])[:end]
+        return lambda at: (MONTHS[at.month - 1] if letter == "M" else WEEKDAYS[at.isoweekday() % 7])[:end]
     if letter not in _NUMBERS:
         raise BadSettings({"path.format": f"{token[1]} is not supported; put literal text in single quotes"})
     if letter in "yYx" and is_week_year is not None:

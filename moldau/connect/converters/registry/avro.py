@@ -17,7 +17,7 @@ from moldau.connect.converters.logical_types import scaled, shortest_float
 from moldau.connect.converters.registry import avro_schemas
 from moldau.connect.converters.registry.avro_schemas import AvroSchemaReader, AvroSchemaWriter
 from moldau.connect.converters.registry.converter import ConnectReader, RegistryConverter
-from moldau.connect.converters.registry.names import type_name
+from moldau.connect.converters.registry.names import SCRUBS, type_name
 from moldau.connect.converters.registry.readers import read_fields, read_items
 from moldau.connect.converters.registry.value_mapper import Mapper, ValueMapper, has_string_keys
 from moldau.connect.records import Schema
@@ -43,12 +43,7 @@ class AvroConverter(RegistryConverter):
     enhanced = Setting(
         "enhanced.avro.schema.support", bool, False, doc="Whether enums are written, and unions use full names."
     )
-    scrubs = Setting(
-        "scrub.invalid.names",
-        bool,
-        False,
-        doc="Whether a name such as `unit price` becomes `unit_price`, instead of failing the task.",
-    )
+    scrubs = SCRUBS
 
     def __init__(self, settings: Mapping[str, str]) -> None:
         super().__init__(settings)

@@ -8,6 +8,14 @@ from functools import lru_cache
 from urllib.parse import quote_plus
 
 from moldau.connect.converters.base import UnsupportedSchema
+from moldau.connect.settings import Setting
+
+SCRUBS = Setting(
+    "scrub.invalid.names",
+    bool,
+    False,
+    doc="Whether a name such as `unit price` becomes `unit_price`, instead of failing the task.",
+)
 
 _VALID = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _INVALID_CHARACTER = re.compile(r"[^A-Za-z0-9_]")

@@ -19,7 +19,7 @@ from moldau.connect.converters.logical_types import scaled, shortest_float, to_t
 from moldau.connect.converters.registry import protobuf_schemas
 from moldau.connect.converters.registry.converter import ConnectReader, RegistryConverter
 from moldau.connect.converters.registry.inferred_struct import is_inferred
-from moldau.connect.converters.registry.names import scrubbed
+from moldau.connect.converters.registry.names import SCRUBS, scrubbed
 from moldau.connect.converters.registry.protobuf_schemas import (
     ProtobufMapping,
     ProtobufSchemaReader,
@@ -61,12 +61,7 @@ class ProtobufConverter(RegistryConverter):
         "wrapper.for.raw.primitives", bool, True, doc="Whether a record that is a wrapper is read as a single value."
     )
     enhanced = Setting("enhanced.protobuf.schema.support", bool, False, doc="Whether schema names keep their package.")
-    scrubs = Setting(
-        "scrub.invalid.names",
-        bool,
-        False,
-        doc="Whether a name such as `unit price` becomes `unit_price`, instead of failing the task.",
-    )
+    scrubs = SCRUBS
     enum_numbers = Setting("int.for.enums", bool, False, doc="Whether enums are read as numbers.")
     flattens = Setting("flatten.unions", bool, False, doc="Whether the members of a oneof are read as plain fields.")
     numbers_unions = Setting(

@@ -21,11 +21,11 @@ from typing import NamedTuple
 
 DAY_MS = 86_400_000
 
-_MONTHS = (
+MONTHS = (
     *("January", "February", "March", "April", "May", "June"),
     *("July", "August", "September", "October", "November", "December"),
 )
-_WEEKDAYS = ("Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday")
+WEEKDAYS = ("Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday")
 _ZONE_MINUTES = {
     "UTC": 0,
     "GMT": 0,
@@ -190,7 +190,7 @@ def _day_text(field: _Field, day: int) -> str:
     letter, width = field
     year, month, of_month = _date_of(day)
     if not field.is_numeric:
-        name = _WEEKDAYS[_weekday(day)] if letter == "E" else _MONTHS[month - 1]
+        name = WEEKDAYS[_weekday(day)] if letter == "E" else MONTHS[month - 1]
         zone = "UTC" if width < 4 else "Coordinated Universal Time"
         fixed = {"G": "AD" if year > 0 else "BC", "z": zone, "Z": "+0000", "X": "Z"}
         return fixed.get(letter, name[:3] if width < 4 else name)
@@ -219,9 +219,9 @@ def _read(field: _Field, text: str, start: int, is_fixed: bool) -> tuple[int, in
     if letter in "zZX":
         return _read_zone(field, text, at)
     if not field.is_numeric:
-        names = {"G": ("BC", "AD"), "a": ("AM", "PM"), "E": _WEEKDAYS}.get(letter, _MONTHS)
+        names = {"G": ("BC", "AD"), "a": ("AM", "PM"), "E": WEEKDAYS}.get(letter, MONTHS)
         index, end = _read_name(names, text, at)
-        return index + (names is _MONTHS), end
+        return index + (names is MONTHS), end
     found = _NUMBER.match(text, at, start + width if is_fixed else len(text))
     if found is None or (is_fixed and start + width > len(text)):
         raise ValueError(f"expected a number at position {at}")
