@@ -14,7 +14,7 @@ import msgspec
 
 from moldau.connect.batching import BatchingSink
 from moldau.connect.connector import BadRecords, Connector, SinkConnector, SourceConnector
-from moldau.connect.records import Position, Positions, SinkRecord, SourceRecord, TopicPartition
+from moldau.connect.records import Positions, SinkRecord, SourceRecord, TopicPartition
 from moldau.connect.settings import BadSettings, declared
 
 _C = TypeVar("_C", bound=Connector)
@@ -321,8 +321,5 @@ class SinkContract(_Contract[SinkConnector]):
 
 def _copy(positions: Positions) -> Positions:
     """A JSON round trip, as through the offsets topic."""
-    pairs: list[tuple[dict[str, str | int | float | bool | None], Position]]
-    pairs = msgspec.json.decode(
-        msgspec.json.encode([(dict(part), dict(place)) for part, place in positions]), type=list
-    )
-    return Positions((part, place) for part, place in pairs)
+    content = msgspec.json.encode([(dict(partition), dict(position)) for partition, position in positions])
+    return Positions(msgspec.json.decode(content))

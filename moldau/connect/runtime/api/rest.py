@@ -111,7 +111,7 @@ class RestApi:
         administration: list[tuple[str, str, RestHandler]] = [
             ("POST", "/connectors", self._create),
             ("DELETE", one, self._delete),
-            ("PUT", f"{one}/config", self._put_config),
+            ("PUT", f"{one}/config", lambda request: self._change(request, request.json_object())),
             ("PATCH", f"{one}/config", self._patch_config),
             ("POST", f"{one}/config/compare", self._compare),
             ("POST", f"{one}/tasks/{{task}}/restart", self._restart_task),
@@ -244,9 +244,6 @@ class RestApi:
         """A header, because Java's clients reject a body with a field that they do not know."""
         warning = self._worker.storage_warning(name)
         return {"Warning": f'299 - "{quote(warning, safe=_PLAIN)}"'} if warning else {}
-
-    def _put_config(self, request: RestRequest) -> RestResponse:
-        return self._change(request, request.json_object())
 
     def _patch_config(self, request: RestRequest) -> RestResponse:
         # The secrets are hidden first, so that a patch cannot send them to another address either.

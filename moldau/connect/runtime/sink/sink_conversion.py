@@ -178,8 +178,7 @@ class SinkConversion:
         _decode_all(self._config.key_converter, self._keys(messages), messages, is_key=True)
 
         def record(index: int) -> SinkRecord:
-            (found,) = self._decoded(messages[index : index + 1], headers[index : index + 1])
-            return found
+            return self._decoded(messages[index : index + 1], headers[index : index + 1])[0]
 
         return RowRecords(topics.pop(), rows, after, record)
 

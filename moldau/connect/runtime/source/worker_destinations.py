@@ -19,11 +19,11 @@ from moldau.core.base.errors import MoldauError
 _CHECK_S = 5.0
 
 
-class WorkerDestinations(Destinations):
+class WorkerDestinations(TopicRoutes, Destinations):
     """For one run of a task."""
 
     def __init__(self, chain: Chain, connection: Connection) -> None:
-        self._routes = TopicRoutes(chain)
+        super().__init__(chain)
         self._connection = connection
         self._counts: dict[str, int] = {}
         self._absent: set[str] = set()  # not looked up again until the task has written to them
@@ -36,12 +36,6 @@ class WorkerDestinations(Destinations):
     @cached_property
     def _cluster(self) -> Admin:
         return Admin(self._connection)
-
-    def route(self, topic: str) -> str:
-        return self._routes.route(topic)
-
-    def passes_tombstones(self, topic: str) -> bool:
-        return self._routes.passes_tombstones(topic)
 
     def partition_counts(self, topics: Collection[str]) -> dict[str, int]:
         routes = {topic: self.route(topic) for topic in topics}
