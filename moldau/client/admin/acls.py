@@ -11,7 +11,7 @@ from typing import NamedTuple
 from moldau.client.admin.configs import BROKER_RESOURCE, describe_configs
 from moldau.client.config import Connection
 from moldau.client.errors import raise_for_error
-from moldau.client.net.broker_pool import BrokerPool
+from moldau.client.net.broker_pool import BrokerPool, ask_cluster
 from moldau.core.protocol.messages.create_acls import AclCreation, CreateAclsRequest, CreateAclsResponse
 from moldau.core.protocol.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest, DeleteAclsResponse
 from moldau.core.protocol.messages.describe_acls import DescribeAclsRequest, DescribeAclsResponse
@@ -44,8 +44,7 @@ class AuthorizerSettings(NamedTuple):
 
 def acls(connection: Connection, wanted: AclFilter | None = None) -> list[AclBinding]:
     """The ACLs that match a filter; all without one."""
-    with BrokerPool(connection) as brokers:
-        response = brokers.any.ask(DescribeAclsRequest(*(wanted or AclFilter())), DescribeAclsResponse)
+    response = ask_cluster(connection, DescribeAclsRequest(*(wanted or AclFilter())), DescribeAclsResponse)
     raise_for_error(response.error_code, response.error_message)
     return sorted(
         AclBinding(
@@ -77,16 +76,15 @@ def acl_row(acl: AclBinding) -> dict[str, str]:
 
 def create_acls(connection: Connection, wanted: Sequence[AclBinding]) -> None:
     """Create ACLs; existing ones are kept. Raises the first rejection; the others are created."""
-    with BrokerPool(connection) as brokers:
-        response = brokers.any.ask(CreateAclsRequest([AclCreation(*each) for each in wanted]), CreateAclsResponse)
+    response = ask_cluster(connection, CreateAclsRequest([AclCreation(*acl) for acl in wanted]), CreateAclsResponse)
     for result in response.results:
         raise_for_error(result.error_code, result.error_message)
 
 
 def delete_acls(connection: Connection, filters: Sequence[AclFilter]) -> int:
     """Delete the matching ACLs and return their number."""
-    with BrokerPool(connection) as brokers:
-        response = brokers.any.ask(DeleteAclsRequest([DeleteAclsFilter(*each) for each in filters]), DeleteAclsResponse)
+    request = DeleteAclsRequest([DeleteAclsFilter(*acl) for acl in filters])
+    response = ask_cluster(connection, request, DeleteAclsResponse)
     for result in response.filter_results:
         raise_for_error(result.error_code, result.error_message)
         for acl in result.matching_acls:

@@ -64,7 +64,7 @@ from moldau.client.model import (
     TopicDescription,
 )
 from moldau.client.net.authentication import can_log_in
-from moldau.client.net.broker_pool import BrokerPool
+from moldau.client.net.broker_pool import BrokerPool, ask_cluster
 from moldau.client.net.tls_renewal import RenewedClient
 from moldau.core.base.errors import ConfigError, ErrorCode, KafkaError, MoldauError
 from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTopicsRequest, CreateTopicsResponse
@@ -217,8 +217,7 @@ class Admin:
             return BROKER_DEFAULT
         request = CreateTopicsRequest([CreatableTopic(name, 1, BROKER_DEFAULT)], int(self._timeout_s * 1000), True)
         try:
-            with BrokerPool(self._connection) as brokers:
-                return brokers.any.ask(request, CreateTopicsResponse).topics[0].replication_factor
+            return ask_cluster(self._connection, request, CreateTopicsResponse).topics[0].replication_factor
         except MoldauError:  # such as a login that only librdkafka supports; creating the topic reports real failures
             return BROKER_DEFAULT
 

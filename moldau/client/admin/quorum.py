@@ -9,7 +9,7 @@ from moldau.client.admin.metadata import describe_cluster
 from moldau.client.config import Connection
 from moldau.client.errors import raise_for_error
 from moldau.client.model import Address
-from moldau.client.net.broker_pool import BrokerPool
+from moldau.client.net.broker_pool import BrokerPool, ask_cluster
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.ids import uuid_from_text, uuid_text
 from moldau.core.protocol.messages.describe_quorum import (
@@ -104,8 +104,7 @@ def unregister_broker(connection: Connection, node_id: int, *, only_if_drained: 
 
     With `only_if_drained`, a Moldau controller responds with POLICY_VIOLATION if the broker has replicas.
     """
-    with BrokerPool(connection) as brokers:
-        response = brokers.any.ask(UnregisterBrokerRequest(node_id, only_if_drained), UnregisterBrokerResponse)
+    response = ask_cluster(connection, UnregisterBrokerRequest(node_id, only_if_drained), UnregisterBrokerResponse)
     raise_for_error(response.error_code, response.error_message)
 
 
@@ -144,7 +143,6 @@ def nodes(connection: Connection) -> ClusterNodes:
 
 
 def remove_voter(connection: Connection, node_id: int, directory_id: str) -> None:
-    with BrokerPool(connection) as brokers:
-        request = RemoveRaftVoterRequest(None, node_id, uuid_from_text(directory_id))
-        response = brokers.any.ask(request, RemoveRaftVoterResponse)
+    request = RemoveRaftVoterRequest(None, node_id, uuid_from_text(directory_id))
+    response = ask_cluster(connection, request, RemoveRaftVoterResponse)
     raise_for_error(response.error_code, response.error_message)

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from moldau.client.config import Connection
 from moldau.client.errors import raise_for_error
-from moldau.client.net.broker_pool import BrokerPool
+from moldau.client.net.broker_pool import ask_cluster
 from moldau.core.protocol.messages.alter_client_quotas import (
     AlterClientQuotasRequest,
     AlterClientQuotasResponse,
@@ -33,8 +33,7 @@ class ClientQuota:
 
 
 def quotas(connection: Connection) -> list[ClientQuota]:
-    with BrokerPool(connection) as brokers:
-        response = brokers.any.ask(DescribeClientQuotasRequest(), DescribeClientQuotasResponse)
+    response = ask_cluster(connection, DescribeClientQuotasRequest(), DescribeClientQuotasResponse)
     raise_for_error(response.error_code, response.error_message)
     return [
         ClientQuota({part.entity_type: part.entity_name for part in entry.entity}, value.key, value.value)
@@ -47,7 +46,7 @@ def alter_quotas(connection: Connection, entity: Entity, changes: Mapping[str, f
     """Set quotas of an entity (a value), or remove them (None)."""
     parts = [AlterEntityData(kind, name) for kind, name in entity.items()]
     ops = [OpData(key, value or 0.0, value is None) for key, value in changes.items()]
-    with BrokerPool(connection) as brokers:
-        response = brokers.any.ask(AlterClientQuotasRequest([AlterEntryData(parts, ops)]), AlterClientQuotasResponse)
+    request = AlterClientQuotasRequest([AlterEntryData(parts, ops)])
+    response = ask_cluster(connection, request, AlterClientQuotasResponse)
     for entry in response.entries:
         raise_for_error(entry.error_code, entry.error_message)

@@ -20,7 +20,7 @@ from moldau.client.admin.propagation import read_until
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound, Unreachable, raise_for_error
 from moldau.client.net.broker_connection import BrokerConnection
-from moldau.client.net.broker_pool import BrokerPool
+from moldau.client.net.broker_pool import BrokerPool, ask_cluster
 from moldau.core.base.errors import ErrorCode, KafkaError, MoldauError
 from moldau.core.protocol.messages.describe_groups import DescribeGroupsRequest, DescribeGroupsResponse
 from moldau.core.protocol.messages.describe_transactions import (
@@ -213,8 +213,7 @@ def unshare_topic(connection: Connection, owner: str, topic: str, reader: str) -
 
 def groups_of(connection: Connection, name: str) -> list[str]:
     """The stored names of the groups of any type under a tenant's prefix."""
-    with BrokerPool(connection) as brokers:
-        probe = brokers.any.ask(DescribeGroupsRequest([_probe(name)]), DescribeGroupsResponse)
+    probe = ask_cluster(connection, DescribeGroupsRequest([_probe(name)]), DescribeGroupsResponse)
     _require_describe(probe.groups[0].error_code, "group", name)
     responses = _ask_coordinators(connection, ListGroupsRequest(), ListGroupsResponse)
     return _under(name, (each.group_id for response in responses for each in response.groups))
@@ -222,8 +221,7 @@ def groups_of(connection: Connection, name: str) -> list[str]:
 
 def transactional_ids_of(connection: Connection, name: str) -> list[str]:
     """The stored transactional ids under a tenant's prefix."""
-    with BrokerPool(connection) as brokers:
-        probe = brokers.any.ask(DescribeTransactionsRequest([_probe(name)]), DescribeTransactionsResponse)
+    probe = ask_cluster(connection, DescribeTransactionsRequest([_probe(name)]), DescribeTransactionsResponse)
     _require_describe(probe.transaction_states[0].error_code, "transactional-id", name)
     responses = _ask_coordinators(connection, ListTransactionsRequest(), ListTransactionsResponse)
     return _under(name, (each.transactional_id for response in responses for each in response.transaction_states))

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound, raise_for_error
-from moldau.client.net.broker_pool import BrokerPool
+from moldau.client.net.broker_pool import BrokerPool, ask_cluster
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.messages.alter_user_scram_credentials import (
     AlterUserScramCredentialsRequest,
@@ -72,8 +72,7 @@ class DelegationTokenInfo:
 def users(connection: Connection, names: Sequence[str] = ()) -> list[ScramUser]:
     """The named users, or all. Raises NotFound for a missing one."""
     request = DescribeUserScramCredentialsRequest([UserName(name) for name in names] or None)
-    with BrokerPool(connection) as brokers:
-        response = brokers.any.ask(request, DescribeUserScramCredentialsResponse)
+    response = ask_cluster(connection, request, DescribeUserScramCredentialsResponse)
     raise_for_error(response.error_code, response.error_message)
     found: list[ScramUser] = []
     for each in response.results:
@@ -124,8 +123,7 @@ def create_token(
         renewers=[CreatableRenewers(USER, name) for name in renewers],
         max_lifetime_ms=lifetime_ms,
     )
-    with BrokerPool(connection) as brokers:
-        made = brokers.any.ask(request, CreateDelegationTokenResponse)
+    made = ask_cluster(connection, request, CreateDelegationTokenResponse)
     _checked(made.error_code)
     return DelegationTokenInfo(
         made.token_id,
@@ -142,8 +140,7 @@ def create_token(
 def tokens(connection: Connection, owners: Sequence[str] = ()) -> list[DelegationTokenInfo]:
     """The tokens of these owners, or all that the caller may describe."""
     asked = [DescribeDelegationTokenOwner(USER, name) for name in owners] or None
-    with BrokerPool(connection) as brokers:
-        response = brokers.any.ask(DescribeDelegationTokenRequest(asked), DescribeDelegationTokenResponse)
+    response = ask_cluster(connection, DescribeDelegationTokenRequest(asked), DescribeDelegationTokenResponse)
     _checked(response.error_code)
     return [
         DelegationTokenInfo(
@@ -163,8 +160,7 @@ def tokens(connection: Connection, owners: Sequence[str] = ()) -> list[Delegatio
 def renew_token(connection: Connection, token_id: str, period_ms: int = MAX_LIFETIME) -> int:
     """Renew a token and return its new expiry time. Raises NotFound."""
     request = RenewDelegationTokenRequest(_token_secret(connection, token_id), period_ms)
-    with BrokerPool(connection) as brokers:
-        response = brokers.any.ask(request, RenewDelegationTokenResponse)
+    response = ask_cluster(connection, request, RenewDelegationTokenResponse)
     _checked(response.error_code)
     return response.expiry_timestamp_ms
 
@@ -172,8 +168,7 @@ def renew_token(connection: Connection, token_id: str, period_ms: int = MAX_LIFE
 def expire_token(connection: Connection, token_id: str) -> None:
     """Expire a token at once. Raises NotFound."""
     request = ExpireDelegationTokenRequest(_token_secret(connection, token_id), AT_ONCE)
-    with BrokerPool(connection) as brokers:
-        _checked(brokers.any.ask(request, ExpireDelegationTokenResponse).error_code)
+    _checked(ask_cluster(connection, request, ExpireDelegationTokenResponse).error_code)
 
 
 def _token_secret(connection: Connection, token_id: str) -> bytes:

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Self
+from typing import Self, TypeVar
 
 from moldau.client.config import Connection, split_address
 from moldau.client.errors import NotListening, ResponseTimeout, Unreachable
 from moldau.client.net.broker_connection import BrokerConnection
 from moldau.core.protocol.messages.find_coordinator import Coordinator, FindCoordinatorRequest, FindCoordinatorResponse
 from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataResponse
+
+R = TypeVar("R")
 
 GROUP_KEY, TRANSACTION_KEY = 0, 1  # the key types of FindCoordinator
 
@@ -101,6 +103,12 @@ class BrokerPool:
             timeout_s = self._connection.timeout_s
             self._links[address] = BrokerConnection(address, client_id, timeout_s, settings, connect_s=connect_s)
         return self._links[address]
+
+
+def ask_cluster(connection: Connection, request: object, response: type[R]) -> R:
+    """Send one request to any broker, over a connection of its own, and return the response."""
+    with BrokerPool(connection) as brokers:
+        return brokers.any.ask(request, response)
 
 
 def find_coordinator(brokers: BrokerPool, key_type: int, key: str) -> Coordinator:

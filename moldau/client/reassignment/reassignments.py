@@ -15,7 +15,7 @@ from moldau.client.config import Connection
 from moldau.client.errors import raise_for_error
 from moldau.client.model import PartitionKey
 from moldau.client.net.broker_connection import BrokerConnection
-from moldau.client.net.broker_pool import BrokerPool
+from moldau.client.net.broker_pool import BrokerPool, ask_cluster
 from moldau.core.base.documents import load_document
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.options import INT_MAX
@@ -103,8 +103,7 @@ def reassign(connection: Connection, targets: Targets) -> None:
         part = ReassignablePartition(index, None if replicas is None else list(replicas))
         topics.setdefault(name, []).append(part)
     request = AlterPartitionReassignmentsRequest(topics=[ReassignableTopic(*each) for each in topics.items()])
-    with BrokerPool(connection) as brokers:
-        response = brokers.any.ask(request, AlterPartitionReassignmentsResponse)
+    response = ask_cluster(connection, request, AlterPartitionReassignmentsResponse)
     raise_for_error(response.error_code, response.error_message)
     for topic in response.responses:
         for part_response in topic.partitions:
@@ -116,8 +115,8 @@ def reassign(connection: Connection, targets: Targets) -> None:
 
 
 def list_reassignments(connection: Connection) -> list[PartitionReassignment]:
-    with BrokerPool(connection) as brokers:
-        response = brokers.any.ask(ListPartitionReassignmentsRequest(topics=None), ListPartitionReassignmentsResponse)
+    request = ListPartitionReassignmentsRequest(topics=None)
+    response = ask_cluster(connection, request, ListPartitionReassignmentsResponse)
     raise_for_error(response.error_code, response.error_message)
     return [
         PartitionReassignment(

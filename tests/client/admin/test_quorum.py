@@ -13,6 +13,7 @@ from moldau.client.admin.log_dirs import LogDirDescription
 from moldau.client.admin.quorum import QuorumNodeInfo
 from moldau.client.config import Connection
 from moldau.client.groups import group_admin
+from moldau.client.net import broker_pool
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.base.ids import uuid_text
 from moldau.core.protocol.codec import encoder
@@ -87,7 +88,7 @@ class FakeBrokers:
 
 def answering(monkeypatch: pytest.MonkeyPatch, answers: dict[type[Any], Any]) -> FakeBrokers:
     made = FakeBrokers(answers)
-    for module in (features, group_admin, log_dirs, quorum):
+    for module in (broker_pool, features, group_admin, log_dirs, quorum):
         monkeypatch.setattr(module, "BrokerPool", lambda _connection: made)
     return made
 

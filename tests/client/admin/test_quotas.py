@@ -13,6 +13,7 @@ import pytest
 
 from moldau.client.admin import quotas
 from moldau.client.config import Connection
+from moldau.client.net import broker_pool
 from moldau.core.base.errors import KafkaError
 from moldau.core.protocol.messages.alter_client_quotas import AlterClientQuotasResponse, AlterResponseEntryData
 from moldau.core.protocol.messages.describe_client_quotas import (
@@ -30,7 +31,7 @@ def answering(monkeypatch: pytest.MonkeyPatch, answer: Any) -> list[Any]:
         asked.append(request)
         return answer
 
-    monkeypatch.setattr(quotas, "BrokerPool", lambda _: nullcontext(SimpleNamespace(any=SimpleNamespace(ask=ask))))
+    monkeypatch.setattr(broker_pool, "BrokerPool", lambda _: nullcontext(SimpleNamespace(any=SimpleNamespace(ask=ask))))
     return asked
 
 

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from moldau.client.config import Connection
+from moldau.client.net import broker_pool
 from moldau.client.reassignment import reassignments
 from moldau.client.reassignment.reassignments import (
     constrained_topics,
@@ -46,7 +47,7 @@ def answering(monkeypatch: pytest.MonkeyPatch, answer: Any) -> list[Any]:
 
     link = SimpleNamespace(ask=ask)
     brokers = SimpleNamespace(any=link, node=lambda _id: link, nodes=lambda: {1: None, 2: None})
-    monkeypatch.setattr(reassignments, "BrokerPool", lambda _: nullcontext(brokers))
+    monkeypatch.setattr(broker_pool, "BrokerPool", lambda _: nullcontext(brokers))
     return asked
 
 
