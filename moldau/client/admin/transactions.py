@@ -26,7 +26,6 @@ from moldau.core.protocol.messages.describe_producers import (
 from moldau.core.protocol.messages.describe_transactions import (
     DescribeTransactionsRequest,
     DescribeTransactionsResponse,
-    TransactionState,
 )
 from moldau.core.protocol.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
 from moldau.core.protocol.messages.list_transactions import ListTransactionsRequest, ListTransactionsResponse
@@ -104,7 +103,16 @@ def _list(brokers: BrokerPool, request: ListTransactionsRequest) -> list[Transac
 def transaction(connection: Connection, transactional_id: str) -> TransactionDescription:
     """One transaction. Raises NotFound."""
     with BrokerPool(connection) as brokers:
-        node_id, state = _describe(brokers, transactional_id)
+        return _describe(brokers, transactional_id)
+
+
+def _describe(brokers: BrokerPool, transactional_id: str) -> TransactionDescription:
+    node_id = coordinator(brokers, transactional_id)
+    request = DescribeTransactionsRequest([transactional_id])
+    (state,) = brokers.node(node_id).ask(request, DescribeTransactionsResponse).transaction_states
+    if state.error_code == ErrorCode.TRANSACTIONAL_ID_NOT_FOUND:
+        raise NotFound(f"transactional id {transactional_id} does not exist")
+    raise_for_error(state.error_code)
     return TransactionDescription(
         transactional_id,
         state.producer_id,
@@ -115,16 +123,6 @@ def transaction(connection: Connection, transactional_id: str) -> TransactionDes
         node_id,
         tuple(sorted((topic.topic, index) for topic in state.topics for index in topic.partitions)),
     )
-
-
-def _describe(brokers: BrokerPool, transactional_id: str) -> tuple[int, TransactionState]:
-    node_id = coordinator(brokers, transactional_id)
-    request = DescribeTransactionsRequest([transactional_id])
-    (state,) = brokers.node(node_id).ask(request, DescribeTransactionsResponse).transaction_states
-    if state.error_code == ErrorCode.TRANSACTIONAL_ID_NOT_FOUND:
-        raise NotFound(f"transactional id {transactional_id} does not exist")
-    raise_for_error(state.error_code)
-    return node_id, state
 
 
 def coordinator(brokers: BrokerPool, transactional_id: str) -> int:
@@ -159,9 +157,8 @@ def _is_known(brokers: BrokerPool, name: str | None, partition: PartitionKey) ->
     """Whether a coordinator is going to end the transaction in that partition."""
     if name is None:
         return False
-    _, state = _describe(brokers, name)
-    in_transaction = {(topic.topic, index) for topic in state.topics for index in topic.partitions}
-    return state.transaction_state in ENDED_BY_COORDINATOR and partition in in_transaction
+    known = _describe(brokers, name)
+    return known.state in ENDED_BY_COORDINATOR and partition in known.partitions
 
 
 def _open_transactions(brokers: BrokerPool) -> Iterator[OpenTransaction]:
@@ -220,11 +217,11 @@ def abort_hanging(connection: Connection, partition: PartitionKey, start_offset:
 def fence(connection: Connection, transactional_id: str) -> None:
     """Fence the producer of a transactional id, which aborts its open transaction. Raises NotFound, KafkaError."""
     with BrokerPool(connection) as brokers:
-        node_id, state = _describe(brokers, transactional_id)
-        request = InitProducerIdRequest(transactional_id, state.transaction_timeout_ms)
+        current = _describe(brokers, transactional_id)
+        request = InitProducerIdRequest(transactional_id, current.timeout_ms)
         # The request is not applied while the abort is in progress.
         response = read_until(
-            lambda: brokers.node(node_id).ask(request, InitProducerIdResponse),
+            lambda: brokers.node(current.coordinator).ask(request, InitProducerIdResponse),
             lambda response: response.error_code not in NOT_APPLIED,
             connection.timeout_s,
         )

@@ -19,6 +19,7 @@ from moldau.client.groups.in_flight import GROUPS_MAX, InFlight, records_in_flig
 from moldau.client.model import GroupDescription, MemberDescription, PartitionKey, is_authorized
 from moldau.client.net.broker_connection import BrokerConnection
 from moldau.client.net.broker_pool import GROUP_KEY, BrokerPool, find_coordinator
+from moldau.core.base.batching import batched
 from moldau.core.base.errors import ErrorCode
 from moldau.core.protocol.codec import decoder
 from moldau.core.protocol.messages.consumer_group_describe import (
@@ -96,8 +97,7 @@ def all_groups(brokers: BrokerPool) -> GroupsResult:
                 silent[node_id] = "it is still loading its groups"
                 continue
             raise_for_error(response.error_code)
-            for start in range(0, len(response.groups), GROUPS_MAX):
-                listed = response.groups[start : start + GROUPS_MAX]
+            for listed in batched(response.groups, GROUPS_MAX):
                 groups.update(_describe_listed(brokers.node(node_id), node_id, listed))
         except Unreachable as error:
             silent[node_id] = str(error)
@@ -137,27 +137,25 @@ def describe_any(link: BrokerConnection, node_id: int, name: str) -> GroupDescri
 
 def group_states(connection: Connection) -> dict[str, str]:
     """The state of every group. librdkafka does not know all states of KIP-848 groups."""
-    states: dict[str, str] = {}
     with BrokerPool(connection) as brokers:
-        for node_id in sorted(brokers.nodes()):
-            response = brokers.node(node_id).ask(ListGroupsRequest(), ListGroupsResponse)
-            raise_for_error(response.error_code)
-            states.update((group.group_id, group.group_state.lower()) for group in response.groups)
-    return states
+        return {group.name: group.state for group in _list_groups(brokers)}
 
 
 def share_groups(brokers: BrokerPool) -> list[GroupDescription]:
     """The share groups, which librdkafka does not list, without members. Raises the first error of any broker."""
-    groups = []
+    return [group for group in _list_groups(brokers) if group.kind == SHARE]
+
+
+def _list_groups(brokers: BrokerPool) -> Iterator[GroupDescription]:
+    """List the groups of all brokers, without members. Raise the first error of any broker."""
     for node_id in sorted(brokers.nodes()):
         response = brokers.node(node_id).ask(ListGroupsRequest(), ListGroupsResponse)
         raise_for_error(response.error_code)
-        groups += [
-            GroupDescription(group.group_id, group.group_state.lower(), SHARE, node_id)
-            for group in response.groups
-            if group.group_type.lower() == SHARE
-        ]
-    return groups
+        yield from (_from_listing(group, node_id) for group in response.groups)
+
+
+def _from_listing(group: ListedGroup, node_id: int) -> GroupDescription:
+    return GroupDescription(group.group_id, group.group_state.lower(), (group.group_type or CLASSIC).lower(), node_id)
 
 
 def find_share_group(brokers: BrokerPool, name: str) -> GroupDescription | None:
@@ -183,9 +181,7 @@ def _disabled_share_group(link: BrokerConnection, node_id: int, name: str) -> Gr
     """After a downgrade of share.version, its groups are listed but cannot be described."""
     for group in link.ask(ListGroupsRequest(), ListGroupsResponse).groups:
         if group.group_id == name and group.group_type.lower() == SHARE:
-            return GroupDescription(
-                name, group.group_state.lower(), SHARE, node_id, offsets_problem=SHARE_GROUPS_DISABLED
-            )
+            return replace(_from_listing(group, node_id), offsets_problem=SHARE_GROUPS_DISABLED)
     return None
 
 
@@ -204,17 +200,13 @@ def _describe_listed(
     link: BrokerConnection, node_id: int, listed: Collection[ListedGroup]
 ) -> dict[str, GroupDescription]:
     """A group whose description fails keeps its listed state."""
-    kinds = {each.group_id: (each.group_type or CLASSIC).lower() for each in listed}
-    groups = {
-        each.group_id: GroupDescription(each.group_id, each.group_state.lower(), kinds[each.group_id], node_id)
-        for each in listed
-    }
+    groups = {group.group_id: _from_listing(group, node_id) for group in listed}
     for kind, describe in _DESCRIBE.items():
-        if names := [name for name in kinds if kinds[name] == kind]:
+        if names := [name for name, group in groups.items() if group.kind == kind]:
             with suppress(UnsupportedApi):
                 found = describe(link, node_id, names, True)
                 groups.update((each.name, each) for each, code, _ in found if not code and each.state != "dead")
-    wanted = [name for name in groups if kinds[name] in (CLASSIC, CONSUMER, STREAMS)]
+    wanted = [name for name, group in groups.items() if group.kind in (CLASSIC, CONSUMER, STREAMS)]
     for name, committed in _committed(link, wanted).items():
         groups[name] = replace(groups[name], committed=committed)
     if shared := {name: group for name, group in groups.items() if group.kind == SHARE}:

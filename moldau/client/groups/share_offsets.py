@@ -53,13 +53,11 @@ def readable_ends(brokers: BrokerPool, group: str, ends: Mapping[PartitionKey, i
     A group that started after those would get only a part of an open transaction. Raises OffsetsUnknown.
     """
     with suppress(KafkaError, UnsupportedApi):  # the user may not describe the configs
-        levels = [
-            entry.value or "" for entry in describe_group_configs(brokers, group) if entry.name == ISOLATION_LEVEL
-        ]
-        if [level.strip().lower() for level in levels] == ["read_uncommitted"]:
+        configs = {entry.name: entry.value or "" for entry in describe_group_configs(brokers, group)}
+        if configs.get(ISOLATION_LEVEL, "").strip().lower() == "read_uncommitted":
             return dict(ends)
     stable = list_offsets(brokers, cluster_state(brokers).leaders, dict.fromkeys(ends, LATEST), read_committed=True)
-    require_offsets(ends, {key: found.offset for key, found in stable.items()})
+    require_offsets(ends, stable)
     return {key: min(end, stable[key].offset) for key, end in ends.items()}
 
 
