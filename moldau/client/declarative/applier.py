@@ -49,11 +49,12 @@ from moldau.client.declarative.tenant_changes import (
 )
 from moldau.client.declarative.tenant_owners import TenantOwners
 from moldau.client.declarative.tenant_plan_limits import reached_limit
+from moldau.core.base.batching import batched
 from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.core.base.syncs import sync_file
 from moldau.core.base.text import decode_text
 from moldau.security import acl_text
-from moldau.security.acl import AclBinding, AclFilter
+from moldau.security.acl import AclFilter
 
 PASSWORD_BYTES = 24
 
@@ -202,8 +203,9 @@ class Applier:
                 delete_user(self._connection, name, [mechanism])
 
     def _acls(self, changes: Sequence[PlannedChange]) -> None:
-        create = [each for change in changes if change.sign == CREATE for each in _bindings(change.key)]
-        delete = [AclFilter(*each) for change in changes if change.sign == DELETE for each in _bindings(change.key)]
+        bindings = [(change.sign, acl) for change in changes for acl in acl_text.parse(change.key.name)]
+        create = [acl for sign, acl in bindings if sign == CREATE]
+        delete = [AclFilter(*acl) for sign, acl in bindings if sign == DELETE]
         if create:
             create_acls(self._connection, create)
         if delete:
@@ -225,16 +227,12 @@ class Applier:
                 self._connect.delete(change.key.name)
 
 
-def _bindings(key: ItemKey) -> list[AclBinding]:
-    return acl_text.parse(key.name)
-
-
 def _steps(changes: Sequence[PlannedChange]) -> list[list[PlannedChange]]:
     """Split the changes into steps: a topic, group or tenant with its settings, a share, or up to 100 other items."""
     if changes and changes[0].key.kind == SHARE:
         return [[change] for change in changes]
     if changes and changes[0].key.kind not in (TOPIC, SETTING, GROUP_SETTING, TENANT, TENANT_SETTING):
-        return [list(changes[at : at + 100]) for at in range(0, len(changes), 100)]
+        return list(batched(changes, 100))
     by_name: defaultdict[str, list[PlannedChange]] = defaultdict(list)
     for change in changes:
         by_name[change.key.name].append(change)

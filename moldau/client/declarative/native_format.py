@@ -115,17 +115,12 @@ def _password(user: DocumentTable, source: str) -> PasswordSource:
             f"with one of the keys {', '.join(_PASSWORD)}"
         )
     where = user.table("password")
-    found = [(kind, where.text(kind)) for kind in _PASSWORD if kind in where.left]
+    given = {kind: where.text(kind) for kind in _PASSWORD if kind in where.left}
     where.end(", ".join(_PASSWORD))
-    if len(found) > 1:
+    if len(given) > 1:
         raise InvalidDeclaration(f"{where.where}: give only one of {', '.join(_PASSWORD)}")
-    kind, text = found[0] if found else ("", "")
-    place = relative_to_source(source, text)
-    return PasswordSource(
-        file=place if kind == "file" else "",
-        variable=text if kind == "env" else "",
-        made=place if kind == "generate" else "",
-    )
+    paths = {kind: relative_to_source(source, text) for kind, text in given.items()}
+    return PasswordSource(file=paths.get("file", ""), variable=given.get("env", ""), made=paths.get("generate", ""))
 
 
 def relative_to_source(source: str, name: str) -> str:
