@@ -100,7 +100,19 @@ class SettingCheck:
     choices: tuple[str, ...] = ()
 
 
-class ConnectClient:
+class WorkerClient:
+    """Holds the HTTP client and the headers for a worker's JSON API. `what` names the URL in a ConfigError."""
+
+    def __init__(self, url: str, what: str, settings: Mapping[str, str], timeout_s: float) -> None:
+        base = parse_base_url(url, what)
+        self.url, self.port, self._path = base.url, base.port, base.path
+        tls = trusting(**cluster_cas(settings)) if base.is_https else None
+        self._http = HttpClient(base.host, base.port, tls, timeout_s=timeout_s, response_max=RESPONSE_MAX)
+        self._headers = {"Accept": "application/json", "User-Agent": "moldau"}
+        self._headers |= authorization_header(base, **credentials(url, settings))
+
+
+class ConnectClient(WorkerClient):
     """`url` may contain credentials (http://USER:PASSWORD@HOST:PORT) and a path. Raises ConfigError if invalid.
 
     All calls raise ConnectUnreachable and ConnectRejected. Of a user's cluster `settings`, the CAs are trusted in
@@ -108,12 +120,7 @@ class ConnectClient:
     """
 
     def __init__(self, url: str, settings: Mapping[str, str] = _NO_SETTINGS, timeout_s: float = 10.0) -> None:
-        base = parse_base_url(url, "the address of Connect")
-        self.url, self._path = base.url, base.path
-        tls = trusting(**cluster_cas(settings)) if base.is_https else None
-        self._http = HttpClient(base.host, base.port, tls, timeout_s=timeout_s, response_max=RESPONSE_MAX)
-        self._headers = {"Accept": "application/json", "User-Agent": "moldau"}
-        self._headers |= authorization_header(base, **credentials(url, settings))
+        super().__init__(url, "the address of Connect", settings, timeout_s)
         self._is_login_withheld = is_withheld(url, settings)
         self.on_warning: Callable[[str], None] = lambda _: None  # gets the text of a response's Warning header
 

@@ -14,16 +14,8 @@ from urllib.parse import quote
 
 import msgspec
 
-from moldau.client.connect_rest import FAILED, RESPONSE_MAX, ConnectClient, ConnectorStatus, ConnectRejected
-from moldau.client.net.credentials import credentials
-from moldau.client.net.http_client import (
-    HttpClient,
-    HttpFailure,
-    authorization_header,
-    cluster_cas,
-    parse_base_url,
-    trusting,
-)
+from moldau.client.connect_rest import FAILED, ConnectClient, ConnectorStatus, ConnectRejected, WorkerClient
+from moldau.client.net.http_client import HttpFailure
 from moldau.client.pipeline.last_report import LastReportFile
 from moldau.client.pipeline.model import PipelineError
 from moldau.client.pipeline.reports import (
@@ -62,16 +54,11 @@ class PartRejected(MoldauError):
         self.status = status
 
 
-class PartClient:
+class PartClient(WorkerClient):
     """GET requests to a program or projection. `settings`: the client settings with the CA and the login."""
 
     def __init__(self, url: str, settings: Mapping[str, str], timeout_s: float) -> None:
-        base = parse_base_url(url, "the address of a program or projection")
-        self.url, self.port, self._path = base.url, base.port, base.path
-        tls = trusting(**cluster_cas(settings)) if base.is_https else None
-        self._http = HttpClient(base.host, base.port, tls, timeout_s=timeout_s, response_max=RESPONSE_MAX)
-        self._headers = {"Accept": "application/json", "User-Agent": "moldau"}
-        self._headers |= authorization_header(base, **credentials(url, settings))
+        super().__init__(url, "the address of a program or projection", settings, timeout_s)
 
     def get(self, target: str, kind: Any = Any) -> Any:
         """The response, decoded as `kind`. Raises PartUnreachable, PartRejected."""
