@@ -31,11 +31,8 @@ def incompatibilities(
     validates = bool(config.get("validateFields"))
     found = _reserved_field_violations(schema, metadata, others[-1].metadata if others else None) if validates else []
     if group:
-        others = [
-            each
-            for each in others
-            if data_contracts.property_of(each.metadata, group) == data_contracts.property_of(metadata, group)
-        ]
+        own = data_contracts.property_of(metadata, group)
+        others = [other for other in others if data_contracts.property_of(other.metadata, group) == own]
     if not level.endswith("_TRANSITIVE"):
         others = others[-1:]
     for version in reversed(others if level != "NONE" else ()):

@@ -21,14 +21,14 @@ class ConfluentGroup:
     def __init__(self, connection: Connection, name: str = GROUP) -> None:
         self.name = name
         self._connection = connection
-        self._brokers: BrokerPool | None = None
+        self._brokers = BrokerPool(connection)
         self._coordinator = -1
 
     def is_active(self) -> bool:
         """Raises Unreachable, LoginFailed, KafkaError."""
         deadline = time.monotonic() + self._connection.timeout_s
         while True:
-            was_kept = self._brokers is not None
+            was_kept = self._coordinator >= 0
             try:
                 return self._has_members()
             except Unreachable:
@@ -46,13 +46,10 @@ class ConfluentGroup:
             time.sleep(RETRY_S)
 
     def close(self) -> None:
-        if self._brokers is not None:
-            self._brokers.close()
-        self._brokers, self._coordinator = None, -1
+        self._brokers.close()
+        self._brokers, self._coordinator = BrokerPool(self._connection), -1
 
     def _has_members(self) -> bool:
-        if self._brokers is None:
-            self._brokers = BrokerPool(self._connection)
         if self._coordinator < 0:
             coordinator = find_coordinator(self._brokers, GROUP_KEY, self.name)
             raise_for_error(coordinator.error_code, coordinator.error_message)

@@ -72,8 +72,6 @@ def _with_id(asked: RegistryRequest) -> list[SchemaVersion]:
             others = (each for name in asked.state.contexts() for each in asked.state.with_id(int(text), name))
             same = [each for each in others if parse(each.subject).name == wanted.name]
         found = same or found
-    if not found:
-        raise errors.schema_not_found(text)
     return _readable(asked, found, text)
 
 
@@ -97,15 +95,14 @@ def parse_guid(text: str) -> bytes:
 
 def _with_guid(asked: RegistryRequest) -> list[SchemaVersion]:
     text = asked.request.path["guid"]
-    found = asked.state.with_guid(parse_guid(text))
-    if not found:
-        raise errors.schema_not_found(text)
-    return _readable(asked, found, text)
+    return _readable(asked, asked.state.with_guid(parse_guid(text)), text)
 
 
-def _readable(asked: RegistryRequest, found: list[SchemaVersion], schema_id: str) -> list[SchemaVersion]:
+def _readable(asked: RegistryRequest, matches: list[SchemaVersion], schema_id: str) -> list[SchemaVersion]:
     """Raises RegistryError if the caller may read none. It names no subject, because anybody can guess ids."""
-    allowed = asked.caller.allowed(AclOperation.READ, {each.subject for each in found})
+    if not matches:
+        raise errors.schema_not_found(schema_id)
+    allowed = asked.caller.allowed(AclOperation.READ, {version.subject for version in matches})
     if not allowed:
         raise RegistryError(40301, f"You may not read schema {schema_id}: that needs READ on the topic of its subject")
-    return [each for each in found if each.subject in allowed]
+    return [version for version in matches if version.subject in allowed]

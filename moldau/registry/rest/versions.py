@@ -104,26 +104,26 @@ def version_text(asked: RegistryRequest) -> Any:
     return raw_response(requested_version(asked), asked)
 
 
-def version_numbers(asked: RegistryRequest) -> Any:
+def _subject_versions(asked: RegistryRequest, *, deleted: bool) -> list[SchemaVersion]:
+    """Return the versions of the subject in the path. It must exist, and the caller must be allowed to read it."""
     subject = asked.subject
     asked.caller.require(AclOperation.READ, subject)
+    if versions := asked.state.versions(subject, deleted=deleted):
+        return versions
+    raise errors.subject_not_found(subject)
+
+
+def version_numbers(asked: RegistryRequest) -> Any:
     only_deleted = asked.flag("deletedOnly")
-    found = asked.state.versions(subject, deleted=asked.flag("deleted") or only_deleted)
-    if not found:
-        raise errors.subject_not_found(subject)
-    return asked.page([each.version for each in found if each.is_deleted or not only_deleted])
+    versions = _subject_versions(asked, deleted=asked.flag("deleted") or only_deleted)
+    return asked.page([version.version for version in versions if version.is_deleted or not only_deleted])
 
 
 def by_metadata(asked: RegistryRequest) -> Any:
-    subject = asked.subject
-    asked.caller.require(AclOperation.READ, subject)
     given = asked.request.query_pairs
     names = [value for name, value in given if name == "key"]
     wanted = dict(zip(names, [value for name, value in given if name == "value"], strict=False))
-    found = asked.state.versions(subject, deleted=asked.flag("deleted"))
-    if not found:
-        raise errors.subject_not_found(subject)
-    for version in reversed(found):
+    for version in reversed(_subject_versions(asked, deleted=asked.flag("deleted"))):
         if all(data_contracts.property_of(version.metadata, name) == value for name, value in wanted.items()):
             return version_json(version, asked)
     raise errors.schema_not_found()

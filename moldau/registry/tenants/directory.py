@@ -36,7 +36,7 @@ class TenantDirectory:
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
         self._names: dict[str, str] = {}  # by id
-        self._brokers: BrokerPool | None = None
+        self._brokers = BrokerPool(connection)
         self._lock = threading.Lock()
 
     def with_id(self, tenant_id: str) -> Tenant:
@@ -56,13 +56,13 @@ class TenantDirectory:
 
     def lacks_topic(self, stored_name: str) -> bool:
         """False also if the registry may not describe the topic."""
-        (topic,) = self._reconnecting(lambda: topic_metadata(self._pool(), [stored_name])).topics
+        (topic,) = self._reconnecting(lambda: topic_metadata(self._brokers, [stored_name])).topics
         return topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
     def topic_with_id(self, topic_id: bytes) -> str | None:
         """Its stored name: empty if it was deleted, and None if the registry may not describe it."""
         request = MetadataRequest([MetadataRequestTopic(topic_id=topic_id, name=None)], allow_auto_topic_creation=False)
-        (topic,) = self._reconnecting(lambda: self._pool().any.ask(request, MetadataResponse)).topics
+        (topic,) = self._reconnecting(lambda: self._brokers.any.ask(request, MetadataResponse)).topics
         return "" if topic.error_code == ErrorCode.UNKNOWN_TOPIC_ID else topic.name or None
 
     def all(self) -> list[Tenant]:
@@ -82,22 +82,16 @@ class TenantDirectory:
             self._disconnect()
             return ask()
 
-    def _pool(self) -> BrokerPool:
-        if self._brokers is None:
-            self._brokers = BrokerPool(self._connection)
-        return self._brokers
-
     def _describe(self, name: str) -> Tenant | None:
-        (result,) = describe_configs(self._pool().any, TENANT_RESOURCE, [name])
+        (result,) = describe_configs(self._brokers.any, TENANT_RESOURCE, [name])
         if result.error_code == ErrorCode.RESOURCE_NOT_FOUND:
             return None
         raise_for_error(result.error_code, result.error_message)
         return tenant_from(name, {each.name: each.value or "" for each in result.configs})
 
     def _disconnect(self) -> None:
-        if self._brokers is not None:
-            self._brokers.close()
-        self._brokers = None
+        self._brokers.close()
+        self._brokers = BrokerPool(self._connection)
 
     @contextmanager
     def _asking(self) -> Iterator[None]:

@@ -49,7 +49,7 @@ def test_a_coordinator_that_is_not_ready_is_asked_again(monkeypatch: pytest.Monk
 def test_a_connection_that_the_broker_closed_is_opened_again(connection: Connection) -> None:
     group = ConfluentGroup(connection, "theirs")
     assert not group.is_active()
-    assert group._brokers is not None
+    assert group._coordinator >= 0
     group._brokers.__exit__(None, None, None)
     assert not group.is_active()
     group.close()
