@@ -18,8 +18,8 @@ from moldau.serialization.registry_client import (
     RegistryUnreachable,
     SchemaReference,
 )
-from moldau.serialization.schema_decoder import fetch_references
-from moldau.serialization.schemas import ParsedSchema, parse
+from moldau.serialization.schema_decoder import parse_registered
+from moldau.serialization.schemas import ParsedSchema
 from moldau.serialization.schemas.errors import SchemaError
 from moldau.serialization.schemas.explanations import explain
 
@@ -50,7 +50,7 @@ def explain_rejection(
         return []
     named = _VERSION.search("\n".join(messages))
     with suppress(RegistryRejected, RegistryUnreachable, SchemaError):
-        new = _parsed(client, RegisteredSchema(0, kind, text, tuple(references)))
+        new = parse_registered(client, RegisteredSchema(0, kind, text, tuple(references)))
         if sentences := _compared(client, subject, new, named[1] if named else version):
             return [*sentences, *(line for line in lines if "RESERVED_FIELD" in line.partition(":")[0])]
     return lines
@@ -61,13 +61,9 @@ def _compared(client: RegistryClient, subject: str, new: ParsedSchema, version: 
     versions = [version or "latest"] if version or not level.endswith("_TRANSITIVE") else client.versions(subject)
     for each in reversed(versions):
         old = client.version(subject, each)
-        if sentences := explain(new, _parsed(client, old), level, old.version, lenient=policy == "LENIENT"):
+        if sentences := explain(new, parse_registered(client, old), level, old.version, lenient=policy == "LENIENT"):
             return sentences
     return []
-
-
-def _parsed(client: RegistryClient, schema: RegisteredSchema) -> ParsedSchema:
-    return parse(schema.kind, schema.text, fetch_references(client, schema), strict=False)
 
 
 def plain_lines(messages: Sequence[str]) -> list[str]:

@@ -12,9 +12,9 @@ from typing import Any
 
 from moldau.core.protocol.event_records import RECEIPT_PREFIX
 from moldau.serialization.changes.wrappers import is_envelope, is_wrapped
-from moldau.serialization.registry_client import RegisteredSchema, RegistryClient, RegistryRejected
-from moldau.serialization.schema_decoder import fetch_references
-from moldau.serialization.schemas import ParsedSchema, parse
+from moldau.serialization.registry_client import RegistryClient, RegistryRejected
+from moldau.serialization.schema_decoder import parse_registered
+from moldau.serialization.schemas import ParsedSchema
 from moldau.serialization.schemas.avro.codec import is_unambiguous
 from moldau.serialization.schemas.avro.types import AvroArray, AvroMap, AvroRecord, AvroType, AvroUnion
 
@@ -96,10 +96,6 @@ class FieldPaths:
         if len(names) > 1:
             joined = frozenset(names.union(*(self.synonyms.get(name, ()) for name in names)))
             self.synonyms.update(dict.fromkeys(joined, joined))
-
-
-def parse_registered(registry: RegistryClient, schema: RegisteredSchema) -> ParsedSchema:
-    return parse(schema.kind, schema.text, fetch_references(registry, schema), strict=False)
 
 
 @contextmanager

@@ -19,7 +19,7 @@ from moldau.client.net.http_client import (
     HttpFailure,
     HttpResponse,
     add_trust,
-    basic_authorization,
+    authorization_header,
     parse_base_url,
     trusting,
 )
@@ -126,9 +126,7 @@ class RegistryClient:
         if not token.isprintable():
             raise ConfigError("the registry's token has control characters")
         self._headers = {"Accept": ACCEPTED, "User-Agent": "moldau"}
-        login = basic_authorization(user, password) if user else base.authorization
-        if token or login:
-            self._headers["Authorization"] = f"Bearer {token}" if token else login
+        self._headers |= authorization_header(base, user, password, token)
 
     def subjects(self, *, prefix: str = "", deleted: bool = False) -> list[str]:
         """The names of all subjects; `deleted` includes soft-deleted ones."""

@@ -127,10 +127,9 @@ class SchemaDecoder:
         return loaded
 
     def _load(self, name: int | str, topic: str) -> _LoadedSchema | _FailedLookup:
-        client, hint = self._client, {"topic": topic} if topic else {}
         try:
-            found = client.schema(name, **hint) if isinstance(name, int) else client.schema_by_guid(name, **hint)
-            schema = parse(found.kind, found.text, fetch_references(client, found), strict=False)
+            registered = fetch_schema(self._client, name, topic)
+            schema = parse_registered(self._client, registered)
         except RegistryUnreachable as error:
             with self._lock:
                 if self._outage is None:  # log once per outage
@@ -143,7 +142,7 @@ class SchemaDecoder:
             return _FailedLookup(f"schema {name} cannot be read: {error}", self._now_s() + UNKNOWN_S)
         with self._lock:
             self._outage = None
-        return _LoadedSchema(schema, found.fields.get("warning", ""))
+        return _LoadedSchema(schema, registered.fields.get("warning", ""))
 
 
 def fetch_references(client: RegistryClient, schema: RegisteredSchema) -> list[ReferencedText]:
@@ -170,3 +169,8 @@ def fetch_references(client: RegistryClient, schema: RegisteredSchema) -> list[R
 def fetch_schema(client: RegistryClient, name: int | str, topic: str) -> RegisteredSchema:
     """Fetch the schema that a record of `topic` names by its id or GUID."""
     return client.schema(name, topic=topic) if isinstance(name, int) else client.schema_by_guid(name, topic=topic)
+
+
+def parse_registered(client: RegistryClient, schema: RegisteredSchema) -> ParsedSchema:
+    """Fetch the references of a schema from the registry, and parse it without the checks for new schemas."""
+    return parse(schema.kind, schema.text, fetch_references(client, schema), strict=False)

@@ -29,7 +29,7 @@ class FakeClient:
         outer = '{"type":"record","name":"Outer","fields":[{"name":"i","type":"ns.Inner"}]}'
         self.schemas = {1: RegisteredSchema(1, "AVRO", '"string"'), 2: RegisteredSchema(2, "AVRO", outer, (used,))}
 
-    def schema(self, schema_id: int) -> RegisteredSchema:
+    def schema(self, schema_id: int, topic: str = "") -> RegisteredSchema:
         self.asked += 1
         if self.is_away:
             raise RegistryUnreachable("no schema registry answers")
@@ -37,7 +37,7 @@ class FakeClient:
             raise RegistryRejected(404, 40403, f"Schema {schema_id} not found")
         return self.schemas[schema_id]
 
-    def schema_by_guid(self, guid: str) -> RegisteredSchema:
+    def schema_by_guid(self, guid: str, topic: str = "") -> RegisteredSchema:
         assert guid == GUID
         return self.schema(1)
 

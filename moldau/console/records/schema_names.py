@@ -7,9 +7,9 @@ from collections.abc import Collection, Mapping
 from typing import Any, NamedTuple
 
 from moldau.core.base.errors import MoldauError
-from moldau.serialization.masked_paths import FieldPaths, parse_registered
+from moldau.serialization.masked_paths import FieldPaths
 from moldau.serialization.registry_client import RegistryClient
-from moldau.serialization.schema_decoder import RETRY_S, SCHEMAS_MAX, fetch_schema
+from moldau.serialization.schema_decoder import RETRY_S, SCHEMAS_MAX, fetch_schema, parse_registered
 from moldau.serialization.schemas import ParsedSchema
 from moldau.serialization.wire_format import Headers, frame, schema_topics
 
