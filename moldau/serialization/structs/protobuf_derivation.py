@@ -14,7 +14,8 @@ from google.protobuf import descriptor_pb2 as pb
 from msgspec import inspect as mi
 
 from moldau.serialization.schemas.protobuf.linker import messages
-from moldau.serialization.schemas.protobuf.printer import json_name, print_file
+from moldau.serialization.schemas.protobuf.parser import entry_name
+from moldau.serialization.schemas.protobuf.printer import print_file
 from moldau.serialization.structs import shapes
 
 Field = pb.FieldDescriptorProto
@@ -206,8 +207,7 @@ def _unused_numbers(message: Any) -> Iterator[int]:
 
 
 def _map_entry(message: Any, field: str) -> Any:
-    name = json_name(field)
-    name = f"{name[:1].upper()}{name[1:]}Entry"
+    name = entry_name(field)
     for entry in message.nested_type:
         if entry.name == name and entry.options.map_entry:
             return entry

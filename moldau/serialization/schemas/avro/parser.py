@@ -98,7 +98,14 @@ class AvroParser:
         return AvroUnion(branches=branches)
 
     def _checked_name(self, node: dict[str, Any], space: str, where: str) -> AvroName:
-        name = _name(node, space, where)
+        text = node.get("name")
+        if not isinstance(text, str):
+            raise SchemaError(f'{where}: a {node["type"]} needs a "name"')
+        own = _text(node, "namespace")
+        name = AvroName.of(text, space if own is None else own)
+        _check_name(name.short, f"the name of a {node['type']}")
+        if name.full in PRIMITIVES:
+            raise SchemaError(f"{where}: {name.full} is the name of a primitive type; choose another one")
         if self.strict and name.space and name.space not in self.accepted_namespaces:
             for part in name.space.split("."):
                 _check_name(part, f"the namespace of {excerpt(name.full)}")
@@ -209,18 +216,6 @@ def _common_attributes(node: dict[str, Any], name: AvroName, where: str, *own_ke
         "aliases": [AvroName.of(alias, name.space) for alias in _aliases(node, where)],
         "properties": _extra_properties(node, _TYPE_KEYS.union(own_keys)),
     }
-
-
-def _name(node: dict[str, Any], space: str, where: str) -> AvroName:
-    text = node.get("name")
-    if not isinstance(text, str):
-        raise SchemaError(f'{where}: a {node["type"]} needs a "name"')
-    own = _text(node, "namespace")
-    name = AvroName.of(text, space if own is None else own)
-    _check_name(name.short, f"the name of a {node['type']}")
-    if name.full in PRIMITIVES:
-        raise SchemaError(f"{where}: {name.full} is the name of a primitive type; choose another one")
-    return name
 
 
 def _check_name(name: str, where: str) -> None:

@@ -60,7 +60,9 @@ class SchemaDocument:
         syntax.check(contents)
         self.contents = contents
         self.validator_class = _validator_class(contents)
-        self.is_new = any(name in self._draft for name in _NEWER)
+        draft = str(self.validator_class.META_SCHEMA.get("$schema", ""))
+        self._specification = specification_with(draft, default=DRAFT7)
+        self.is_new = any(name in draft for name in _NEWER)
         self.others = {name: _referred(name, text) for name, text in references}
         base = contents.get("$id", contents.get("id", "")) if isinstance(contents, dict) else ""
         base = base.removesuffix("#") if isinstance(base, str) else ""  # an empty fragment, usual up to draft 7
@@ -68,17 +70,12 @@ class SchemaDocument:
         registry: Registry[Any] = Registry(retrieve=partial(_named, self.others, self._resource)).combine(DRAFTS)  # type: ignore[call-arg]
         resources = [(urljoin(base, name), self._resource(other)) for name, other in self.others.items()]
         self.registry = registry.with_resources([*resources, (base, root)])
-        specification = specification_with(self._draft, default=DRAFT7)
-        self.root = SchemaNode(contents, self.registry.resolver(base), not self.is_new, specification)
+        self.root = SchemaNode(contents, self.registry.resolver(base), not self.is_new, self._specification)
         self._check_references(root)
-
-    @property
-    def _draft(self) -> str:
-        return str(self.validator_class.META_SCHEMA.get("$schema", ""))
 
     def _resource(self, contents: Any) -> Resource[Any]:
         declared = contents.get("$schema") if isinstance(contents, dict) else None
-        default = specification_with(self._draft, default=DRAFT7)
+        default = self._specification
         known = specification_with(declared, default=default) if isinstance(declared, str) else default
         return known.create_resource(contents)
 

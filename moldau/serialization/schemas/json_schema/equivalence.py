@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Final
+from typing import Final
 
 from moldau.serialization.schemas.json_schema.constraints import canonical
 from moldau.serialization.schemas.json_schema.documents import REF_KEYWORDS, SchemaNode
@@ -22,8 +22,10 @@ class SchemaEquivalence:
 
     def same(self, one: SchemaNode, other: SchemaNode) -> bool:
         first, second = one.schema, other.schema
+        if isinstance(first, list) and isinstance(second, list):
+            return len(first) == len(second) and all(map(self.same, map(one.at, first), map(other.at, second)))
         if not isinstance(first, dict) or not isinstance(second, dict):
-            return self._same_parts(one, other)
+            return canonical(first) == canonical(second)
         pair = (id(first), id(second))
         if pair not in self._known:
             self._known[pair] = True
@@ -35,29 +37,14 @@ class SchemaEquivalence:
         return keys == other.schema.keys() - ANNOTATIONS and all(self.same_keyword(one, other, key) for key in keys)
 
     def same_keyword(self, one: SchemaNode, other: SchemaNode, key: str) -> bool:
-        if key not in one.schema or key not in other.schema:
-            return key not in one.schema and key not in other.schema
+        """Tell whether a keyword, which both schemas must have, means the same in them."""
         first, second = one.at(one.schema[key]), other.at(other.schema[key])
         if key in REF_KEYWORDS and isinstance(first.schema, str) and isinstance(second.schema, str):
             return self.same(one.target(first.schema), other.target(second.schema))
         if key in _VALUES:
-            return _equal(first.schema, second.schema)
+            return canonical(first.schema) == canonical(second.schema)
         if key in _MAPS and isinstance(first.schema, dict) and isinstance(second.schema, dict):
             return first.schema.keys() == second.schema.keys() and all(
                 self.same(first.at(first.schema[name]), second.at(second.schema[name])) for name in first.schema
             )
-        return self._same_parts(first, second)
-
-    def _same_parts(self, one: SchemaNode, other: SchemaNode) -> bool:
-        first, second = one.schema, other.schema
-        if isinstance(first, list) and isinstance(second, list):
-            return len(first) == len(second) and all(
-                self.same(one.at(a), other.at(b)) for a, b in zip(first, second, strict=True)
-            )
-        if isinstance(first, dict) and isinstance(second, dict):
-            return self.same(one, other)
-        return _equal(first, second)
-
-
-def _equal(one: Any, other: Any) -> bool:
-    return canonical(one) == canonical(other)
+        return self.same(first, second)

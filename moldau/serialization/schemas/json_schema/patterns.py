@@ -294,9 +294,7 @@ class _PatternCompiler:
             case _ if character in _CLASSES:
                 return _CLASSES[character]
             case "D" | "W" | "S":
-                self._position -= 1
-                self._source = self._source[: self._position] + character.lower() + self._source[self._position + 1 :]
-                return _inverted(self._escape())
+                return _inverted(_CLASSES[character.lower()])
             case "p" | "P":
                 return self._category(character)
             case "x" | "u" | "c":

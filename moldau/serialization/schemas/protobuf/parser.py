@@ -24,8 +24,8 @@ SCALARS: Final = {
 }
 LABELS: Final = {"optional": Field.LABEL_OPTIONAL, "repeated": Field.LABEL_REPEATED, "required": Field.LABEL_REQUIRED}
 EDITIONS: Final = ("2023", "2024")
-_MAX_FIELD: Final = 536_870_911
-_MAX_ENUM: Final = 2_147_483_647
+MAX_FIELD: Final = 536_870_911
+MAX_ENUM: Final = 2_147_483_647
 _MAX_NESTING: Final = 32  # the compiler's own limit
 _INTEGERS: Final = (
     *(FieldDescriptor.CPPTYPE_INT32, FieldDescriptor.CPPTYPE_INT64),
@@ -139,11 +139,11 @@ class _ProtoParser:
             case "extend":
                 self._extend(message.extension, message.nested_type)
             case "extensions":
-                self._ranges(message.extension_range, _MAX_FIELD, 1)
+                self._ranges(message.extension_range, MAX_FIELD, 1)
                 self._options(message.extension_range[-1].options)
                 tokens.expect(";")
             case "reserved":
-                self._reserved(message, _MAX_FIELD, 1)
+                self._reserved(message, MAX_FIELD, 1)
             case label if label in LABELS:
                 field = message.field.add(label=LABELS[label])
                 if label == "optional" and self.file.syntax == "proto3":
@@ -190,12 +190,12 @@ class _ProtoParser:
     def _number_and_options(self, field: Any) -> None:
         self._tokens.expect("=")
         number = self._tokens.integer()
-        if not 1 <= number <= _MAX_FIELD or 19_000 <= number <= 19_999:
+        if not 1 <= number <= MAX_FIELD or 19_000 <= number <= 19_999:
             self._tokens.fail(
-                f"{excerpt(field.name)}: a field's number is from 1 to {_MAX_FIELD:,}, without 19,000 to 19,999"
+                f"{excerpt(field.name)}: a field's number is from 1 to {MAX_FIELD:,}, without 19,000 to 19,999"
             )
         field.number = number
-        self._field_options(field)
+        self._options(field.options, field)
 
     def _group(self, field: Any, nested: Any) -> None:
         name = self._tokens.name()
@@ -240,13 +240,13 @@ class _ProtoParser:
             if name == "option" and tokens.next.text != "=":
                 self._option(enum.options)
             elif name == "reserved" and tokens.next.text != "=":
-                self._reserved(enum, _MAX_ENUM, 0)
+                self._reserved(enum, MAX_ENUM, 0)
                 return
             else:
                 value = enum.value.add(name=name)
                 tokens.expect("=")
                 number = tokens.integer()
-                if not -_MAX_ENUM - 1 <= number <= _MAX_ENUM:
+                if not -MAX_ENUM - 1 <= number <= MAX_ENUM:
                     tokens.fail(f"{excerpt(name)}: a value of an enum has 32 bits")
                 value.number = number
                 self._options(value.options)
@@ -269,7 +269,7 @@ class _ProtoParser:
         for _ in tokens.separated(","):
             first = tokens.integer()
             last = first if not tokens.maybe("to") else most if tokens.maybe("max") else tokens.integer()
-            if not -_MAX_ENUM - 1 <= first <= last <= most:
+            if not -MAX_ENUM - 1 <= first <= last <= most:
                 tokens.fail("a range goes from a smaller to a larger number")
             ranges.add(start=first, end=last + beyond)
 
@@ -307,16 +307,6 @@ class _ProtoParser:
         self._option(options)
         self._tokens.expect(";")
 
-    def _field_options(self, field: Any) -> None:
-        def special(name: str) -> bool:
-            if name == "default":
-                field.default_value = self._default(field)
-            elif name == "json_name":
-                field.json_name = self._tokens.string()
-            return name in ("default", "json_name")
-
-        self._options(field.options, special)
-
     def _default(self, field: Any) -> str:
         tokens = self._tokens
         if tokens.next.kind == "string":
@@ -327,14 +317,14 @@ class _ProtoParser:
             return sign + tokens.take().text
         return sign + str(tokens.integer())
 
-    def _options(self, options: Any, special: Callable[[str], bool] | None = None) -> None:
+    def _options(self, options: Any, field: Any = None) -> None:
         """The options in brackets, if any follow."""
         if self._tokens.maybe("["):
             for _ in self._tokens.separated(","):
-                self._option(options, special)
+                self._option(options, field)
             self._tokens.expect("]")
 
-    def _option(self, options: Any, special: Callable[[str], bool] | None = None) -> None:
+    def _option(self, options: Any, field: Any = None) -> None:
         tokens = self._tokens
         names: list[tuple[str, bool]] = []
         for _ in tokens.separated("."):
@@ -343,15 +333,17 @@ class _ProtoParser:
             if is_extension:
                 tokens.expect(")")
         tokens.expect("=")
-        if special is not None and len(names) == 1 and not names[0][1] and special(names[0][0]):
-            return
         is_custom = any(is_extension for _, is_extension in names)
-        if not is_custom and self._known_option(options, [name for name, _ in names]):
-            return
-        option = options.uninterpreted_option.add()
-        for name, is_extension in names:
-            option.name.add(name_part=name, is_extension=is_extension)
-        self._custom_value(option)
+        # Two options of a field are stored in the field itself.
+        if field is not None and names == [("default", False)]:
+            field.default_value = self._default(field)
+        elif field is not None and names == [("json_name", False)]:
+            field.json_name = tokens.string()
+        elif is_custom or not self._known_option(options, [name for name, _ in names]):
+            option = options.uninterpreted_option.add()
+            for name, is_extension in names:
+                option.name.add(name_part=name, is_extension=is_extension)
+            self._custom_value(option)
 
     def _known_option(self, options: Any, names: list[str]) -> bool:
         """Set an option of Protobuf's own; `features.x` leads into a message."""

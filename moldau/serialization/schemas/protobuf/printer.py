@@ -9,11 +9,10 @@ from typing import Any
 
 from google.protobuf import descriptor_pb2 as pb
 
-from moldau.serialization.schemas.protobuf.parser import LABELS, SCALARS, escaped, is_repeated
+from moldau.serialization.schemas.protobuf.parser import LABELS, MAX_ENUM, MAX_FIELD, SCALARS, escaped, is_repeated
 
 _TYPE_NAMES = {number: name for name, number in SCALARS.items()}
 _LABEL_NAMES = {number: name for name, number in LABELS.items()}
-_MAX_FIELD, _MAX_ENUM = 536_870_911, 2_147_483_647
 
 
 def print_file(file: Any, *, sort: bool = False, extensions: bool = True, entries: bool = False) -> str:
@@ -86,10 +85,10 @@ class _ProtoPrinter:
         yield from self._block(
             head or f"message {message.name}",
             self._option_lines(message),
-            [*self._reserved(message, _MAX_FIELD, 1)],
+            [*self._reserved(message, MAX_FIELD, 1)],
             *members_first,
             oneofs,
-            [f"extensions {self._range(each, _MAX_FIELD, 1)};" for each in message.extension_range],
+            [f"extensions {self._range(each, MAX_FIELD, 1)};" for each in message.extension_range],
             [*self._extensions(message.extension)],
             last,
             [line for enum in message.enum_type for line in self._enum(enum)],
@@ -162,7 +161,7 @@ class _ProtoPrinter:
             shown = f" [{', '.join(options)}]" if options else ""
             values.append(f"{value.name} = {value.number}{shown};")
         options = self._option_lines(enum)
-        yield from self._block(f"enum {enum.name}", options, [*self._reserved(enum, _MAX_ENUM, 0)], values)
+        yield from self._block(f"enum {enum.name}", options, [*self._reserved(enum, MAX_ENUM, 0)], values)
 
     def _reserved(self, holder: Any, most: int, beyond: int) -> Iterator[str]:
         ranges, names = list(holder.reserved_range), list(holder.reserved_name)
