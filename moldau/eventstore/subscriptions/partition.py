@@ -18,6 +18,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
+from abc import abstractmethod
 from collections import OrderedDict, deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from functools import partial
@@ -61,9 +62,9 @@ class Handling:
 
     is_idle = True  # the timeouts that were due at the start have been handled
 
+    @abstractmethod
     async def handle(self, recorded: Recorded, subjects: set[str], delivery: Delivery) -> None:
         """Handle one event, which contains personal values of `subjects`."""
-        raise NotImplementedError
 
     async def has_begun(self, _entry: Parked, /) -> bool:
         """Return whether a parked event has an unfinished step in the process under which it was parked."""

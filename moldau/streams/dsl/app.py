@@ -549,7 +549,8 @@ def _with_decoding(
     key_types = checked_key_types(key_type)
     check_key_format(key_format)
     check_changes(changes, table.value, renames)
-    return replace(table, key_format=key_format, key_types=key_types, changes=changes, renames=checked_renames(renames))
+    renames = checked_renames(renames) if changes else ()
+    return replace(table, key_format=key_format, key_types=key_types, changes=changes, renames=renames)
 
 
 def _check_errors(errors: str, dead_letters: str | None) -> None:
