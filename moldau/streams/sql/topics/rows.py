@@ -79,7 +79,7 @@ class SqlRows:
         }
         self._has_text_key = [str(columns[column]) for column in key_columns] == ["VARCHAR"]
         self._has_integer_key = len(key_columns) == 1 and columns[key_columns[0]].id in INTEGERS
-        self.options = (key_columns, required, time_zone, self.text_column)
+        self.options: tuple[object, ...] = (key_columns, required, time_zone, self.text_column)
         setattr(self.value.type, ROW_FORMAT, self)
 
     def __repr__(self) -> str:
