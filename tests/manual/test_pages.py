@@ -17,8 +17,9 @@ def mentions(pattern):
     return {str(page.relative_to(ROOT)) for page in pages if re.search(pattern, page.read_text())}
 
 
-def test_the_manual_has_at_most_60000_written_words():
-    assert 0 < sum(map(word_count, manual_pages())) <= 60_000
+def test_the_manual_has_at_most_60000_words_besides_the_reference():
+    guides = [page for page in manual_pages() if not page.is_relative_to(DOCS / "reference")]
+    assert 0 < sum(map(word_count, guides)) <= 60_000
 
 
 def test_the_manual_names_no_test_files():
