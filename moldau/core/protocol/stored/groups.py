@@ -8,24 +8,6 @@ from __future__ import annotations
 from moldau.core.protocol.schema import array, int32, int64, message, octets, string, struct, uuid
 
 
-@message("coordinator-key", 0, "0")
-class LegacyOffsetCommitKey:
-    """An offset key of record type 0; read, never written."""
-
-    group: str = string()
-    topic: str = string()
-    partition: int = int32()
-
-
-@message("coordinator-value", 0, "0")
-class LegacyOffsetCommitValue:
-    """An offset value of record type 0; read, never written."""
-
-    offset: int = int64()
-    metadata: str = string()
-    commit_timestamp: int = int64()
-
-
 @message("coordinator-key", 1, "0")
 class OffsetCommitKey:
     group: str = string()

@@ -1,4 +1,4 @@
-"""The control records of the metadata log, and the `quorum-state` file. Declarations only."""
+"""The control records of the metadata log. Declarations only."""
 
 from __future__ import annotations
 
@@ -15,24 +15,6 @@ from moldau.core.protocol.schema import (
     uint16,
     uuid,
 )
-
-
-@struct(name="Voter")
-class QuorumStateVoter:
-    voter_id: int = int32("0")
-
-
-@message("data", -1, "0-1", flexible="0+")
-class QuorumStateData:
-    """A voter's durable state; kept as JSON in the file `quorum-state`."""
-
-    cluster_id: str = string("0")
-    leader_id: int = int32(default=-1)
-    leader_epoch: int = int32(default=-1)
-    voted_id: int = int32(default=-1)
-    voted_directory_id: bytes = uuid("1+")
-    applied_offset: int = int64("0")
-    current_voters: list[QuorumStateVoter] | None = array(QuorumStateVoter, "0", nullable="0")
 
 
 @struct(name="Voter")
