@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from moldau.core.protocol.messages.vote import NodeEndpoint as NodeEndpoint
 from moldau.core.protocol.schema import array, int16, int32, message, string, struct, uint16, uuid
 
 
@@ -48,13 +49,6 @@ class PartitionData:
 class TopicData:
     topic_name: str = string(entity="topicName")
     partitions: list[PartitionData] = array(PartitionData)
-
-
-@struct
-class NodeEndpoint:
-    node_id: int = int32("1+", entity="brokerId")
-    host: str = string("1+")
-    port: int = uint16("1+")
 
 
 @message("response", 53, "0-1", flexible="1+")

@@ -2,22 +2,9 @@
 
 from __future__ import annotations
 
-from moldau.core.protocol.schema import array, boolean, int16, int32, message, string, struct, uint16, uuid
-
-
-@struct
-class Listener:
-    name: str = string()
-    host: str = string()
-    port: int = uint16()
-    security_protocol: int = int16()
-
-
-@struct
-class Feature:
-    name: str = string()
-    min_supported_version: int = int16()
-    max_supported_version: int = int16()
+from moldau.core.protocol.messages.broker_registration import Feature as Feature
+from moldau.core.protocol.messages.broker_registration import Listener as Listener
+from moldau.core.protocol.schema import array, boolean, int16, int32, message, string, uuid
 
 
 @message("request", 70, "0", flexible="0+")

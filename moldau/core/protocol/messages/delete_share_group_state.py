@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from moldau.core.protocol.schema import array, int16, int32, message, string, struct, uuid
+from moldau.core.protocol.messages.write_share_group_state import PartitionResult as PartitionResult
+from moldau.core.protocol.schema import array, int32, message, string, struct, uuid
 
 
 @struct
@@ -20,13 +21,6 @@ class DeleteStateData:
 class DeleteShareGroupStateRequest:
     group_id: str = string()
     topics: list[DeleteStateData] = array(DeleteStateData)
-
-
-@struct
-class PartitionResult:
-    partition: int = int32()
-    error_code: int = int16()
-    error_message: str | None = string(nullable="0+", default=None)
 
 
 @struct

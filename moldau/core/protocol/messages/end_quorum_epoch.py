@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
-from moldau.core.protocol.schema import array, int16, int32, message, string, struct, uint16, uuid
+from moldau.core.protocol.messages.begin_quorum_epoch import LeaderEndpoint as LeaderEndpoint
+from moldau.core.protocol.messages.begin_quorum_epoch import PartitionData as PartitionData
+from moldau.core.protocol.messages.begin_quorum_epoch import TopicData as TopicData
+from moldau.core.protocol.messages.vote import NodeEndpoint as NodeEndpoint
+from moldau.core.protocol.schema import array, int16, int32, message, string, struct, uuid
 
 
 @struct
@@ -26,13 +30,6 @@ class EndedTopic:
     partitions: list[EndedEpoch] = array(EndedEpoch)
 
 
-@struct
-class LeaderEndpoint:
-    name: str = string("1+")
-    host: str = string("1+")
-    port: int = uint16("1+")
-
-
 @message("request", 54, "0-1", flexible="1+")
 class EndQuorumEpochRequest:
     """The resigning leader and its preferred successors."""
@@ -40,27 +37,6 @@ class EndQuorumEpochRequest:
     cluster_id: str | None = string(nullable="0+", default=None)
     topics: list[EndedTopic] = array(EndedTopic)
     leader_endpoints: list[LeaderEndpoint] = array(LeaderEndpoint, "1+", ignorable=True)
-
-
-@struct
-class PartitionData:
-    partition_index: int = int32()
-    error_code: int = int16()
-    leader_id: int = int32(entity="brokerId")
-    leader_epoch: int = int32()
-
-
-@struct
-class TopicData:
-    topic_name: str = string(entity="topicName")
-    partitions: list[PartitionData] = array(PartitionData)
-
-
-@struct
-class NodeEndpoint:
-    node_id: int = int32("1+", entity="brokerId")
-    host: str = string("1+")
-    port: int = uint16("1+")
 
 
 @message("response", 54, "0-1", flexible="1+")

@@ -4,19 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from moldau.core.protocol.schema import (
-    array,
-    int16,
-    int32,
-    int64,
-    message,
-    nested,
-    records,
-    string,
-    struct,
-    uint16,
-    uuid,
-)
+from moldau.core.protocol.messages.vote import NodeEndpoint as NodeEndpoint
+from moldau.core.protocol.schema import array, int16, int32, int64, message, nested, records, string, struct, uuid
 
 
 @struct(frozen=True)
@@ -71,13 +60,6 @@ class PartitionSnapshot:
 class TopicSnapshot:
     name: str = string(entity="topicName")
     partitions: list[PartitionSnapshot] = array(PartitionSnapshot)
-
-
-@struct
-class NodeEndpoint:
-    node_id: int = int32("1+", entity="brokerId")
-    host: str = string("1+")
-    port: int = uint16("1+")
 
 
 @message("response", 59, "0-1", flexible="0+")

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from moldau.core.protocol.schema import array, boolean, int8, int16, int32, message, string, struct
+from moldau.core.protocol.messages.alter_configs import AlterConfigsResourceResponse as AlterConfigsResourceResponse
+from moldau.core.protocol.schema import array, boolean, int8, int32, message, string, struct
 
 
 @struct
@@ -25,14 +26,6 @@ class IncrementalAlterConfigsRequest:
 
     resources: list[AlterConfigsResource] = array(AlterConfigsResource)
     validate_only: bool = boolean()
-
-
-@struct
-class AlterConfigsResourceResponse:
-    error_code: int = int16()
-    error_message: str | None = string(nullable="0+")
-    resource_type: int = int8()
-    resource_name: str = string()
 
 
 @message("response", 44, "0-1", flexible="1+")

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from moldau.core.protocol.schema import EXTENSION_TAGS_FROM, array, int16, int32, int64, message, string, struct, uuid
+from moldau.core.protocol.messages.write_share_group_state import PartitionResult as PartitionResult
+from moldau.core.protocol.schema import EXTENSION_TAGS_FROM, array, int32, int64, message, string, struct, uuid
 
 
 @struct
@@ -24,13 +25,6 @@ class InitializeStateData:
 class InitializeShareGroupStateRequest:
     group_id: str = string()
     topics: list[InitializeStateData] = array(InitializeStateData)
-
-
-@struct
-class PartitionResult:
-    partition: int = int32()
-    error_code: int = int16()
-    error_message: str | None = string(nullable="0+", default=None)
 
 
 @struct

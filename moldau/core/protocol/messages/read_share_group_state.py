@@ -2,18 +2,8 @@
 
 from __future__ import annotations
 
-from moldau.core.protocol.schema import (
-    EXTENSION_TAGS_FROM,
-    array,
-    int8,
-    int16,
-    int32,
-    int64,
-    message,
-    string,
-    struct,
-    uuid,
-)
+from moldau.core.protocol.schema import EXTENSION_TAGS_FROM, array, int16, int32, int64, message, string, struct, uuid
+from moldau.core.protocol.stored.share_state import StateBatch as StateBatch
 
 
 @struct
@@ -32,14 +22,6 @@ class ReadStateData:
 class ReadShareGroupStateRequest:
     group_id: str = string()
     topics: list[ReadStateData] = array(ReadStateData)
-
-
-@struct
-class StateBatch:
-    first_offset: int = int64()
-    last_offset: int = int64()
-    delivery_state: int = int8()
-    delivery_count: int = int16()
 
 
 @struct

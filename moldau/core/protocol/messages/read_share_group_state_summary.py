@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from moldau.core.protocol.messages.read_share_group_state import PartitionData as PartitionData
 from moldau.core.protocol.schema import (
     EXTENSION_TAGS_FROM,
     array,
@@ -17,12 +18,6 @@ from moldau.core.protocol.schema import (
 )
 
 STATE_CREATED, STATE_CHANGED, LEADER_CHANGED = 1, 2, 3  # notices to the leader of the partitions
-
-
-@struct
-class PartitionData:
-    partition: int = int32()
-    leader_epoch: int = int32()
 
 
 @struct

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from moldau.core.protocol.messages.share_acknowledge import AcknowledgementBatch as AcknowledgementBatch
+from moldau.core.protocol.messages.share_acknowledge import LeaderIdAndEpoch as LeaderIdAndEpoch
+from moldau.core.protocol.messages.share_acknowledge import NodeEndpoint as NodeEndpoint
 from moldau.core.protocol.schema import (
     array,
     boolean,
@@ -18,13 +21,6 @@ from moldau.core.protocol.schema import (
     struct,
     uuid,
 )
-
-
-@struct
-class AcknowledgementBatch:
-    first_offset: int = int64()
-    last_offset: int = int64()
-    acknowledge_types: list[int] = array(int8())
 
 
 @struct
@@ -62,12 +58,6 @@ class ShareFetchRequest:
     forgotten_topics_data: list[ForgottenTopic] = array(ForgottenTopic)
 
 
-@struct(frozen=True)
-class LeaderIdAndEpoch:
-    leader_id: int = int32()
-    leader_epoch: int = int32()
-
-
 @struct
 class AcquiredRecords:
     first_offset: int = int64()
@@ -91,14 +81,6 @@ class PartitionData:
 class ShareFetchableTopicResponse:
     topic_id: bytes = uuid()
     partitions: list[PartitionData] = array(PartitionData)
-
-
-@struct
-class NodeEndpoint:
-    node_id: int = int32(entity="brokerId")
-    host: str = string()
-    port: int = int32()
-    rack: str | None = string(nullable="0+", default=None)
 
 
 @message("response", 78, "1-2", flexible="0+")

@@ -2,25 +2,15 @@
 
 from __future__ import annotations
 
-from moldau.core.protocol.schema import array, boolean, int16, int32, message, nested, string, struct, uuid
+from moldau.core.protocol.messages.consumer_group_describe import Assignment as Assignment
+from moldau.core.protocol.messages.consumer_group_describe import TopicPartitions as TopicPartitions
+from moldau.core.protocol.schema import array, boolean, int16, int32, message, nested, string, struct
 
 
 @message("request", 77, "1", flexible="0+")
 class ShareGroupDescribeRequest:
     group_ids: list[str] = array(string(), entity="groupId")
     include_authorized_operations: bool = boolean()
-
-
-@struct
-class TopicPartitions:
-    topic_id: bytes = uuid()
-    topic_name: str = string(entity="topicName")
-    partitions: list[int] = array(int32())
-
-
-@struct(frozen=True)
-class Assignment:
-    topic_partitions: list[TopicPartitions] = array(TopicPartitions)
 
 
 @struct

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from moldau.core.protocol.schema import array, int16, int32, message, nested, string, struct, uuid
+from moldau.core.protocol.messages.consumer_group_heartbeat import Assignment as Assignment
+from moldau.core.protocol.messages.consumer_group_heartbeat import TopicPartitions as TopicPartitions
+from moldau.core.protocol.schema import array, int16, int32, message, nested, string
 
 
 @message("request", 76, "1", flexible="0+")
@@ -12,17 +14,6 @@ class ShareGroupHeartbeatRequest:
     member_epoch: int = int32()
     rack_id: str | None = string(nullable="0+", default=None)
     subscribed_topic_names: list[str] | None = array(string(), nullable="0+", default=None, entity="topicName")
-
-
-@struct
-class TopicPartitions:
-    topic_id: bytes = uuid()
-    partitions: list[int] = array(int32())
-
-
-@struct
-class Assignment:
-    topic_partitions: list[TopicPartitions] = array(TopicPartitions)
 
 
 @message("response", 76, "1", flexible="0+")

@@ -2,20 +2,9 @@
 
 from __future__ import annotations
 
-from moldau.core.protocol.schema import array, int16, int32, message, nested, string, struct, uint16, uuid
-
-
-@struct
-class Listener:
-    name: str = string()
-    host: str = string()
-    port: int = uint16()
-
-
-@struct(frozen=True)
-class KRaftVersionFeature:
-    min_supported_version: int = int16()
-    max_supported_version: int = int16()
+from moldau.core.protocol.messages.add_raft_voter import Listener as Listener
+from moldau.core.protocol.schema import array, int16, int32, message, nested, string, struct, uuid
+from moldau.core.protocol.stored.raft import KRaftVersionFeature as KRaftVersionFeature
 
 
 @message("request", 82, "0", flexible="0+")

@@ -2,26 +2,8 @@
 
 from __future__ import annotations
 
-from moldau.core.protocol.schema import (
-    EXTENSION_TAGS_FROM,
-    array,
-    int8,
-    int16,
-    int32,
-    int64,
-    message,
-    string,
-    struct,
-    uuid,
-)
-
-
-@struct
-class StateBatch:
-    first_offset: int = int64()
-    last_offset: int = int64()
-    delivery_state: int = int8()
-    delivery_count: int = int16()
+from moldau.core.protocol.schema import EXTENSION_TAGS_FROM, array, int16, int32, int64, message, string, struct, uuid
+from moldau.core.protocol.stored.share_state import StateBatch as StateBatch
 
 
 @struct

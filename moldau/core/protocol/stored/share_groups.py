@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from moldau.core.protocol.schema import array, int8, int32, int64, message, string, struct, uuid
+from moldau.core.protocol.stored.consumer_groups import TopicPartition as TopicPartition
 
 
 @message("coordinator-key", 10, "0")
@@ -45,12 +46,6 @@ class ShareGroupTargetAssignmentMetadataValue:
 class ShareGroupTargetAssignmentMemberKey:
     group_id: str = string()
     member_id: str = string()
-
-
-@struct
-class TopicPartition:
-    topic_id: bytes = uuid()
-    partitions: list[int] = array(int32())
 
 
 @message("coordinator-value", 13, "0", flexible="0+")

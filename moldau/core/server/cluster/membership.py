@@ -28,8 +28,6 @@ from moldau.core.net.node_client import NodeAddress
 from moldau.core.protocol.api_keys import ListenerKind
 from moldau.core.protocol.messages.broker_registration import BrokerRegistrationRequest, Feature, Listener
 from moldau.core.protocol.messages.controller_registration import ControllerRegistrationRequest
-from moldau.core.protocol.messages.controller_registration import Feature as ControllerFeature
-from moldau.core.protocol.messages.controller_registration import Listener as ControllerListener
 from moldau.core.protocol.schema import schema_of
 from moldau.core.replication.leader_lease import LeaderLease, lease_duration_ms
 from moldau.core.server.authorization.guards import install_guards
@@ -210,10 +208,10 @@ class ClusterMembership:
             config.node_id,
             incarnation_id,
             listeners=[
-                ControllerListener(each.name, each.host, each.port, security_protocol_id(config.protocol(each.name)))
+                Listener(each.name, each.host, each.port, security_protocol_id(config.protocol(each.name)))
                 for each in advertised_controllers(config)
             ],
-            features=[ControllerFeature(name, *levels) for name, levels in supported.items()],
+            features=[Feature(name, *levels) for name, levels in supported.items()],
         )
         introduction = ControllerRegistrationManager(
             request, self.channel("introduction"), self._later, lambda: self._is_id_proposed or self._is_alone()

@@ -9,7 +9,6 @@ from moldau.core.base.errors import ErrorCode, KafkaError, Refusal
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.pending_results import gather_pending, map_pending, with_weight
 from moldau.core.protocol.messages.share_acknowledge import (
-    NodeEndpoint,
     PartitionData,
     ShareAcknowledgeRequest,
     ShareAcknowledgeResponse,
@@ -41,7 +40,7 @@ def share_acknowledge(
             place: PartitionData(place[1], outcome.code, outcome.message)
             for place, outcome in zip(results, outcomes, strict=True)
         }
-        fill_response(ctx, response, parts, ShareAcknowledgeTopicResponse, NodeEndpoint)
+        fill_response(ctx, response, parts, ShareAcknowledgeTopicResponse)
         return response
 
     return with_weight(map_pending(gather_pending(list(results.values())), respond), len(results))

@@ -17,7 +17,6 @@ from moldau.core.coordinators.group.share.topic_state import TopicIdPartition
 from moldau.core.coordinators.pending_results import ENTRY_WEIGHT, when_complete
 from moldau.core.coordinators.share.in_flight import Demand
 from moldau.core.protocol.messages.share_fetch import (
-    NodeEndpoint,
     PartitionData,
     ShareFetchableTopicResponse,
     ShareFetchRequest,
@@ -226,5 +225,5 @@ class ShareFetch(Pending[ShareFetchResponse]):
         if not (self._is_fetching or self._unconfirmed or self.done):
             lock_ms = self._session.group.settings.share_record_lock_duration_ms
             response = ShareFetchResponse(acquisition_lock_timeout_ms=lock_ms)
-            fill_response(self._ctx, response, self._parts, ShareFetchableTopicResponse, NodeEndpoint)
+            fill_response(self._ctx, response, self._parts, ShareFetchableTopicResponse)
             self.complete(response)

@@ -11,7 +11,7 @@ from moldau.core.coordinators.group.share.topic_state import TopicIdPartition
 from moldau.core.coordinators.share.in_flight import GAP, REJECT, RENEW, Acknowledgement
 from moldau.core.metadata.features import SHARE_VERSION
 from moldau.core.metadata.topics.topic_records import UNKNOWN_PARTITION
-from moldau.core.protocol.messages.share_acknowledge import ShareAcknowledgeRequest
+from moldau.core.protocol.messages.share_acknowledge import LeaderIdAndEpoch, NodeEndpoint, ShareAcknowledgeRequest
 from moldau.core.protocol.messages.share_fetch import ShareFetchRequest
 from moldau.core.replication.partition import Partition
 from moldau.core.server.authorization.handler_checks import denial_of, may_read
@@ -104,7 +104,7 @@ def _is_valid(batches: Sequence[Acknowledgement], highest_type: int) -> bool:
 
 
 def fill_response(
-    ctx: RequestContext, response: Any, parts: dict[TopicIdPartition, Any], topic_type: type[Any], node_type: type[Any]
+    ctx: RequestContext, response: Any, parts: dict[TopicIdPartition, Any], topic_type: type[Any]
 ) -> None:
     """Add the partitions' results by topic. Those that have moved name their leader."""
     topics: dict[bytes, Any] = {}
@@ -114,8 +114,8 @@ def fill_response(
             topics[topic_id] = topic_type(topic_id)
         topics[topic_id].partitions.append(part)
         if part.error_code and part.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER:
-            part.current_leader = type(part.current_leader)(*ctx.leader_of("", topic_id, index))
+            part.current_leader = LeaderIdAndEpoch(*ctx.leader_of("", topic_id, index))
             leaders.add(part.current_leader.leader_id)
     response.responses = list(topics.values())
     if leaders:
-        response.node_endpoints = [node_type(*node) for leader in sorted(leaders) for node in ctx.nodes(leader)]
+        response.node_endpoints = [NodeEndpoint(*node) for leader in sorted(leaders) for node in ctx.nodes(leader)]

@@ -148,15 +148,12 @@ declare(
     outside=_only("results", DescribeConfigsResult, _is_describable),
     inside=_describe,
 )
-for _request, _row in (
-    (alter_configs.AlterConfigsRequest, alter_configs.AlterConfigsResourceResponse),
-    (incremental_alter_configs.IncrementalAlterConfigsRequest, incremental_alter_configs.AlterConfigsResourceResponse),
-):
+for _request in (alter_configs.AlterConfigsRequest, incremental_alter_configs.IncrementalAlterConfigsRequest):
     declare(
         _request,
         plain="configs.name configs.value",
         request={"resources.resource_name": RESOURCE},
         response={"responses.resource_name": RESOURCE},
-        outside=_only("responses", _row, _is_alterable),
+        outside=_only("responses", alter_configs.AlterConfigsResourceResponse, _is_alterable),
     )
 declare(ListConfigResourcesRequest, response={"config_resources.resource_name": LISTED})
