@@ -20,7 +20,6 @@ from moldau.core.protocol.primitives import SHORT_LIMIT, Buffer, skip_tags
 SIZE = struct.Struct(">i")
 HEAD = struct.Struct(">hhi")  # api key, api version, correlation id
 
-_NULL = b"\xff\xff"
 _NULL_LENGTH = 1 << 15  # lengths from here on are negative
 _RESPONSE = struct.Struct(">ii")
 _FLEXIBLE_RESPONSE = struct.Struct(">iix")
@@ -34,7 +33,7 @@ def parse_request_header(buffer: Buffer, start: int, end: int, flexible: bool) -
     try:
         length = buffer[start + 1]
         if length < SHORT_LIMIT and not buffer[start]:
-            client_id: str | None = _TEXT[length](buffer, start + 2)[0].decode()
+            client_id: str | None = _TEXT[length](buffer, start + 2)[0].decode("utf-8", "replace")
             position = start + 2 + length
         else:
             length |= buffer[start] << 8
@@ -46,8 +45,6 @@ def parse_request_header(buffer: Buffer, start: int, end: int, flexible: bool) -
                 position = skip_tags(buffer, position, tags, end)
     except (IndexError, struct.error):
         raise CorruptData("a request header ends early") from None
-    except UnicodeDecodeError:
-        return _parse_lenient(buffer, start, end, flexible)
     if position > end:
         raise CorruptData("a request header is longer than its frame")
     return client_id, position
@@ -88,20 +85,7 @@ def _long_client_id(buffer: Buffer, position: int, length: int, end: int) -> tup
     stop = position + length
     if stop > end:
         raise CorruptData("a client id is longer than its frame")
-    return str(buffer[position:stop], "utf-8"), stop
-
-
-def _parse_lenient(buffer: Buffer, start: int, end: int, flexible: bool) -> tuple[str | None, int]:
-    """For a client id that is not UTF-8: each bad sequence becomes U+FFFD. `start` is at its length."""
-    length = buffer[start] << 8 | buffer[start + 1]
-    stop = start + 2 + length
-    if stop > end:
-        raise CorruptData("a client id is longer than its frame")
-    client_id = str(buffer[start + 2 : stop], "utf-8", "replace")
-    # The rest reads like the header of a client without an id.
-    rest = bytes(HEAD.size) + _NULL + bytes(buffer[stop:end])
-    _, body = parse_request_header(rest, 0, len(rest), flexible)
-    return client_id, stop + body - HEAD.size - len(_NULL)
+    return str(buffer[position:stop], "utf-8", "replace"), stop
 
 
 def response_frame(correlation_id: int, body: bytes, flexible: bool) -> bytes:
