@@ -10,12 +10,15 @@ a\\ b\\u003dc = 1      escapes: \\t \\n \\r \\f \\uXXXX; any other escaped chara
 from __future__ import annotations
 
 import codecs
+import re
 from collections.abc import Iterator
 
 from moldau.core.base.text import TextDecodeError, decode_text
 
 _ESCAPES = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
 _BLANK = " \t\f"
+_ESCAPE = re.compile(r"\\(u.{0,4}|.)")
+_PAIR = re.compile(rf"(?P<key>(?:\\.?|[^\\=:{_BLANK}])*)[{_BLANK}]*[=:]?[{_BLANK}]*(?P<value>.*)")
 
 
 def decode_properties(content: bytes, name: str) -> str:
@@ -35,11 +38,9 @@ def parse_properties(text: str) -> dict[str, str]:
     """The key-value pairs; the last of a repeated key wins. Raises ValueError for a malformed \\u escape."""
     pairs: dict[str, str] = {}
     for line in _logical_lines(text):
-        end = _key_end(line)
-        rest = line[end:].lstrip(_BLANK)
-        if rest[:1] in ("=", ":"):
-            rest = rest[1:].lstrip(_BLANK)
-        pairs[_unescape(line[:end])] = _unescape(rest)
+        pair = _PAIR.match(line)
+        assert pair is not None  # every part of the pattern is optional
+        pairs[_ESCAPE.sub(_character, pair["key"])] = _ESCAPE.sub(_character, pair["value"])
     return pairs
 
 
@@ -61,38 +62,11 @@ def _logical_lines(text: str) -> Iterator[str]:
         yield pending
 
 
-def _key_end(line: str) -> int:
-    position = 0
-    while position < len(line):
-        character = line[position]
-        if character == "\\":
-            position += 2
-            continue
-        if character in "=:" or character in _BLANK:
-            return position
-        position += 1
-    return len(line)
-
-
-def _unescape(text: str) -> str:
-    if "\\" not in text:
-        return text
-    parts: list[str] = []
-    position = 0
-    while position < len(text):
-        character = text[position]
-        position += 1
-        if character != "\\" or position == len(text):
-            parts.append(character)
-            continue
-        escaped = text[position]
-        position += 1
-        if escaped == "u":
-            digits = text[position : position + 4]
-            if len(digits) < 4 or any(digit not in "0123456789abcdefABCDEF" for digit in digits):
-                raise ValueError(f"broken escape \\u{digits}")
-            parts.append(chr(int(digits, 16)))
-            position += 4
-        else:
-            parts.append(_ESCAPES.get(escaped, escaped))
-    return "".join(parts)
+def _character(escape: re.Match[str]) -> str:
+    """Return the character that an escape stands for. Raise ValueError if it is malformed."""
+    code = escape[1]
+    if not code.startswith("u"):
+        return _ESCAPES.get(code, code)
+    if not re.fullmatch("u[0-9a-fA-F]{4}", code):
+        raise ValueError(f"broken escape {escape[0]}")
+    return chr(int(code[1:], 16))
