@@ -144,13 +144,17 @@ class _ManagedConnection:
             self._opening = None
             self._reach.backoff.failed(_ms(now))
 
-    def _fail_unsent(self, why: RequestFailure) -> None:
+    def _take_unsent(self) -> deque[_UnsentRequest]:
+        """Remove and return the queued requests, and cancel their timer."""
         if self._expiry is not None:
             self._expiry.cancel()
             self._expiry = None
         unsent, self._unsent = self._unsent, deque()
-        for each in unsent:
-            self._loop.call_soon(each.then, why)
+        return unsent
+
+    def _fail_unsent(self, why: RequestFailure) -> None:
+        for request in self._take_unsent():
+            self._loop.call_soon(request.then, why)
 
     # -- opening
 
@@ -177,12 +181,8 @@ class _ManagedConnection:
         self._opening = None
         self._reach.backoff.succeeded()
         self._channel = channel
-        if self._expiry is not None:
-            self._expiry.cancel()
-            self._expiry = None
-        unsent, self._unsent = self._unsent, deque()
-        for each in unsent:
-            channel.send(*each)
+        for request in self._take_unsent():
+            channel.send(*request)
 
     async def _connected(self) -> NodeConnection:
         """Connect, authenticate and fetch the other node's API versions. Raises _ConnectFailed, OSError."""

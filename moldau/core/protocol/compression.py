@@ -49,13 +49,8 @@ def compress(name: str, data: bytes) -> bytes:
 
 def compress_at(name: str, level: int | None, data: bytes) -> bytes:
     """Compress with the named codec at `level`, or at its default level for None. Snappy has no levels."""
-    if level is not None:
-        if name == "gzip":
-            return gzip.compress(data, compresslevel=level, mtime=0)
-        if name == "lz4":
-            return _lz4(data, level)
-        if name == "zstd":
-            return _zstd(data, level)
+    if level is not None and name in _WITH_LEVELS:
+        return _WITH_LEVELS[name](data, level)
     return compress(name, data)
 
 
@@ -91,8 +86,8 @@ def _same_within(data: bytes, max_bytes: int) -> bytes:
 # --- gzip: the standard library stops at a bound by itself
 
 
-def _gzip(data: bytes) -> bytes:
-    return gzip.compress(data, compresslevel=6, mtime=0)
+def _gzip(data: bytes, level: int = 6) -> bytes:
+    return gzip.compress(data, compresslevel=level, mtime=0)
 
 
 def _gunzip(data: bytes, max_bytes: int) -> bytes:
@@ -210,3 +205,4 @@ CODECS = (
 )
 BY_NUMBER = {codec.number: codec for codec in CODECS}
 _BY_NAME = {codec.name: codec for codec in CODECS}
+_WITH_LEVELS = {"gzip": _gzip, "lz4": _lz4, "zstd": _zstd}

@@ -60,11 +60,10 @@ class AuditEventQueue:
     def authenticated(self, host: str, data: Mapping[str, Any], *, failed: bool) -> None:
         """Log a successful or failed login."""
         wanted = self._config.authentication
-        if wanted != OFF and (failed or wanted == ALL):
-            if failed:
-                self._refused(AuditEventType.AUTHENTICATION, host, data)
-            else:
-                self._add(AuditEventType.AUTHENTICATION, data)
+        if failed and wanted != OFF:
+            self._refused(AuditEventType.AUTHENTICATION, host, data)
+        elif wanted == ALL:
+            self._add(AuditEventType.AUTHENTICATION, data)
 
     def denied(self, host: str, data: Mapping[str, Any]) -> None:
         said = hash(as_json(data))

@@ -89,12 +89,8 @@ def plain_users(text: str) -> dict[str, str]:
     return {key.removeprefix(_USER): value for key, value in module.options.items() if key.startswith(_USER)}
 
 
-def _unescaped(text: str) -> str:
-    """Resolve Java's escapes in a quoted value."""
-    return _ESCAPE.sub(_character, text)
-
-
 def _character(escape: re.Match[str]) -> str:
+    """Return the character that one of Java's escapes stands for."""
     code = escape[1]
     return chr(int(code, 8)) if code[0] in "01234567" else _ESCAPED.get(code, code)
 
@@ -111,7 +107,7 @@ def _tokens(text: str) -> list[_Token]:
         if match is None:
             raise ConfigError("a JAAS configuration has a quote or a comment that is not closed")
         if match["quoted"]:
-            found.append(_Token(_unescaped(match["quoted"][1:-1])))
+            found.append(_Token(_ESCAPE.sub(_character, match["quoted"][1:-1])))
         elif not match["remark"]:
             found.append(_Token(match["sign"] or match["word"], match["sign"] or ""))
         at = match.end()

@@ -190,11 +190,10 @@ def _checkpoints(cut: DirectorySnapshot) -> dict[str, str]:
 def _back_up_stopped(known: Sequence[str], target: BackupTarget) -> BackupManifest:
     """Back up while holding the directory locks, so that no broker can start."""
     files = OsFiles()
-    handles: list[int] = []
-    try:
+    with ExitStack() as locks:
         for path in known:
             try:
-                handles.append(lock_directory(files, path))
+                locks.callback(files.close, lock_directory(files, path))
             except StorageError as error:
                 raise StorageError(
                     f"{path} is in use, and its process does not answer `moldau backup`: it is still starting, is "
@@ -202,9 +201,6 @@ def _back_up_stopped(known: Sequence[str], target: BackupTarget) -> BackupManife
                 ) from error
         parts = [(path, list(_all_files(path)), dict[str, str]()) for path in known]
         return _write(parts, target, time.time(), running=False)
-    finally:
-        for handle in handles:
-            files.close(handle)
 
 
 def _all_files(root: str) -> Iterator[BackupFile]:

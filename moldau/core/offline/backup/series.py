@@ -10,7 +10,6 @@ import os
 import re
 import shutil
 import time
-from types import TracebackType
 from typing import Self
 
 from moldau.core.base.errors import StorageError
@@ -60,9 +59,7 @@ class BackupSeries:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self, _kind: type[BaseException] | None, _error: BaseException | None, _trace: TracebackType | None
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         self.close()
 
     def _all(self) -> list[str]:
