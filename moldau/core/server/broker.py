@@ -252,8 +252,7 @@ class BrokerServer:
             self.env, self.live, self.controller, self.member, self.replicas, self.coordinators, stored
         )
         self.handling.services.remote = self.remote
-        self.listeners = Listeners(self.env, self.live.current, self.handling.services, self.handling.table)
-        self.listeners.monitoring.watch_cleaner(self.storage.cleaner.stats)
+        self.listeners = Listeners(self.env, self.live.current, self.handling, self.storage.cleaner.stats)
         if CONTROLLER in self.configs.broker.process_roles:
             self.member.enable_local_requests(self.handling.services)
         self.replicas.set_time(self.env.clock.monotonic_ms())

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from moldau.core.base.files import OsFiles
-from moldau.core.base.prometheus import Histogram, Metric
+from moldau.core.base.prometheus import Histogram
 from moldau.core.server.metrics import definitions as names
+from moldau.core.server.metrics.families import family
 
 if TYPE_CHECKING:
     from moldau.core.base.clock import Clock
@@ -18,31 +19,29 @@ SYNC_BOUNDS_MS = (1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 5000)
 
 
 class DiskMetrics:
-    """All log directories of a broker, and its cleaner. `cleaner`: None before there is one."""
+    """All log directories of a broker, and its cleaner."""
 
-    def __init__(self, directories: Callable[[], list[LogDirectory]], clock: Clock) -> None:
-        self.directories = directories
-        self.cleaner: CleanerStats | None = None
+    def __init__(self, directories: list[LogDirectory], cleaner: CleanerStats, clock: Clock) -> None:
+        self._directories = directories
+        self._cleaner = cleaner
         self._clock = clock
         self._syncs = Histogram(SYNC_BOUNDS_MS)
-        for directory in directories():
+        for directory in directories:
             directory.writer.durable_rounds.on_timed = self._syncs.add
 
     def pieces(self) -> Iterator[str]:
-        directories = self.directories()
+        directories = self._directories
         writers = [directory.writer for directory in directories]
         yield names.OFFLINE_DIRECTORIES.alone(sum(directory.offline for directory in directories))
-        metric = names.SYNC_ROUNDS
         durable = sum(writer.durable_rounds.rounds for writer in writers)
         background = sum(writer.background_rounds.rounds for writer in writers)
-        yield metric.head() + metric.line(durable, "true") + metric.line(background, "false")
+        yield from family(names.SYNC_ROUNDS, [("true", durable), ("false", background)])
         yield names.UNSYNCED.alone(sum(writer.durable_rounds.unsynced_bytes for writer in writers))
         yield names.WRITES.alone(sum(writer.writes for writer in writers))
         yield names.WRITE_FAILURES.alone(sum(writer.write_failures for writer in writers))
         yield self._syncs.text(names.FSYNC)
         yield from disk_space([directory.path for directory in directories if not directory.offline])
-        if self.cleaner is not None:
-            yield from compaction(self.cleaner, self._clock.monotonic_ms())
+        yield from compaction(self._cleaner, self._clock.monotonic_ms())
 
 
 def disk_space(paths: list[str]) -> Iterator[str]:
@@ -53,9 +52,8 @@ def disk_space(paths: list[str]) -> Iterator[str]:
             sizes[path] = OsFiles().space(path)
         except OSError:
             continue
-    both: tuple[tuple[Metric, int], ...] = ((names.DIRECTORY_SIZE, 0), (names.DIRECTORY_FREE, 1))
-    for metric, which in both:
-        yield metric.head() + "".join(metric.line(values[which], path) for path, values in sizes.items())
+    yield from family(names.DIRECTORY_SIZE, [(path, total) for path, (total, _) in sizes.items()])
+    yield from family(names.DIRECTORY_FREE, [(path, free) for path, (_, free) in sizes.items()])
 
 
 def compaction(stats: CleanerStats, now_ms: int) -> Iterator[str]:

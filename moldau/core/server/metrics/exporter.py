@@ -27,9 +27,11 @@ from moldau.core.server.metrics import (
     quota_metrics,
     remote_metrics,
     tenant_metrics,
+    tls_metrics,
 )
 from moldau.core.server.metrics import definitions as names
 from moldau.core.server.metrics.counters import EventLoopMeter, FetchCounters, TopicFetchCounters, quantiles
+from moldau.core.server.metrics.families import family
 from moldau.core.server.metrics.lag_seconds import LagSecondsMetrics
 from moldau.core.server.metrics.late_transactions import LateTransactions
 from moldau.core.server.metrics.leader_offsets import EARLIEST, LATEST, LeaderOffsets
@@ -41,6 +43,7 @@ from moldau.security.tenants.tenant import tenant_of_principal
 if TYPE_CHECKING:
     from moldau.core.server.dispatch.services import BrokerServices
     from moldau.core.server.network.connections import ConnectionManager
+    from moldau.core.server.network.tls_listeners import TlsListeners
 
 # Lines per piece: about a tenth of a millisecond.
 LINES_PER_PIECE = 100
@@ -51,10 +54,6 @@ FETCH, PRODUCE = 1, 0
 
 PartitionWithImage = tuple[Partition, PartitionImage]
 NameFilter = Callable[[AclResourceType, str], bool]  # whether a resource's name may appear in the metrics
-
-
-def _everything(_kind: AclResourceType, _name: str) -> bool:
-    return True
 
 
 @dataclass(slots=True)
@@ -74,13 +73,13 @@ class MetricSources:
     disk: disk_metrics.DiskMetrics
     loop: EventLoopMeter
     process: process_metrics.ProcessMetrics
-    stopping: Callable[[], bool]
+    tls: TlsListeners
 
 
 class MetricsExporter:
     """`partitions_max` limits the per-partition series; `sees` filters topic and group names."""
 
-    def __init__(self, sources: MetricSources, partitions_max: int, sees: NameFilter = _everything) -> None:
+    def __init__(self, sources: MetricSources, partitions_max: int, sees: NameFilter) -> None:
         self._sources = sources
         self._partitions_max = partitions_max
         self._sees = sees
@@ -93,7 +92,6 @@ class MetricsExporter:
         )
         self._ages = LagSecondsMetrics(self._leaders)
         self._late_transactions = LateTransactions()
-        self.more: Callable[[], Iterator[str]] = lambda: iter(())  # additional metrics
         self._messages_before = sum(part.log.end_offset for part in sources.services.replicas.all())
 
     def lost(self, partition: Partition) -> None:
@@ -124,14 +122,7 @@ class MetricsExporter:
         yield from partition_lines(led[: self._partitions_max])
         yield from append_key_lines(led[: self._partitions_max])
         services = self._sources.services
-        groups = group_metrics.GroupMetrics(
-            services.groups,
-            services.replicas,
-            self._leaders,
-            services.controller.image,
-            positions_max=self._partitions_max,
-            sees=self._sees,
-        )
+        groups = group_metrics.GroupMetrics(services, self._leaders, self._partitions_max, self._sees)
         yield from groups.pieces()
         yield from self._ages.pieces(groups.positions, services.clock.wall_ms())
         shares = ShareMetrics(services, self._share_starts, self._share_ends, self._partitions_max, self._sees)
@@ -141,9 +132,7 @@ class MetricsExporter:
         own = tenant_of_principal(services.controller.image.tenants, services.config.metrics_principal)
         sees_cluster = self._sees(AclResourceType.CLUSTER, CLUSTER_NAME)
         tenants = tenant_metrics.TenantMetrics(
-            services,
-            services.config.metrics_tenants_max,
-            lambda name: sees_cluster and (own is None or name == own.name),
+            services, lambda name: sees_cluster and (own is None or name == own.name)
         )
         yield from tenants.pieces()
         shown = services.quotas if sees_cluster and own is None else None
@@ -155,15 +144,14 @@ class MetricsExporter:
         yield from remote_metrics.pieces(services.remote, hidden)
         yield from self._sources.disk.pieces()
         yield from self._sources.process.pieces()
-        yield from self.more()
+        yield from tls_metrics.pieces(self._sources.tls)
 
     # -- the broker
 
     def _transactions(self) -> Iterator[str]:
         services = self._sources.services
         coordinator, now_ms = services.transactions, services.clock.monotonic_ms()
-        yield names.TRANSACTIONS.head()
-        yield "".join(names.TRANSACTIONS.line(count, state) for state, count in coordinator.counts().items())
+        yield from family(names.TRANSACTIONS, list(coordinator.counts().items()))
         yield names.TRANSACTION_ENDS.alone(coordinator.pending_marker_count)
         yield from self._late_transactions.pieces(services.replicas.all(), coordinator.config.timeout_max_ms, now_ms)
 
@@ -174,10 +162,9 @@ class MetricsExporter:
         quorum = controller.quorum
         topics = image.topics_by_name.values()
         yield names.BROKERS.alone(live)
-        metric = names.BROKER_INFO
         places = [(each.id, place) for each in image.live_brokers() for place in list(each.endpoints.values())[:1]]
-        yield metric.head() + "".join(metric.line(1, id, f"{place.host}:{place.port}") for id, place in places)
-        yield names.BROKER_STATE.alone(STOPPING if self._sources.stopping() else RUNNING)
+        yield from family(names.BROKER_INFO, [(id, f"{place.host}:{place.port}", 1) for id, place in places])
+        yield names.BROKER_STATE.alone(STOPPING if self._sources.connections.quiescing else RUNNING)
         yield names.ACTIVE_CONTROLLERS.alone(int(quorum.leading))
         yield names.ACTIVE_BROKERS.alone(live)
         yield names.FENCED_BROKERS.alone(len(image.brokers) - live)
@@ -195,9 +182,7 @@ class MetricsExporter:
         yield names.RAFT_VOTERS.alone(len(quorum.voters.voters))
         yield names.RAFT_EPOCH.alone(quorum.epoch)
         yield names.RAFT_LEADER.alone(quorum.leader_id)
-        yield names.RAFT_VOTE.alone(
-            quorum.me.id if quorum.raft.role is RaftRole.LEADER else quorum.raft.election.voted_id
-        )
+        yield names.RAFT_VOTE.alone(quorum.me.id if role is RaftRole.LEADER else quorum.raft.election.voted_id)
         yield names.RAFT_HIGH_WATERMARK.alone(quorum.high_watermark)
         yield names.RAFT_LOG_END.alone(quorum.end_offset)
         now_ms = self._sources.services.clock.monotonic_ms()
@@ -206,9 +191,7 @@ class MetricsExporter:
 
     def _requests(self) -> Iterator[str]:
         connections = self._sources.connections
-        metric = names.CONNECTIONS
-        listeners = connections.by_listener().items()
-        yield metric.head() + "".join(metric.line(count, name) for name, count in sorted(listeners))
+        yield from family(names.CONNECTIONS, sorted(connections.by_listener().items()))
         yield names.CONNECTIONS_CREATED.alone(connections.accepted)
         yield names.CONNECTIONS_REFUSED.alone(connections.refused)
         yield names.RECEIVE_BYTES.alone(connections.pool.budget.used)
@@ -221,21 +204,19 @@ class MetricsExporter:
         yield names.FETCH_SESSIONS.alone(len(sessions))
         yield names.FETCH_SESSION_PARTITIONS.alone(sessions.partitions)
         yield names.FETCH_SESSION_EVICTIONS.alone(sessions.evictions)
-        metric = names.REQUESTS
-        endpoints = sorted(connections.table.ready.items())
-        yield metric.head()
-        yield "".join(metric.line(each.requests, each.api.name, each.version) for _, each in endpoints)
+        endpoints = [endpoint for _, endpoint in sorted(connections.table.ready.items())]
+        requests = [(endpoint.api.name, endpoint.version, endpoint.requests) for endpoint in endpoints]
+        yield from family(names.REQUESTS, requests)
         metric = names.ERRORS
         yield metric.head()
         for key, counts in sorted(connections.table.counts.items()):
             codes = self._produce_errors() if key == PRODUCE else counts.errors
             api = connections.table.apis[key].name
             yield "".join(metric.line(count, api, ErrorCode(code).name) for code, count in sorted(codes.items()))
-        metric = names.TOTAL_TIME_COUNT
         by_api: Counter[str] = Counter()
-        for _, each in endpoints:
-            by_api[each.api.name] += each.requests
-        yield metric.head() + "".join(metric.line(count, api) for api, count in by_api.items())
+        for api, _, count in requests:
+            by_api[api] += count
+        yield from family(names.TOTAL_TIME_COUNT, by_api.items())
         metric = names.TOTAL_TIME
         yield metric.head()
         for key, counts in sorted(connections.table.counts.items()):
@@ -301,10 +282,8 @@ class MetricsExporter:
             sums = ((topic, sum(map(read, parts))) for topic, parts in topics.items())
             yield from _topic_lines(metric, sums, hidden, before)
         yield from self._fetched(topics, hidden)
-        metric = names.TOPIC_PARTITIONS
-        yield metric.head()
-        for some in batched([each for each in topics.items() if each[0] not in hidden], LINES_PER_PIECE):
-            yield "".join(f'{metric.name}{{topic="{topic}"}} {len(parts)}\n' for topic, parts in some)
+        sizes = [(topic, len(parts)) for topic, parts in topics.items() if topic not in hidden]
+        yield from family(names.TOPIC_PARTITIONS, sizes)
 
     def _fetched(self, topics: dict[str, list[Partition]], hidden: Collection[str]) -> Iterator[str]:
         counts = self._sources.connections.table.counts.get(FETCH)

@@ -13,18 +13,16 @@ from moldau.core.base.batching import batched
 from moldau.core.base.prometheus import escaped
 from moldau.core.coordinators.group.states import ClassicGroupState, ConsumerGroupState
 from moldau.core.server.metrics import definitions as names
-from moldau.core.server.metrics.lag_seconds import GroupOffset
+from moldau.core.server.metrics.families import LINES_PER_PIECE, family
+from moldau.core.server.metrics.lag_seconds import GroupOffset, position_lines
 from moldau.core.server.metrics.leader_offsets import LeaderOffsets, MetricsPartition
 from moldau.core.server.monitoring.http_server import BodyPiece
 from moldau.security.acl import AclResourceType
 
 if TYPE_CHECKING:
-    from moldau.core.coordinators.group.coordinator import GroupCoordinator
     from moldau.core.coordinators.group.shard import GroupShard
-    from moldau.core.metadata.image.metadata_image import MetadataImage
-    from moldau.core.replication.replica_manager import ReplicaManager
+    from moldau.core.server.dispatch.services import BrokerServices
 
-LINES_PER_PIECE = 50
 
 STATES = (
     (names.GROUPS_EMPTY, ClassicGroupState.EMPTY),
@@ -39,18 +37,15 @@ class GroupMetrics:
 
     def __init__(
         self,
-        coordinator: GroupCoordinator,
-        replicas: ReplicaManager,
+        services: BrokerServices,
         leaders: LeaderOffsets,
-        image: MetadataImage,
-        *,
         positions_max: int,
         sees: Callable[[AclResourceType, str], bool],
     ) -> None:
-        self._shards = coordinator.shards()
-        self._replicas = replicas
+        self._shards = services.groups.shards()
+        self._replicas = services.replicas
         self._leaders = leaders
-        self._image = image
+        self._image = services.controller.image
         self._positions_max = positions_max
         self._sees = sees
         self.left_out = 0
@@ -63,8 +58,7 @@ class GroupMetrics:
         yield names.GROUPS.alone(len(classic))
         for metric, state in STATES:
             yield metric.alone(states[state])
-        metric = names.CONSUMER_GROUPS
-        yield metric.head() + "".join(metric.line(newer[each], each.value.lower()) for each in ConsumerGroupState)
+        yield from family(names.CONSUMER_GROUPS, [(state.value.lower(), newer[state]) for state in ConsumerGroupState])
         yield names.GROUP_OFFSETS.alone(sum(len(shard.offsets) for shard in self._shards))
         groups = [
             (shard, group_id, size)
@@ -72,10 +66,7 @@ class GroupMetrics:
             for group_id, size in _sizes(shard)
             if self._sees(AclResourceType.GROUP, group_id)
         ]
-        metric = names.GROUP_MEMBERS
-        yield metric.head()
-        for some in batched(groups, LINES_PER_PIECE):
-            yield "".join(metric.line(size, group_id) for _, group_id, size in some)
+        yield from family(names.GROUP_MEMBERS, ((group_id, size) for _, group_id, size in groups))
         positions: list[GroupOffset] = []
         for shard, group_id, _ in groups:
             yield from self._look_up(shard, group_id, positions)
@@ -83,14 +74,11 @@ class GroupMetrics:
             asked = self._leaders.ends(elsewhere)
             yield asked
             ends = asked.value or {}
-            for start in range(0, len(positions), LINES_PER_PIECE):
-                positions[start : start + LINES_PER_PIECE] = [
-                    each._replace(lag=max(0, ends[each.place] - each.offset))
-                    if each.lag is None and each.place in ends
-                    else each
-                    for each in positions[start : start + LINES_PER_PIECE]
-                ]
-                yield ""
+            for at, position in enumerate(positions):
+                if position.lag is None and position.place in ends:
+                    positions[at] = position._replace(lag=max(0, ends[position.place] - position.offset))
+                if at % LINES_PER_PIECE == 0:
+                    yield ""
         yield from _lines(positions)
         self.positions = positions
 
@@ -122,21 +110,15 @@ def _sizes(shard: GroupShard) -> Iterator[tuple[str, int]]:
 
 
 def _lines(positions: list[GroupOffset]) -> Iterator[str]:
-    offsets: dict[str, int] = {}
-    lags: dict[str, int] = {}
-    name = names.GROUP_OFFSET.name
-    yield names.GROUP_OFFSET.head()
+    offsets: Counter[str] = Counter()
+    lags: Counter[str] = Counter()
+    yield from position_lines(names.GROUP_OFFSET, positions, lambda position: position.offset)
+    yield from position_lines(names.GROUP_LAG, positions, lambda position: position.lag)
     for some in batched(positions, LINES_PER_PIECE):
-        yield "".join(f'{name}{{{each.labels},partition="{each.number}"}} {each.offset}\n' for each in some)
-    name = names.GROUP_LAG.name
-    yield names.GROUP_LAG.head()
-    for some in batched(positions, LINES_PER_PIECE):
-        yield "".join(
-            f'{name}{{{each.labels},partition="{each.number}"}} {each.lag}\n' for each in some if each.lag is not None
-        )
-        for each in some:
-            offsets[each.labels] = offsets.get(each.labels, 0) + each.offset
-            lags[each.labels] = lags.get(each.labels, 0) + (each.lag or 0)
+        for position in some:
+            offsets[position.labels] += position.offset
+            lags[position.labels] += position.lag or 0
+        yield ""
     for metric, sums in ((names.GROUP_OFFSET_SUM, offsets), (names.GROUP_LAG_SUM, lags)):
         yield metric.head()
         for totals in batched(sums.items(), LINES_PER_PIECE):

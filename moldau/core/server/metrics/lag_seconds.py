@@ -12,21 +12,22 @@ so a stalled group costs one lookup and a caught-up group none.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
 from moldau.core.base.batching import batched
 from moldau.core.base.errors import CorruptData, KafkaError
+from moldau.core.base.prometheus import Metric
 from moldau.core.log import timestamp_lookup
 from moldau.core.log.log_reader import LogReader
 from moldau.core.log.remote.download_cache import NotCached
 from moldau.core.replication.partition import Partition
 from moldau.core.replication.replica import LocalReplica
 from moldau.core.server.metrics import definitions as names
+from moldau.core.server.metrics.families import LINES_PER_PIECE
 from moldau.core.server.metrics.leader_offsets import LeaderOffsets, MetricsPartition
 from moldau.core.server.monitoring.http_server import BodyPiece
 
-LINES_PER_PIECE = 50
 LOOK_UPS_MAX = 100  # per scrape; each takes well under a millisecond
 
 
@@ -89,14 +90,7 @@ class LagSecondsMetrics:
                 if found is not None:
                     seen[each.key] = OffsetTimestamp(each.offset, found)
         self._seen = seen
-        name = names.GROUP_LAG_SECONDS.name
-        yield names.GROUP_LAG_SECONDS.head()
-        for some in batched(positions, LINES_PER_PIECE):
-            yield "".join(
-                f'{name}{{{each.labels},partition="{each.number}"}} {age}\n'
-                for each in some
-                if (age := _age(each, seen, now_ms)) is not None
-            )
+        yield from position_lines(names.GROUP_LAG_SECONDS, positions, lambda position: _age(position, seen, now_ms))
 
     def _chosen(self, moved: list[GroupOffset]) -> list[GroupOffset]:
         """The offsets to look up in this scrape."""
@@ -105,6 +99,19 @@ class LagSecondsMetrics:
         start = self._turn % len(moved)
         self._turn = start + LOOK_UPS_MAX
         return (moved[start:] + moved[:start])[:LOOK_UPS_MAX]
+
+
+def position_lines(
+    metric: Metric, positions: Sequence[GroupOffset], read: Callable[[GroupOffset], float | None]
+) -> Iterator[str]:
+    """Yield the metric's header, and a line for each committed offset whose value is known."""
+    yield metric.head()
+    for some in batched(positions, LINES_PER_PIECE):
+        yield "".join(
+            f'{metric.name}{{{position.labels},partition="{position.number}"}} {value}\n'
+            for position in some
+            if (value := read(position)) is not None
+        )
 
 
 def _age(position: GroupOffset, seen: dict[tuple[str, int, bytes], OffsetTimestamp], now_ms: int) -> float | None:

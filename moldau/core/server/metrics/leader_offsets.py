@@ -12,7 +12,9 @@ waits at most `TIMEOUT_MS` for each of the two. Leaders may be Moldau or Apache 
 from __future__ import annotations
 
 import logging
+from collections import deque
 from collections.abc import Iterable, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 from moldau.core.base.batching import batched
@@ -117,10 +119,42 @@ class LeaderOffsets:
     ) -> Pending[dict[tuple[MetricsPartition, int], int]]:
         """The timestamps of the batches at these offsets, as far as the time limit and `BYTES_MAX` allow."""
         answer: Pending[dict[tuple[MetricsPartition, int], int]] = Pending()
-        _TimestampLookup(self, positions, answer, self._clock.monotonic_ms() + TIMEOUT_MS).look_up_next()
-        return answer
+        timestamps: dict[tuple[MetricsPartition, int], int] = {}
+        waiting = deque(positions)
+        silent = {NO_LEADER}  # unresponsive leaders are not asked again
+        deadline_ms, bytes_left = self._clock.monotonic_ms() + TIMEOUT_MS, BYTES_MAX
 
-    # -- shared with the timestamp lookup
+        def look_up_next() -> None:
+            """Send one Fetch, so that at most one batch is in memory."""
+            while waiting and bytes_left > 0 and (left_ms := deadline_ms - self._clock.monotonic_ms()) > 0:
+                place, offset = waiting.popleft()
+                leader = self._leader_of(place)
+                if leader not in silent:
+                    part = FetchPartition(place.partition, fetch_offset=offset, partition_max_bytes=1)
+                    topic = FetchTopic(place.topic, place.topic_id, [part])
+                    request = FetchRequest(max_wait_ms=DOWNLOAD_WAIT_MS, min_bytes=1, max_bytes=1, topics=[topic])
+                    self._send(leader, request, partial(responded, leader, place, offset), left_ms)
+                    return
+            answer.complete(timestamps)
+
+        def responded(
+            leader: int, place: MetricsPartition, offset: int, outcome: FetchResponse | RequestFailure
+        ) -> None:
+            nonlocal bytes_left
+            if isinstance(outcome, RequestFailure):
+                silent.add(leader)
+            else:
+                for part in (part for topic in outcome.responses for part in topic.partitions):
+                    if part.error_code:
+                        self._failed(leader, part.error_code)
+                    elif part.records:
+                        bytes_left -= len(part.records)
+                        if (timestamp := _first_timestamp(part.records)) is not None:
+                            timestamps[place, offset] = timestamp
+            look_up_next()
+
+        look_up_next()
+        return answer
 
     def _leader_of(self, place: MetricsPartition) -> int:
         partition = self._image().partition(place.topic, place.partition)
@@ -143,62 +177,6 @@ class LeaderOffsets:
                 "broker's principal to super.users, or allow it to DESCRIBE and READ all topics",
                 *(leader, ErrorCode(code).name),
             )
-
-
-class _TimestampLookup:
-    """Looks up timestamps one by one, so that at most one batch is in memory."""
-
-    def __init__(
-        self,
-        leaders: LeaderOffsets,
-        positions: Sequence[tuple[MetricsPartition, int]],
-        answer: Pending[dict[tuple[MetricsPartition, int], int]],
-        deadline_ms: int,
-    ) -> None:
-        self._leaders = leaders
-        self._left = list(reversed(positions))
-        self._answer = answer
-        self._deadline_ms = deadline_ms
-        self._found: dict[tuple[MetricsPartition, int], int] = {}
-        self._silent: set[int] = {NO_LEADER}  # unresponsive leaders are not asked again
-        self._bytes = 0
-
-    def look_up_next(self) -> None:
-        """Look up the next offset."""
-        while self._left:
-            left_ms = self._deadline_ms - self._leaders._clock.monotonic_ms()
-            place, offset = self._left.pop()
-            leader = self._leaders._leader_of(place)
-            if left_ms <= 0 or self._bytes >= BYTES_MAX:
-                break
-            if leader not in self._silent:
-                part = FetchPartition(place.partition, fetch_offset=offset, partition_max_bytes=1)
-                topic = FetchTopic(place.topic, place.topic_id, [part])
-                request = FetchRequest(max_wait_ms=DOWNLOAD_WAIT_MS, min_bytes=1, max_bytes=1, topics=[topic])
-
-                def answered(outcome: FetchResponse | RequestFailure) -> None:
-                    self._take(leader, (place, offset), outcome)  # noqa: B023 - the loop ends here
-                    self.look_up_next()
-
-                self._leaders._send(leader, request, answered, left_ms)
-                return
-        self._answer.complete(self._found)
-
-    def _take(
-        self, leader: int, position: tuple[MetricsPartition, int], outcome: FetchResponse | RequestFailure
-    ) -> None:
-        if isinstance(outcome, RequestFailure):
-            self._silent.add(leader)
-            return
-        for topic in outcome.responses:
-            for part in topic.partitions:
-                if part.error_code:
-                    self._leaders._failed(leader, part.error_code)
-                elif part.records:
-                    self._bytes += len(part.records)
-                    timestamp = _first_timestamp(part.records)
-                    if timestamp is not None:
-                        self._found[position] = timestamp
 
 
 def _first_timestamp(records: bytes) -> int | None:

@@ -7,25 +7,16 @@ random client ids do not pile up.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
-from moldau.core.base.batching import batched
 from moldau.core.metadata.security.client_quotas import FETCH, PRODUCE, REQUEST
 from moldau.core.server.metrics import definitions as names
+from moldau.core.server.metrics.families import LINES_PER_PIECE, family
 
 if TYPE_CHECKING:
     from moldau.core.server.quotas.client_quotas import ClientQuotaManager
 
-LINES_PER_PIECE = 50
 RESOURCES = {PRODUCE: "Produce", FETCH: "Fetch", REQUEST: "Request"}
-
-
-class QuotaSample(NamedTuple):
-    """One meter: its labels, bytes per second (for Request, percent of a thread), and throttle time."""
-
-    labels: tuple[str, str, str]
-    rate: float
-    held_ms: float
 
 
 class QuotaMetrics:
@@ -38,7 +29,8 @@ class QuotaMetrics:
         self.left_out = 0
 
     def pieces(self) -> Iterator[str]:
-        lines: list[QuotaSample] = []
+        rates: list[tuple[str, str, str, float]] = []
+        throttles: list[tuple[str, str, str, float]] = []
         meters = [] if self._quotas is None else self._quotas.meters()
         for at, ((key, user, client_id), meter) in enumerate(meters):
             if at % LINES_PER_PIECE == 0:
@@ -49,15 +41,12 @@ class QuotaMetrics:
             rate, held_ms = meter.rate(self._now_ms), meter.held_ms(self._now_ms)
             if not (rate or held_ms):
                 continue
-            if len(lines) < self._series_max:
-                lines.append(QuotaSample((resource, user or "", client_id or ""), rate, held_ms))
-            else:
+            if len(throttles) >= self._series_max:
                 self.left_out += 1
-        metric = names.QUOTA_RATE
-        yield metric.head()
-        for some in batched([each for each in lines if each.labels[0] != RESOURCES[REQUEST]], LINES_PER_PIECE):
-            yield "".join(metric.line(round(each.rate, 3), *each.labels) for each in some)
-        metric = names.QUOTA_THROTTLE
-        yield metric.head()
-        for some in batched(lines, LINES_PER_PIECE):
-            yield "".join(metric.line(round(each.held_ms, 3), *each.labels) for each in some)
+                continue
+            labels = (resource, user or "", client_id or "")
+            throttles.append((*labels, round(held_ms, 3)))
+            if key != REQUEST:  # its rate is not in bytes
+                rates.append((*labels, round(rate, 3)))
+        yield from family(names.QUOTA_RATE, rates)
+        yield from family(names.QUOTA_THROTTLE, throttles)

@@ -14,7 +14,7 @@ from moldau.core.coordinators.share.in_flight import ACCEPT, TYPE_NAMES, InFligh
 from moldau.core.coordinators.share.shard import ShareState
 from moldau.core.coordinators.share.state import ACQUIRED, UNSET, SharePartitionKey
 from moldau.core.server.metrics import definitions as names
-from moldau.core.server.metrics.group_metrics import LINES_PER_PIECE
+from moldau.core.server.metrics.families import LINES_PER_PIECE, family
 from moldau.core.server.metrics.leader_offsets import LeaderOffsets, MetricsPartition
 from moldau.core.server.monitoring.http_server import BodyPiece
 from moldau.security.acl import AclResourceType
@@ -81,8 +81,7 @@ class ShareMetrics:
         sessions = [session for group in share.sessions.groups.values() for session in group.sessions.values()]
         yield names.SHARE_SESSIONS.alone(len(sessions))
         yield names.SHARE_SESSION_PARTITIONS.alone(sum(len(session.partitions) for session in sessions))
-        yield names.SHARE_ACKNOWLEDGEMENTS.head()
-        yield "".join(names.SHARE_ACKNOWLEDGEMENTS.line(share.counters[kind], kind) for kind in TYPE_NAMES[ACCEPT:])
+        yield from family(names.SHARE_ACKNOWLEDGEMENTS, [(kind, share.counters[kind]) for kind in TYPE_NAMES[ACCEPT:]])
         yield "".join(metric.alone(share.counters[event]) for event, metric in _COUNTERS.items())
 
     def _in_flight(self) -> Iterator[str]:
@@ -148,6 +147,4 @@ class ShareMetrics:
 
 
 def _lines(metric: Metric, values: Iterable[tuple[_Series, int]]) -> Iterator[str]:
-    yield metric.head()
-    for some in batched(values, LINES_PER_PIECE):
-        yield "".join(metric.line(value, group_id, place.topic, place.partition) for (group_id, place), value in some)
+    return family(metric, ((group_id, place.topic, place.partition, value) for (group_id, place), value in values))

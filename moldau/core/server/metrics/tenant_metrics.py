@@ -70,11 +70,11 @@ _FAMILIES: tuple[tuple[Metric, _Series], ...] = (
 
 
 class TenantMetrics:
-    """One scrape. `sees` says whether a tenant may appear; `left_out` counts those beyond `tenants_max`."""
+    """One scrape. `sees` says whether a tenant may appear; `left_out` counts those beyond the configured maximum."""
 
-    def __init__(self, services: BrokerServices, tenants_max: int, sees: Callable[[str], bool]) -> None:
+    def __init__(self, services: BrokerServices, sees: Callable[[str], bool]) -> None:
         self._services = services
-        self._tenants_max = tenants_max
+        self._tenants_max = services.config.metrics_tenants_max
         self._sees = sees
         self.left_out = 0
 

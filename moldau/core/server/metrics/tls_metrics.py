@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from moldau.core.server.metrics import definitions as names
+from moldau.core.server.metrics.families import family
 
 if TYPE_CHECKING:
     from moldau.core.server.network.tls_listeners import TlsListeners
@@ -13,11 +14,6 @@ if TYPE_CHECKING:
 
 def pieces(tls: TlsListeners) -> Iterator[str]:
     handshakes = tls.handshakes
-    yield names.HANDSHAKES.head() + "".join(
-        names.HANDSHAKES.line(count, outcome)
-        for outcome, count in (("done", handshakes.done), ("failed", handshakes.failed))
-    )
+    yield from family(names.HANDSHAKES, [("done", handshakes.done), ("failed", handshakes.failed)])
     yield names.HANDSHAKES_OPEN.alone(len(handshakes))
-    yield names.CERTIFICATE_ENDS.head() + "".join(
-        names.CERTIFICATE_ENDS.line(listener.ends_at, name) for name, listener in tls.listeners.items()
-    )
+    yield from family(names.CERTIFICATE_ENDS, [(name, listener.ends_at) for name, listener in tls.listeners.items()])

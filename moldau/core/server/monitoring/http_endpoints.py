@@ -26,7 +26,6 @@ import moldau
 from moldau.core.base.prometheus import CONTENT_TYPE
 from moldau.core.metadata.image.metadata_image import NO_LEADER, MetadataImage
 from moldau.core.server.authorization.visibility import NameVisibility
-from moldau.core.server.metrics import tls_metrics
 from moldau.core.server.metrics.counters import EventLoopMeter
 from moldau.core.server.metrics.disk_metrics import DiskMetrics
 from moldau.core.server.metrics.exporter import MetricsExporter, MetricSources
@@ -37,7 +36,6 @@ from moldau.security.acl import AclResourceType
 
 if TYPE_CHECKING:
     from moldau.core.log.cleaner.log_cleaner import CleanerStats
-    from moldau.core.log.log_dirs.log_directory import LogDirectory
     from moldau.core.replication.partition import Partition
     from moldau.core.server.config.broker_config import ListenerAddress
     from moldau.core.server.dispatch.services import BrokerServices
@@ -53,23 +51,21 @@ class MonitoringEndpoints:
     """`endpoint` is the address of the HTTP listener; None before `listen`."""
 
     def __init__(
-        self, services: BrokerServices, connections: ConnectionManager, directories: Callable[[], list[LogDirectory]]
+        self, services: BrokerServices, connections: ConnectionManager, cleaner: CleanerStats, tls: TlsListeners
     ) -> None:
         self._services = services
         self._connections = connections
         self._meter = EventLoopMeter(INTERVAL_MS)
-        self._disk = DiskMetrics(directories, services.clock)
+        disk = DiskMetrics(services.replicas.directories.opened, cleaner, services.clock)
         kind = type(services.loop).__module__.partition(".")[0]
         self._process = ProcessMetrics(kind)
-        sources = MetricSources(
-            services, connections, self._disk, self._meter, self._process, lambda: connections.quiescing
-        )
+        sources = MetricSources(services, connections, disk, self._meter, self._process, tls)
         self._exporter = MetricsExporter(sources, services.config.metrics_partitions_max, self._sees)
         self._http = MonitoringHttpServer(
             services.loop,
             {
-                "/metrics": self._metrics,
-                "/livez": self._livez,
+                "/metrics": lambda: MonitoringResponse(200, self._exporter.pieces(), CONTENT_TYPE),
+                "/livez": lambda: MonitoringResponse(200, "ok\n"),
                 "/readyz": self._readyz,
                 "/readyz/replicas": partial(self._readyz, replicas=True),
             },
@@ -90,13 +86,6 @@ class MonitoringEndpoints:
         port = await self._http.listen(endpoint.host, endpoint.port)
         self.endpoint = endpoint._replace(port=port)
         self._process.watch_gc()
-
-    def watch_cleaner(self, stats: CleanerStats) -> None:
-        """Also export compaction metrics."""
-        self._disk.cleaner = stats
-
-    def watch_tls(self, tls: TlsListeners) -> None:
-        self._exporter.more = lambda: tls_metrics.pieces(tls)
 
     def close(self) -> None:
         self._http.close()
@@ -131,12 +120,6 @@ class MonitoringEndpoints:
                 principal,
             )
         return False
-
-    def _metrics(self) -> MonitoringResponse:
-        return MonitoringResponse(200, self._exporter.pieces(), CONTENT_TYPE)
-
-    def _livez(self) -> MonitoringResponse:
-        return MonitoringResponse(200, "ok\n")
 
     def _readyz(self, *, replicas: bool = False) -> MonitoringResponse:
         reasons = self.why_not_ready()

@@ -11,6 +11,7 @@ import asyncio
 import logging
 import time
 from collections.abc import Callable, Iterator, Mapping
+from http import HTTPStatus
 from typing import Any, NamedTuple
 from wsgiref.handlers import format_date_time
 
@@ -26,14 +27,6 @@ TIME_LIMIT_S = 30.0
 SLICE_S = 0.0004
 PAUSE_S = 0.001
 
-_REASONS = {
-    200: "OK",
-    400: "Bad Request",
-    404: "Not Found",
-    405: "Method Not Allowed",
-    431: "Request Header Fields Too Large",
-    503: "Service Unavailable",
-}
 
 PLAIN = "text/plain; charset=utf-8"
 
@@ -60,7 +53,7 @@ class MonitoringHttpServer:
         self.loop = loop
         self.routes = routes
         self.long_pages = 0
-        self._connections: set[MonitoringHttpConnection] = set()
+        self.connections: set[MonitoringHttpConnection] = set()
         self._server: asyncio.Server | None = None
 
     async def listen(self, host: str, port: int) -> int:
@@ -68,16 +61,6 @@ class MonitoringHttpServer:
         self._server = await self.loop.create_server(lambda: MonitoringHttpConnection(self), host or None, port)
         found: int = self._server.sockets[0].getsockname()[1]
         return found
-
-    def admit(self, connection: MonitoringHttpConnection) -> bool:
-        """Register a connection unless the limit is reached."""
-        if len(self._connections) >= CONNECTIONS_MAX:
-            return False
-        self._connections.add(connection)
-        return True
-
-    def remove(self, connection: MonitoringHttpConnection) -> None:
-        self._connections.discard(connection)
 
     def page(self, path: str) -> MonitoringResponse:
         route = self.routes.get(path)
@@ -92,7 +75,7 @@ class MonitoringHttpServer:
         """Stop listening and abort all connections."""
         if self._server is not None:
             self._server.close()
-        for connection in list(self._connections):
+        for connection in list(self.connections):
             connection.abort()
 
 
@@ -112,9 +95,10 @@ class MonitoringHttpConnection(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = transport  # type: ignore[assignment]
-        if not self._server.admit(self):
+        if len(self._server.connections) >= CONNECTIONS_MAX:
             self._transport.abort()
             return
+        self._server.connections.add(self)
         self._timeout = self._server.loop.call_later(TIME_LIMIT_S, self.abort)
 
     def data_received(self, data: bytes) -> None:
@@ -135,7 +119,7 @@ class MonitoringHttpConnection(asyncio.Protocol):
             if handle is not None:
                 handle.cancel()
         self._end_pieces()
-        self._server.remove(self)
+        self._server.connections.discard(self)
 
     def pause_writing(self) -> None:
         self._ready = False
@@ -166,7 +150,7 @@ class MonitoringHttpConnection(asyncio.Protocol):
 
     def _send(self, page: MonitoringResponse, *, chunked: bool = False, body: bool = True) -> None:
         head = (
-            f"HTTP/1.1 {page.status} {_REASONS[page.status]}\r\nContent-Type: {page.content_type}\r\n"
+            f"HTTP/1.1 {page.status} {HTTPStatus(page.status).phrase}\r\nContent-Type: {page.content_type}\r\n"
             f"Date: {format_date_time(time.time())}\r\nCache-Control: no-store\r\nConnection: close\r\n"
         )
         if page.status == 405:

@@ -16,7 +16,7 @@ LEVELS = {
     "TRACE": 5,
     "WARN": logging.WARNING,
 }
-_NAMES = {number: name for name, number in LEVELS.items()}
+LEVEL_NAMES = {number: name for name, number in LEVELS.items()}
 
 MOLDAU_LOGGER = "moldau"  # the parent of all our loggers
 
@@ -41,7 +41,7 @@ class ConsoleFormatter(logging.Formatter):
         super().__init__("%(asctime)s %(levelname)s %(name)s: %(message)s")
 
     def format(self, record: logging.LogRecord) -> str:
-        record.levelname = _NAMES.get(record.levelno, record.levelname)
+        record.levelname = LEVEL_NAMES.get(record.levelno, record.levelname)
         return super().format(record)
 
 
@@ -55,7 +55,7 @@ class JsonFormatter(logging.Formatter):
     def format(self, record: logging.LogRecord) -> str:
         fields: dict[str, object] = {
             "time": _utc(record.created),
-            "level": _NAMES.get(record.levelno, record.levelname),
+            "level": LEVEL_NAMES.get(record.levelno, record.levelname),
             "logger": record.name,
             "message": record.getMessage(),
             **self._broker,

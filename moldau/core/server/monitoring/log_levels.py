@@ -10,10 +10,9 @@ from collections.abc import Sequence
 
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.metadata.configs.config_alteration import AlterConfigOp, ConfigChange
-from moldau.core.server.monitoring.log_format import LEVELS, MOLDAU_LOGGER
+from moldau.core.server.monitoring.log_format import LEVEL_NAMES, LEVELS, MOLDAU_LOGGER
 
 ROOT = "root"
-_LEVEL_NAMES = {number: word for word, number in LEVELS.items()}
 
 
 def levels() -> dict[str, str]:
@@ -33,9 +32,7 @@ def alter(changes: Sequence[ConfigChange], *, validate_only: bool = False) -> Re
             return refusal
     if not validate_only:
         for name, op, value in changes:
-            logging.getLogger(None if name == ROOT else name).setLevel(
-                LEVELS[value or ""] if op == AlterConfigOp.SET else logging.NOTSET
-            )
+            logging.getLogger(name).setLevel(LEVELS[value or ""] if op == AlterConfigOp.SET else logging.NOTSET)
     return None
 
 
@@ -61,5 +58,5 @@ def _refusal(change: ConfigChange, known: dict[str, str]) -> Refusal | None:
 
 def _level_name(logger: logging.Logger) -> str:
     level = logger.getEffectiveLevel()
-    known = max((number for number in _LEVEL_NAMES if number <= level), default=LEVELS["TRACE"])
-    return _LEVEL_NAMES[known]
+    known = max((number for number in LEVEL_NAMES if number <= level), default=LEVELS["TRACE"])
+    return LEVEL_NAMES[known]

@@ -18,11 +18,11 @@ from moldau.core.server.network.tls_listeners import TlsListeners
 from moldau.core.server.quotas.client_quotas import ClientQuotaManager
 
 if TYPE_CHECKING:
+    from moldau.core.log.cleaner.log_cleaner import CleanerStats
     from moldau.core.metadata.image.metadata_image import MetadataImage
     from moldau.core.server.cluster.membership import ClusterMembership
-    from moldau.core.server.dispatch.api_registry import DispatchTable
-    from moldau.core.server.dispatch.services import BrokerServices
     from moldau.core.server.node.environment import NodeEnvironment
+    from moldau.core.server.node.request_handling import RequestHandling
 
 T = TypeVar("T")
 
@@ -30,21 +30,23 @@ T = TypeVar("T")
 class Listeners:
     """Opens and closes the listeners. Opening raises StorageError if an address cannot be used."""
 
-    def __init__(self, env: NodeEnvironment, live: NodeConfig, services: BrokerServices, table: DispatchTable) -> None:
+    def __init__(
+        self, env: NodeEnvironment, live: NodeConfig, handling: RequestHandling, cleaner: CleanerStats
+    ) -> None:
+        services = handling.services
         self._env = env
         self._directories = services.replicas.directories.opened
         self.endpoints: list[ListenerAddress] = []  # for clients; on a controller-only node, for controllers
-        self.clients = ConnectionManager(services, table, ClientQuotaManager(env.configs.quotas))
+        self.clients = ConnectionManager(services, handling.table, ClientQuotaManager(env.configs.quotas))
         self.clients.apply_quotas(services.controller.image.quotas)
         self.all = [self.clients]  # also the connections of the controller listeners, once those are open
         for directory in self._directories:
             directory.writer.on_backpressure = self._pace_clients
             directory.writer.durable_rounds.inline_policy = InlineSyncPolicy(self.clients)
-        self.monitoring = MonitoringEndpoints(services, self.clients, lambda: self._directories)
         services.trial = self._check_settings
         self.tls = TlsListeners(env.loop, env.clock, env.configs.tls_limits, env.configs.tls)
         self.tls.load(live.tls)  # apply dynamic settings stored before this start
-        self.monitoring.watch_tls(self.tls)
+        self.monitoring = MonitoringEndpoints(services, self.clients, cleaner, self.tls)
 
     async def open_for_clients(self) -> None:
         config = self._env.configs.broker

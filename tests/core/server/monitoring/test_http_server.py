@@ -222,7 +222,7 @@ def test_connections_and_long_pages_are_limited(running: Running) -> None:
 
 def until_free(running: Running) -> None:
     async def free() -> int:
-        await async_wait_until(lambda: not running.server._connections)
+        await async_wait_until(lambda: not running.server.connections)
         return running.server.long_pages
 
     assert running.on_loop(free()) == 0

@@ -1,0 +1,21 @@
+"""Writes a metric with labels in pieces that each take well under a millisecond."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import Any
+
+from moldau.core.base.batching import batched
+from moldau.core.base.prometheus import Metric
+
+LINES_PER_PIECE = 50
+
+
+def family(metric: Metric, samples: Iterable[tuple[Any, ...]]) -> Iterator[str]:
+    """Yield the metric's header and its lines. A sample is a tuple of the labels and then the value.
+
+    The broker runs between two pieces, so `samples` must not iterate over a collection that it changes.
+    """
+    yield metric.head()
+    for some in batched(samples, LINES_PER_PIECE):
+        yield "".join(metric.line(value, *labels) for *labels, value in some)
