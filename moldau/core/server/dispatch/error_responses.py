@@ -7,9 +7,9 @@ requested key. Used where a request is rejected before its handler runs: forward
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from typing import Any
 
-from moldau.core.base.errors import ErrorCode
+from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.protocol.api_keys import ApiSpec
 from moldau.core.protocol.schema import FieldSpec, schema_of
 
@@ -62,31 +62,21 @@ _ECHOED_FIELDS = frozenset({*_KEYS, "resource_type", "group_instance_id", "sessi
 
 def error_response(api: ApiSpec, request: Any, version: int, code: ErrorCode, message: str | None = None) -> Any:
     """A response to `request` that carries only `code`; None if this version has no error field."""
-    answer, placed = _error_struct(
-        api.response, request, version, _ErrorSpec(code, message, _skips_outermost(api, request, code))
-    )
+    inside = api.key in _PER_KEY and code not in _FETCH_SESSION_ERRORS and bool(request.topics)
+    answer, placed = _error_struct(api.response, request, version, Refusal(code, message), inside=inside)
     return answer if placed else None
 
 
-class _ErrorSpec(NamedTuple):
-    """The error to write. `inside`: skip the outermost error field."""
+def _error_struct(cls: type[Any], asked: Any, version: int, why: Refusal, *, inside: bool = False) -> tuple[Any, bool]:
+    """Build a response struct for a part of the request. Also returns whether it carries the error.
 
-    code: ErrorCode
-    message: str | None
-    inside: bool
-
-
-def _skips_outermost(api: ApiSpec, request: Any, code: ErrorCode) -> bool:
-    return api.key in _PER_KEY and code not in _FETCH_SESSION_ERRORS and bool(request.topics)
-
-
-def _error_struct(cls: type[Any], asked: Any, version: int, why: _ErrorSpec) -> tuple[Any, bool]:
-    """Build a response struct for a part of the request. Also returns whether it carries the error."""
+    `inside`: skip the struct's own error field, and put the error in its lists.
+    """
     answer = cls()
     fields = {field.name: field for field in schema_of(cls).fields if field.versions.covers(version)}
     _copy(answer, fields, asked)
     code = next((name for name in CODES if name in fields), None)
-    if code is not None and not why.inside:
+    if code is not None and not inside:
         setattr(answer, code, why.code)
         if "error_message" in fields:
             answer.error_message = why.message
@@ -95,17 +85,16 @@ def _error_struct(cls: type[Any], asked: Any, version: int, why: _ErrorSpec) -> 
                 setattr(answer, name, -1)
         _set_empty_records(answer, fields)
         return answer, True
-    inner = _ErrorSpec(why.code, why.message, inside=False)
     placed = False
     for field in fields.values():
-        entries = _entries(field, asked, version, inner)
+        entries = _entries(field, asked, version, why)
         if entries is not None:
             setattr(answer, field.name, entries)
             placed = placed or bool(entries)
     return answer, placed
 
 
-def _entries(field: FieldSpec, asked: Any, version: int, why: _ErrorSpec) -> list[Any] | None:
+def _entries(field: FieldSpec, asked: Any, version: int, why: Refusal) -> list[Any] | None:
     """One response list, with an entry for each requested key; None if its entries have no error field."""
     item = field.item
     if item is None or item.struct is None or not _has_error(item.struct, version):
@@ -139,7 +128,7 @@ def _requested_items(asked: Any, wanted: str, version: int) -> list[tuple[Any, b
     return found
 
 
-def _entry(cls: type[Any], asked: Any, version: int, why: _ErrorSpec, *, is_struct: bool) -> Any:
+def _entry(cls: type[Any], asked: Any, version: int, why: Refusal, *, is_struct: bool) -> Any:
     if is_struct:
         return _error_struct(cls, asked, version, why)[0]
     answer, _ = _error_struct(cls, cls(), version, why)
@@ -151,18 +140,8 @@ def _copy(answer: Any, fields: dict[str, FieldSpec], asked: Any) -> None:
     """Copy the fields that the response echoes from the request."""
     given = {field.name for field in schema_of(type(asked)).fields if field.item is None and field.struct is None}
     for name, field in fields.items():
-        if (
-            name == QUOTA_ENTITY_FIELD
-            and field.item is not None
-            and field.item.struct is not None
-            and hasattr(asked, QUOTA_ENTITY_FIELD)
-        ):
-            names = [each.name for each in schema_of(field.item.struct).fields]
-            setattr(
-                answer,
-                QUOTA_ENTITY_FIELD,
-                [field.item.struct(*(getattr(each, n) for n in names)) for each in asked.entity],
-            )
+        if name == QUOTA_ENTITY_FIELD and field.item and field.item.struct and hasattr(asked, name):
+            answer.entity = [field.item.struct(part.entity_type, part.entity_name) for part in asked.entity]
         if name not in _ECHOED_FIELDS or field.item is not None:
             continue
         for other in (name, *next((names for names in _SYNONYMS if name in names), ())):

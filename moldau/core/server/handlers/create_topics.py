@@ -55,6 +55,7 @@ def _new_topic(topic: CreatableTopic) -> NewTopic:
 def _result(ctx: RequestContext, name: str, made: CreatedTopic | Refusal) -> CreatableTopicResult:
     if isinstance(made, Refusal):
         return CreatableTopicResult(name, error_code=made.code, error_message=made.message)
+    rows = ctx.config_view.topic_rows(ctx.image, made.configs)
     return CreatableTopicResult(
         name,
         made.id,
@@ -62,12 +63,5 @@ def _result(ctx: RequestContext, name: str, made: CreatedTopic | Refusal) -> Cre
         None,
         num_partitions=made.num_partitions,
         replication_factor=made.replication_factor,
-        configs=_settings(ctx, made),
+        configs=[CreatableTopicConfigs(row.name, row.value, row.read_only, row.source) for row in rows],
     )
-
-
-def _settings(ctx: RequestContext, made: CreatedTopic) -> list[CreatableTopicConfigs]:
-    return [
-        CreatableTopicConfigs(row.name, row.value, row.read_only, row.source)
-        for row in ctx.config_view.topic_rows(ctx.image, made.configs)
-    ]

@@ -11,7 +11,6 @@ from moldau.core.base.pending import Pending
 from moldau.core.coordinators.pending_results import map_pending, with_weight
 from moldau.core.metadata.security.acls import DeleteAclsOutcome
 from moldau.core.protocol.messages.delete_acls import (
-    DeleteAclsFilter,
     DeleteAclsFilterResult,
     DeleteAclsMatchingAcl,
     DeleteAclsRequest,
@@ -19,16 +18,13 @@ from moldau.core.protocol.messages.delete_acls import (
 )
 from moldau.core.server.dispatch.api_registry import handles
 from moldau.core.server.dispatch.context import RequestContext
-from moldau.core.server.handlers.common.acls import NO_AUTHORIZER, filter_of, has_no_unknown
-from moldau.core.server.network.session import CloseConnection
+from moldau.core.server.handlers.common.acls import NO_AUTHORIZER, filter_of
 
 
 @handles(DeleteAclsRequest)
 def delete_acls(
     ctx: RequestContext, request: DeleteAclsRequest, version: int
 ) -> DeleteAclsResponse | Pending[DeleteAclsResponse]:
-    if not all(_known(each) for each in request.filters):
-        raise CloseConnection("an ACL filter has an UNKNOWN resource type, pattern type, operation or permission")
     filters = [filter_of(each, ctx.tenant) for each in request.filters]
     if ctx.services.authorizer is None:
         return DeleteAclsResponse(filter_results=[_result(NO_AUTHORIZER) for _ in filters])
@@ -38,10 +34,6 @@ def delete_acls(
         return DeleteAclsResponse(filter_results=[_result(one) for one in each])
 
     return with_weight(map_pending(ctx.controller.delete_acls(filters), decided), len(filters))
-
-
-def _known(each: DeleteAclsFilter) -> bool:
-    return has_no_unknown(each.resource_type_filter, each.pattern_type_filter, each.operation, each.permission_type)
 
 
 def _result(deleted: DeleteAclsOutcome) -> DeleteAclsFilterResult:

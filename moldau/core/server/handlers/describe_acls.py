@@ -15,18 +15,14 @@ from moldau.core.protocol.messages.describe_acls import (
 )
 from moldau.core.server.dispatch.api_registry import handles
 from moldau.core.server.dispatch.context import RequestContext
-from moldau.core.server.handlers.common.acls import filter_of, has_no_unknown
-from moldau.core.server.network.session import CloseConnection
+from moldau.core.server.handlers.common.acls import filter_of
 
 
 @handles(DescribeAclsRequest)
 def describe_acls(ctx: RequestContext, request: DescribeAclsRequest, version: int) -> DescribeAclsResponse:
-    numbers = (request.resource_type_filter, request.pattern_type_filter, request.operation, request.permission_type)
-    if not has_no_unknown(*numbers):
-        raise CloseConnection("an ACL filter has an UNKNOWN resource type, pattern type, operation or permission")
+    meant = filter_of(request, ctx.tenant)
     if ctx.services.authorizer is None:
         return DescribeAclsResponse(0, ErrorCode.SECURITY_DISABLED, "No Authorizer is configured on the broker")
-    meant = filter_of(request, ctx.tenant)
     found: dict[tuple[int, str, int], list[AclDescription]] = {}
     for acl in ctx.image.acls.values():
         if meant.matches(acl):

@@ -13,7 +13,6 @@ from moldau.core.metadata.brokers.log_directories import offline_replicas
 from moldau.core.metadata.image.metadata_image import MetadataImage, PartitionImage, TopicImage
 from moldau.core.metadata.topics.topic_names import INTERNAL_TOPICS, topic_name_problem
 from moldau.core.protocol.messages.describe_topic_partitions import (
-    AskedCursor,
     DescribeTopicPartitionsRequest,
     DescribeTopicPartitionsResponse,
     DescribeTopicPartitionsResponsePartition,
@@ -33,7 +32,10 @@ def describe_topic_partitions(
     asked = {topic.name for topic in request.topics}
     # Where the cursor's topic was deleted between two pages of all topics, the next one follows.
     if cursor is not None and (cursor.partition_index < 0 or (asked and cursor.topic_name not in asked)):
-        return _invalid(request)
+        failed = [
+            DescribeTopicPartitionsResponseTopic(ErrorCode.INVALID_REQUEST, topic.name) for topic in request.topics
+        ]
+        return DescribeTopicPartitionsResponse(topics=failed)
     first = cursor.topic_name if cursor is not None else ""
     names = sorted(name for name in asked or image.topics_by_name if name >= first)
     left = max(1, min(request.response_partition_limit, ctx.config.request_partitions_max))
@@ -46,7 +48,7 @@ def describe_topic_partitions(
         if topic is None:
             response.topics.append(_unknown(name))
             continue
-        start = _start(cursor, name)
+        start = cursor.partition_index if cursor is not None and name == first else 0
         parts = topic.partitions[start : start + left]
         response.topics.append(_topic(image, topic, start, parts))
         left -= len(parts)
@@ -54,16 +56,6 @@ def describe_topic_partitions(
             response.next_cursor = NextCursor(name, start + len(parts))
             break
     return response
-
-
-def _invalid(request: DescribeTopicPartitionsRequest) -> DescribeTopicPartitionsResponse:
-    """Fail every requested topic, because the cursor is invalid."""
-    topics = [DescribeTopicPartitionsResponseTopic(ErrorCode.INVALID_REQUEST, topic.name) for topic in request.topics]
-    return DescribeTopicPartitionsResponse(topics=topics)
-
-
-def _start(cursor: AskedCursor | None, name: str) -> int:
-    return cursor.partition_index if cursor is not None and cursor.topic_name == name else 0
 
 
 def _unknown(name: str) -> DescribeTopicPartitionsResponseTopic:

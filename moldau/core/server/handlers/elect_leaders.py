@@ -30,29 +30,21 @@ def elect_leaders(
     asked = request.topic_partitions
     wanted = None if asked is None else [(topic.topic, topic.partitions) for topic in asked]
 
-    def refused(refusal: Refusal) -> ElectLeadersResponse:
-        results = [
-            (name, [PartitionElectionResult(index, refusal) for index in indexes]) for name, indexes in wanted or ()
-        ]
-        response = respond(results)
-        if version >= WHOLE_ERROR_SINCE:
-            response.error_code = refusal.code
+    def respond(outcome: ElectionResults | Refusal) -> ElectLeadersResponse:
+        response = ElectLeadersResponse()
+        if isinstance(outcome, Refusal):  # a top-level error applies to every entry
+            if version >= WHOLE_ERROR_SINCE:
+                response.error_code = outcome.code
+            outcome = [
+                (name, [PartitionElectionResult(index, outcome) for index in indexes]) for name, indexes in wanted or ()
+            ]
+        for name, parts in outcome:
+            results = [PartitionResult(index, *code_and_message(refusal)) for index, refusal in parts]
+            response.replica_election_results.append(ReplicaElectionResult(name, results))
         return response
 
     if request.election_type not in KINDS:
-        return refused(Refusal(ErrorCode.INVALID_REQUEST, f"Unknown election type {request.election_type}"))
+        return respond(Refusal(ErrorCode.INVALID_REQUEST, f"Unknown election type {request.election_type}"))
 
     electing = ctx.controller.elect_leaders(wanted, ElectionType(request.election_type), timeout_ms=request.timeout_ms)
-    answer = electing.map(lambda outcome: refused(outcome) if isinstance(outcome, Refusal) else respond(outcome))
-    return with_weight(answer, sum(len(indexes) for _, indexes in wanted or ()))
-
-
-def respond(outcome: ElectionResults) -> ElectLeadersResponse:
-    return ElectLeadersResponse(
-        replica_election_results=[
-            ReplicaElectionResult(
-                name, [PartitionResult(index, *code_and_message(refusal)) for index, refusal in parts]
-            )
-            for name, parts in outcome
-        ]
-    )
+    return with_weight(electing.map(respond), sum(len(indexes) for _, indexes in wanted or ()))

@@ -8,8 +8,6 @@ Deviations: Kafka returns COORDINATOR_NOT_AVAILABLE while it creates the topic.
 
 from __future__ import annotations
 
-from typing import NamedTuple
-
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.group.config import OFFSETS_TOPIC
@@ -32,13 +30,6 @@ TOPICS = {GROUP: OFFSETS_TOPIC, TRANSACTION: TRANSACTIONS_TOPIC, SHARE: SHARE_ST
 NO_NODE = -1
 
 
-class CoordinatorAddress(NamedTuple):
-    error: ErrorCode
-    node_id: int = NO_NODE
-    host: str = ""
-    port: int = -1
-
-
 @handles(FindCoordinatorRequest)
 def find_coordinator(
     ctx: RequestContext, request: FindCoordinatorRequest, version: int
@@ -51,45 +42,42 @@ def find_coordinator(
 
 def _response(ctx: RequestContext, request: FindCoordinatorRequest, version: int) -> FindCoordinatorResponse:
     if version >= 4:
-        return FindCoordinatorResponse(
-            coordinators=[
-                _coordinator(key, _find(ctx, request.key_type, key, version)) for key in request.coordinator_keys
-            ]
-        )
-    found = _find(ctx, request.key_type, request.key, version)
+        coordinators = [_find(ctx, request.key_type, key, version) for key in request.coordinator_keys]
+        return FindCoordinatorResponse(coordinators=coordinators)
+    coordinator = _find(ctx, request.key_type, request.key, version)
     return FindCoordinatorResponse(
-        error_code=found.error,
-        error_message=found.error.name,  # "NONE" on success, as in Kafka
-        node_id=found.node_id,
-        host=found.host,
-        port=found.port,
+        error_code=coordinator.error_code,
+        error_message=ErrorCode(coordinator.error_code).name,  # "NONE" on success, as in Kafka
+        node_id=coordinator.node_id,
+        host=coordinator.host,
+        port=coordinator.port,
     )
-
-
-def _coordinator(key: str, found: CoordinatorAddress) -> Coordinator:
-    return Coordinator(key, found.node_id, found.host, found.port, found.error, "")
 
 
 def _topic(key_type: int, version: int) -> str | None:
     return None if key_type == SHARE and version < SHARE_SINCE else TOPICS.get(key_type)
 
 
-def _find(ctx: RequestContext, key_type: int, key: str, version: int) -> CoordinatorAddress:
+def _find(ctx: RequestContext, key_type: int, key: str, version: int) -> Coordinator:
     name = _topic(key_type, version)
     if name is None:
-        return CoordinatorAddress(ErrorCode.INVALID_REQUEST)
+        return _rejected(key, ErrorCode.INVALID_REQUEST)
     topic = ctx.image.topics_by_name.get(name)
     if key_type == SHARE:
         try:
             index = ctx.services.share.coordinator.partition_for(SharePartitionKey.parse(key))
         except ValueError:
-            return CoordinatorAddress(ErrorCode.INVALID_REQUEST)
+            return _rejected(key, ErrorCode.INVALID_REQUEST)
     else:
         index = (ctx.groups if key_type == GROUP else ctx.services.transactions).partition_for(key)
     if topic is None or index >= len(topic.partitions):
-        return CoordinatorAddress(ErrorCode.COORDINATOR_NOT_AVAILABLE)
+        return _rejected(key, ErrorCode.COORDINATOR_NOT_AVAILABLE)
     leader = topic.partitions[index].leader
     address = ctx.address_of(leader)
     if address is None:
-        return CoordinatorAddress(ErrorCode.COORDINATOR_NOT_AVAILABLE)
-    return CoordinatorAddress(ErrorCode.NONE, leader, *address)
+        return _rejected(key, ErrorCode.COORDINATOR_NOT_AVAILABLE)
+    return Coordinator(key, leader, *address, ErrorCode.NONE, "")
+
+
+def _rejected(key: str, error: ErrorCode) -> Coordinator:
+    return Coordinator(key, NO_NODE, "", -1, error, "")

@@ -37,15 +37,12 @@ def join_group(
         knows_skip_assignment=version >= 9,
     )
 
-    def accepted(answer: JoinResult) -> JoinGroupResponse:
-        return join_response(answer, version)
-
     def refused(error: ErrorCode) -> JoinGroupResponse:
         return join_response(JoinResult(error=error), version)
 
     if not request.member_id and ctx.group_limit_problem(request.group_id):
         return refused(ErrorCode.GROUP_MAX_SIZE_REACHED)
-    return to_response(ctx.groups.join(ask), accepted, refused)
+    return to_response(ctx.groups.join(ask), lambda result: join_response(result, version), refused)
 
 
 def join_response(answer: JoinResult, version: int) -> JoinGroupResponse:

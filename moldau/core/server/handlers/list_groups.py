@@ -5,7 +5,6 @@ Filters are case-insensitive. Deviations: none known.
 
 from __future__ import annotations
 
-from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.group import requests
 from moldau.core.protocol.messages.list_groups import ListedGroup, ListGroupsRequest, ListGroupsResponse
@@ -29,8 +28,4 @@ def list_groups(
         ]
         return ListGroupsResponse(groups=listed)
 
-    return to_response(ctx.groups.list_groups(), accepted, _refused)
-
-
-def _refused(error: ErrorCode) -> ListGroupsResponse:
-    return ListGroupsResponse(error_code=error)
+    return to_response(ctx.groups.list_groups(), accepted, lambda error: ListGroupsResponse(error_code=error))

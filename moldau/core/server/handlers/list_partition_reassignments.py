@@ -5,13 +5,10 @@ Deviations: a tagged field asks for the status of the balancer.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 import msgspec
 
 from moldau.core.base.errors import ErrorCode
 from moldau.core.base.pending import Pending
-from moldau.core.metadata.image.metadata_image import MetadataImage, PartitionImage
 from moldau.core.protocol.messages.list_partition_reassignments import (
     ListPartitionReassignmentsRequest,
     ListPartitionReassignmentsResponse,
@@ -30,11 +27,15 @@ def list_partition_reassignments(
     ctx: RequestContext, request: ListPartitionReassignmentsRequest, version: int
 ) -> ListPartitionReassignmentsResponse | Pending[ListPartitionReassignmentsResponse]:
     response = ListPartitionReassignmentsResponse(error_message=None)
-    for name, indexes in _requested_partitions(ctx.image, request):
+    if request.topics is None:
+        wanted = [(name, list(range(len(topic.partitions)))) for name, topic in ctx.image.topics_by_name.items()]
+    else:
+        wanted = [(topic.name, topic.partition_indexes) for topic in request.topics]
+    for name, indexes in wanted:
         parts = [
             OngoingPartitionReassignment(index, list(state.replicas), list(state.adding), list(state.removing))
             for index in indexes
-            if (state := _reassigning(ctx.image, name, index)) is not None
+            if (state := ctx.image.partition(name, index)) is not None and (state.adding or state.removing)
         ]
         if parts:
             response.topics.append(OngoingTopicReassignment(name, parts))
@@ -51,19 +52,3 @@ def list_partition_reassignments(
     if not planned.done:
         ctx.services.loop.call_later(PLAN_WAIT_S, planned.complete, False)
     return planned.map(with_status)
-
-
-def _requested_partitions(
-    image: MetadataImage, request: ListPartitionReassignmentsRequest
-) -> Iterator[tuple[str, list[int]]]:
-    if request.topics is not None:
-        for asked in request.topics:
-            yield asked.name, asked.partition_indexes
-        return
-    for topic in image.topics_by_name.values():
-        yield topic.name, list(range(len(topic.partitions)))
-
-
-def _reassigning(image: MetadataImage, name: str, index: int) -> PartitionImage | None:
-    state = image.partition(name, index)
-    return state if state is not None and (state.adding or state.removing) else None

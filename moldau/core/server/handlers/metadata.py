@@ -143,27 +143,25 @@ def _requested_topics(
     image: MetadataImage, asked: list[MetadataRequestTopic], operations: int
 ) -> list[MetadataResponseTopic]:
     """Each requested topic once. One entry with an id drops all that have only a name, as in Kafka."""
-    by_id = any(topic.topic_id != ZERO_UUID for topic in asked)
-    answers: dict[object, MetadataResponseTopic] = {}
-    for topic in asked:
-        if by_id and topic.topic_id == ZERO_UUID:
-            continue
-        key: object = topic.topic_id if by_id else topic.name
-        if key in answers:
-            continue
-        found = image.topics_by_id.get(topic.topic_id) if by_id else image.topics_by_name.get(topic.name or "")
-        if found is not None:
-            answers[key] = _topic(image, found, operations)
-        elif by_id:
-            answers[key] = MetadataResponseTopic(ErrorCode.UNKNOWN_TOPIC_ID, None, topic.topic_id)
-        else:
-            name = topic.name or ""
-            bad = topic_name_problem(name) is not None
-            code = ErrorCode.INVALID_TOPIC_EXCEPTION if bad else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-            answers[key] = MetadataResponseTopic(
-                code, name, is_internal=name in INTERNAL_TOPICS, topic_authorized_operations=operations
-            )
-    return list(answers.values())
+    if ids := dict.fromkeys(topic.topic_id for topic in asked if topic.topic_id != ZERO_UUID):
+        return [_topic_by_id(image, topic_id, operations) for topic_id in ids]
+    return [_topic_by_name(image, name or "", operations) for name in dict.fromkeys(topic.name for topic in asked)]
+
+
+def _topic_by_id(image: MetadataImage, topic_id: bytes, operations: int) -> MetadataResponseTopic:
+    if topic_id in image.topics_by_id:
+        return _topic(image, image.topics_by_id[topic_id], operations)
+    return MetadataResponseTopic(ErrorCode.UNKNOWN_TOPIC_ID, None, topic_id)
+
+
+def _topic_by_name(image: MetadataImage, name: str, operations: int) -> MetadataResponseTopic:
+    if name in image.topics_by_name:
+        return _topic(image, image.topics_by_name[name], operations)
+    bad = topic_name_problem(name) is not None
+    code = ErrorCode.INVALID_TOPIC_EXCEPTION if bad else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+    return MetadataResponseTopic(
+        code, name, is_internal=name in INTERNAL_TOPICS, topic_authorized_operations=operations
+    )
 
 
 def _topic(image: MetadataImage, topic: TopicImage, operations: int) -> MetadataResponseTopic:

@@ -20,14 +20,12 @@ from moldau.core.server.dispatch.api_registry import handles
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.handlers.common.coordinators import to_response
 
-Answers = dict[str, OffsetDeleteResponseTopic]
-
 
 @handles(OffsetDeleteRequest)
 def offset_delete(
     ctx: RequestContext, request: OffsetDeleteRequest, version: int
 ) -> OffsetDeleteResponse | Pending[OffsetDeleteResponse]:
-    refused: Answers = {}
+    unknown: list[OffsetDeleteResponseTopic] = []
     known: list[tuple[str, list[int]]] = []
     for topic in request.topics:
         image = ctx.image.topics_by_name.get(topic.name)
@@ -35,30 +33,23 @@ def offset_delete(
         indexes = [part.partition_index for part in topic.partitions]
         strangers = [index for index in indexes if not 0 <= index < count]
         if strangers:
-            _add(refused, topic.name, strangers, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+            unknown.append(_topic(topic.name, strangers, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION))
         if len(strangers) < len(indexes):
             known.append((topic.name, [index for index in indexes if 0 <= index < count]))
 
     def accepted(codes: list[ErrorCode]) -> OffsetDeleteResponse:
-        if not refused:
-            return OffsetDeleteResponse(
-                topics=[_topic(name, indexes, code) for (name, indexes), code in zip(known, codes, strict=True)]
-            )
-        for (name, indexes), code in zip(known, codes, strict=True):
-            _add(refused, name, indexes, code)
-        return OffsetDeleteResponse(topics=list(refused.values()))
+        topics = [_topic(name, indexes, code) for (name, indexes), code in zip(known, codes, strict=True)]
+        if not unknown:
+            return OffsetDeleteResponse(topics=topics)
+        merged: dict[str, OffsetDeleteResponseTopic] = {}
+        for result in unknown + topics:
+            merged.setdefault(result.name, OffsetDeleteResponseTopic(result.name)).partitions.extend(result.partitions)
+        return OffsetDeleteResponse(topics=list(merged.values()))
 
     entries = sum(len(indexes) for _, indexes in known)
     return with_weight(
         to_response(ctx.groups.delete_offsets(request.group_id, known), accepted, OffsetDeleteResponse), entries
     )
-
-
-def _add(answers: Answers, name: str, indexes: list[int], code: ErrorCode) -> None:
-    topic = _topic(name, indexes, code)
-    merged = answers.setdefault(name, topic)
-    if merged is not topic:
-        merged.partitions += topic.partitions
 
 
 def _topic(name: str, indexes: list[int], code: ErrorCode) -> OffsetDeleteResponseTopic:

@@ -36,16 +36,13 @@ def _answer(ctx: RequestContext, topic: str, part: OffsetForLeaderPartition) -> 
     partition = ctx.replicas.get(topic, part.partition)
     if partition is None:
         answer.error_code = ctx.not_leader_error(topic, part.partition)
-        return answer
-    epoch = part.current_leader_epoch
-    if epoch not in (UNCHECKED, partition.leader_epoch):
-        newer = epoch > partition.leader_epoch
+    elif part.current_leader_epoch not in (UNCHECKED, partition.leader_epoch):
+        newer = part.current_leader_epoch > partition.leader_epoch
         answer.error_code = ErrorCode.UNKNOWN_LEADER_EPOCH if newer else ErrorCode.FENCED_LEADER_EPOCH
-        return answer
-    if partition.log.is_searching:
+    elif partition.log.is_searching:
         answer.error_code = ErrorCode.NOT_LEADER_OR_FOLLOWER
-        return answer
-    # The current epoch ends at the log end offset, not at the high watermark: an acks=1 producer may go on to read
-    # after its own record, and must not conclude that the log was truncated.
-    answer.leader_epoch, answer.end_offset = partition.log.end_offset_for(part.leader_epoch, partition.leader_epoch)
+    else:
+        # The current epoch ends at the log end offset, not at the high watermark: an acks=1 producer may go on to read
+        # after its own record, and must not conclude that the log was truncated.
+        answer.leader_epoch, answer.end_offset = partition.log.end_offset_for(part.leader_epoch, partition.leader_epoch)
     return answer

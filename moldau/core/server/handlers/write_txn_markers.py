@@ -54,17 +54,9 @@ def markers_response(markers: list[WritableTxnMarker], errors: Iterable[ErrorCod
         topics = producers.setdefault(asked.producer_id, {})
         for topic in asked.topics:
             topics.setdefault(topic.name, {}).update((index, next(error)) for index in topic.partition_indexes)
-    return WriteTxnMarkersResponse(
-        markers=[
-            WritableTxnMarkerResult(
-                producer_id,
-                [
-                    WritableTxnMarkerTopicResult(
-                        name, [WritableTxnMarkerPartitionResult(*part) for part in partitions.items()]
-                    )
-                    for name, partitions in topics.items()
-                ],
-            )
-            for producer_id, topics in producers.items()
-        ]
-    )
+    results = {producer_id: WritableTxnMarkerResult(producer_id) for producer_id in producers}
+    for producer_id, topics in producers.items():
+        for name, partitions in topics.items():
+            parts = [WritableTxnMarkerPartitionResult(index, code) for index, code in partitions.items()]
+            results[producer_id].topics.append(WritableTxnMarkerTopicResult(name, parts))
+    return WriteTxnMarkersResponse(markers=list(results.values()))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from moldau.core.base.errors import ErrorCode, Refusal
 from moldau.core.protocol.messages.delete_acls import DeleteAclsFilter
 from moldau.core.protocol.messages.describe_acls import DescribeAclsRequest
+from moldau.core.server.network.session import CloseConnection
 from moldau.security.acl import AclFilter
 from moldau.security.tenants.acls import TenantAclFilter
 from moldau.security.tenants.tenant import Tenant
@@ -18,7 +19,9 @@ def has_no_unknown(resource: int, pattern: int, operation: int, permission: int)
 
 
 def filter_of(wire: DescribeAclsRequest | DeleteAclsFilter, tenant: Tenant | None) -> AclFilter:
-    """A tenant's filter matches only its own ACLs."""
+    """Convert a filter, or raise CloseConnection if it is invalid. A tenant's filter matches only its own ACLs."""
+    if not has_no_unknown(wire.resource_type_filter, wire.pattern_type_filter, wire.operation, wire.permission_type):
+        raise CloseConnection("an ACL filter has an UNKNOWN resource type, pattern type, operation or permission")
     wanted = AclFilter(
         wire.resource_type_filter,
         wire.resource_name_filter,

@@ -75,16 +75,12 @@ def alter(
 
 def _outcomes(wanted: Sequence[ConfigAlteration], response: Any) -> list[AlterConfigResult]:
     """The outcomes from a forwarded request's response, in request order."""
-    codes = {(each.resource_type, each.resource_name): each for each in response.responses}
-    found = [codes.get((each.resource_type, each.name)) for each in wanted]
-    return [
-        Refusal(ErrorCode.UNKNOWN_SERVER_ERROR)
-        if each is None
-        else Refusal(ErrorCode(each.error_code), each.error_message)
-        if each.error_code
-        else None
-        for each in found
-    ]
+    outcomes: dict[tuple[int, str], AlterConfigResult] = {}
+    for result in response.responses:
+        refusal = Refusal(ErrorCode(result.error_code), result.error_message) if result.error_code else None
+        outcomes[result.resource_type, result.resource_name] = refusal
+    missing = Refusal(ErrorCode.UNKNOWN_SERVER_ERROR)
+    return [outcomes.get((alteration.resource_type, alteration.name), missing) for alteration in wanted]
 
 
 def _validate_locally(ctx: RequestContext, alteration: ConfigAlteration, *, validate_only: bool) -> AlterConfigResult:
