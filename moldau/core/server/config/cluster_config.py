@@ -189,19 +189,18 @@ def advertised_controllers(config: BrokerConfig) -> list[ListenerAddress]:
     """
     advertised = {each.name: each for each in config.advertised_endpoints()}
     voters = {voter.id: voter for voter in parse_voters(config.quorum_voters)}
-    found = []
+    addresses = []
     for at, endpoint in enumerate(config.controller_endpoints()):
         here = voters.get(config.node_id) if at == 0 else None
         if endpoint.name in advertised:
-            found.append(advertised[endpoint.name])
-        elif endpoint.host in WILDCARDS:
-            host, port = (
-                (here.host, here.port) if here is not None else (default_advertised_host(config), endpoint.port)
-            )
-            found.append(ListenerAddress(endpoint.name, host, port))
+            addresses.append(advertised[endpoint.name])
+        elif endpoint.host not in WILDCARDS:
+            addresses.append(endpoint)
+        elif here is not None:
+            addresses.append(ListenerAddress(endpoint.name, here.host, here.port))
         else:
-            found.append(endpoint)
-    return found
+            addresses.append(endpoint._replace(host=default_advertised_host(config)))
+    return addresses
 
 
 def check(config: BrokerConfig, cluster: ClusterConfig) -> None:

@@ -79,12 +79,12 @@ class NodeConfig:
     security: SaslConfig
     tokens: DelegationTokenOptions
     audit: AuditConfig
-    cluster: ClusterConfig = ClusterConfig()  # noqa: RUF009 - frozen
-    controller: ControllerConfig = ControllerConfig()  # noqa: RUF009 - frozen
-    tenant_limits: TenantLimitsConfig = TenantLimitsConfig()  # noqa: RUF009 - frozen
-    share: ShareConfig = ShareConfig()  # noqa: RUF009 - frozen
-    balancer: BalancerConfig = BalancerConfig()  # noqa: RUF009 - frozen
-    remote: RemoteConfig = RemoteConfig()  # noqa: RUF009 - frozen
+    cluster: ClusterConfig
+    controller: ControllerConfig
+    tenant_limits: TenantLimitsConfig
+    share: ShareConfig
+    balancer: BalancerConfig
+    remote: RemoteConfig
 
 
 def options() -> dict[str, Option]:
@@ -109,6 +109,8 @@ def parse_node_config(settings: Mapping[str, str]) -> NodeConfig:
     cluster = _pick(ClusterConfig, settings)
     cluster_config.check(broker, cluster)
     opened = broker.endpoints() + (broker.controller_endpoints() if CONTROLLER in broker.process_roles else [])
+    with_sasl = [name for name, _, _ in opened if broker.protocol(name) in (SASL_PLAINTEXT, SASL_SSL)]
+    with_tls = [name for name, _, _ in opened if broker.protocol(name) in (SSL, SASL_SSL)]
     groups = _pick(GroupConfig, settings)
     groups.check()
     share = _pick(ShareConfig, settings)
@@ -125,17 +127,9 @@ def parse_node_config(settings: Mapping[str, str]) -> NodeConfig:
         _pick(ReplicationConfig, settings),
         parse(LogConfig, topic_defaults(settings)),
         dict(settings),
-        {
-            each.name: sasl_settings(settings, each.name)
-            for each in opened
-            if broker.protocol(each.name) in (SASL_PLAINTEXT, SASL_SSL)
-        },
+        {name: sasl_settings(settings, name) for name in with_sasl},
         _pick(QuotaConfig, settings),
-        {
-            each.name: tls_settings(settings, each.name, sasl=broker.protocol(each.name) == SASL_SSL)
-            for each in opened
-            if broker.protocol(each.name) in (SSL, SASL_SSL)
-        },
+        {name: tls_settings(settings, name, sasl=name in with_sasl) for name in with_tls},
         _pick(TlsLimits, settings),
         _pick(SaslConfig, settings),
         _pick(DelegationTokenOptions, settings),

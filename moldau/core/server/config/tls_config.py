@@ -184,14 +184,9 @@ def dynamic_tls_options(listeners: Iterable[str]) -> dict[str, Option]:
 
     Private keys and passwords are excluded, because the metadata log stores values unencrypted.
     """
-    return {
-        f"{LISTENER_PREFIX}{name.lower()}.{key}": replace(
-            row, key=f"{LISTENER_PREFIX}{name.lower()}.{key}", update=PER_BROKER, internal=True
-        )
-        for name in listeners
-        for key, row in table(TlsConfig).items()
-        if key in DYNAMIC_TLS_KEYS
-    }
+    rows = [row for row in table(TlsConfig).values() if row.key in DYNAMIC_TLS_KEYS]
+    prefixed = {f"{LISTENER_PREFIX}{name.lower()}.{row.key}": row for name in listeners for row in rows}
+    return {key: replace(row, key=key, update=PER_BROKER, internal=True) for key, row in prefixed.items()}
 
 
 def client_tls_settings(given: Mapping[str, str], listener: str) -> TlsSettings:
