@@ -25,6 +25,14 @@ def _migration_policy(text: str) -> str | None:
     return f"String must be one of (case insensitive): {', '.join(_MIGRATION_POLICIES).upper()}"
 
 
+def _bound(key: str, default: int, *, at_least: int) -> int:
+    """Declare `group.consumer.min.NAME.ms` or `group.consumer.max.NAME.ms`, which limits a group's own setting."""
+    end, *words = key.removeprefix("group.consumer.").removesuffix(".ms").split(".")
+    doc = f"The {'shortest' if end == 'min' else 'longest'} {' '.join(words)} that can be set for a KIP-848 group."
+    bound: int = int32_option(key, default, at_least=at_least, doc=doc)
+    return bound
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GroupConfig:
     initial_rebalance_delay_ms: int = int32_option(
@@ -54,36 +62,16 @@ class GroupConfig:
         at_least=1,
         doc="Session timeout of KIP-848 groups. consumer.session.timeout.ms sets it for one group.",
     )
-    consumer_session_timeout_min_ms: int = int32_option(
-        "group.consumer.min.session.timeout.ms",
-        45_000,
-        at_least=1,
-        doc="The shortest session timeout that can be set for a KIP-848 group.",
-    )
-    consumer_session_timeout_max_ms: int = int32_option(
-        "group.consumer.max.session.timeout.ms",
-        60_000,
-        at_least=1,
-        doc="The longest session timeout that can be set for a KIP-848 group.",
-    )
+    consumer_session_timeout_min_ms: int = _bound("group.consumer.min.session.timeout.ms", 45_000, at_least=1)
+    consumer_session_timeout_max_ms: int = _bound("group.consumer.max.session.timeout.ms", 60_000, at_least=1)
     consumer_heartbeat_interval_ms: int = int32_option(
         "group.consumer.heartbeat.interval.ms",
         5000,
         at_least=1,
         doc="Heartbeat interval of members of KIP-848 groups. consumer.heartbeat.interval.ms sets it for one group.",
     )
-    consumer_heartbeat_interval_min_ms: int = int32_option(
-        "group.consumer.min.heartbeat.interval.ms",
-        5000,
-        at_least=1,
-        doc="The shortest heartbeat interval that can be set for a KIP-848 group.",
-    )
-    consumer_heartbeat_interval_max_ms: int = int32_option(
-        "group.consumer.max.heartbeat.interval.ms",
-        15_000,
-        at_least=1,
-        doc="The longest heartbeat interval that can be set for a KIP-848 group.",
-    )
+    consumer_heartbeat_interval_min_ms: int = _bound("group.consumer.min.heartbeat.interval.ms", 5000, at_least=1)
+    consumer_heartbeat_interval_max_ms: int = _bound("group.consumer.max.heartbeat.interval.ms", 15_000, at_least=1)
     consumer_assignment_interval_ms: int = int32_option(
         "group.consumer.assignment.interval.ms",
         1000,
@@ -91,18 +79,8 @@ class GroupConfig:
         doc="The minimum time between two assignments of a KIP-848 group, so that many new members cause only one.",
         update=CLUSTER_WIDE,
     )
-    consumer_assignment_interval_min_ms: int = int32_option(
-        "group.consumer.min.assignment.interval.ms",
-        0,
-        at_least=0,
-        doc="The shortest assignment interval that can be set for a KIP-848 group.",
-    )
-    consumer_assignment_interval_max_ms: int = int32_option(
-        "group.consumer.max.assignment.interval.ms",
-        15_000,
-        at_least=0,
-        doc="The longest assignment interval that can be set for a KIP-848 group.",
-    )
+    consumer_assignment_interval_min_ms: int = _bound("group.consumer.min.assignment.interval.ms", 0, at_least=0)
+    consumer_assignment_interval_max_ms: int = _bound("group.consumer.max.assignment.interval.ms", 15_000, at_least=0)
     consumer_max_size: int = int32_option(
         "group.consumer.max.size",
         INT_MAX,
@@ -194,18 +172,13 @@ class GroupConfig:
         for name in ("session.timeout", "heartbeat.interval", "assignment.interval"):
             field = name.replace(".", "_")
             value, lowest, highest = (getattr(self, f"consumer_{field}_{end}") for end in ("ms", "min_ms", "max_ms"))
+            key, min_key, max_key = (f"group.consumer.{end}{name}.ms" for end in ("", "min.", "max."))
             if highest < lowest:
-                raise ConfigError(
-                    f"group.consumer.max.{name}.ms must be greater than or equal to group.consumer.min.{name}.ms"
-                )
+                raise ConfigError(f"{max_key} must be greater than or equal to {min_key}")
             if value < lowest:
-                raise ConfigError(
-                    f"group.consumer.{name}.ms must be greater than or equal to group.consumer.min.{name}.ms"
-                )
+                raise ConfigError(f"{key} must be greater than or equal to {min_key}")
             if value > highest:
-                raise ConfigError(
-                    f"group.consumer.{name}.ms must be less than or equal to group.consumer.max.{name}.ms"
-                )
+                raise ConfigError(f"{key} must be less than or equal to {max_key}")
         if self.consumer_heartbeat_interval_ms >= self.consumer_session_timeout_ms:
             raise ConfigError(
                 "group.consumer.heartbeat.interval.ms must be less than group.consumer.session.timeout.ms"

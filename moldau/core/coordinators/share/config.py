@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from moldau.core.base.errors import ConfigError
-from moldau.core.base.options import CLUSTER_WIDE, MIB, int32_option, option, parse, table
+from moldau.core.base.options import CLUSTER_WIDE, INT_MAX, MIB, int32_option, option, parse, table
 from moldau.core.metadata.configs.resource_configs import GroupSettings
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
 
@@ -21,32 +21,26 @@ _BOUNDED = (
 )
 
 
+def _bound(key: str, default: int, *, at_least: int, at_most: int = INT_MAX) -> int:
+    """Declare `group.share.min.NAME` or `group.share.max.NAME`, which limits a group's `share.NAME`."""
+    end, name = key.removeprefix("group.share.").split(".", 1)
+    doc = f"The {'lowest' if end == 'min' else 'highest'} share.{name} of a group."
+    bound: int = int32_option(key, default, at_least=at_least, at_most=at_most, doc=doc)
+    return bound
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ShareConfig:
     session_timeout_ms: int = int32_option(
         "group.share.session.timeout.ms", 45_000, at_least=1, doc="Session timeout of share groups."
     )
-    min_session_timeout_ms: int = int32_option(
-        "group.share.min.session.timeout.ms", 45_000, at_least=1, doc="The lowest share.session.timeout.ms of a group."
-    )
-    max_session_timeout_ms: int = int32_option(
-        "group.share.max.session.timeout.ms", 60_000, at_least=1, doc="The highest share.session.timeout.ms of a group."
-    )
+    min_session_timeout_ms: int = _bound("group.share.min.session.timeout.ms", 45_000, at_least=1)
+    max_session_timeout_ms: int = _bound("group.share.max.session.timeout.ms", 60_000, at_least=1)
     heartbeat_interval_ms: int = int32_option(
         "group.share.heartbeat.interval.ms", 5000, at_least=1, doc="Heartbeat interval of members of share groups."
     )
-    min_heartbeat_interval_ms: int = int32_option(
-        "group.share.min.heartbeat.interval.ms",
-        5000,
-        at_least=1,
-        doc="The lowest share.heartbeat.interval.ms of a group.",
-    )
-    max_heartbeat_interval_ms: int = int32_option(
-        "group.share.max.heartbeat.interval.ms",
-        15_000,
-        at_least=1,
-        doc="The highest share.heartbeat.interval.ms of a group.",
-    )
+    min_heartbeat_interval_ms: int = _bound("group.share.min.heartbeat.interval.ms", 5000, at_least=1)
+    max_heartbeat_interval_ms: int = _bound("group.share.max.heartbeat.interval.ms", 15_000, at_least=1)
     assignment_interval_ms: int = int32_option(
         "group.share.assignment.interval.ms",
         1000,
@@ -54,18 +48,8 @@ class ShareConfig:
         update=CLUSTER_WIDE,
         doc="The minimum time between two assignments of a share group.",
     )
-    min_assignment_interval_ms: int = int32_option(
-        "group.share.min.assignment.interval.ms",
-        0,
-        at_least=0,
-        doc="The lowest share.assignment.interval.ms of a group.",
-    )
-    max_assignment_interval_ms: int = int32_option(
-        "group.share.max.assignment.interval.ms",
-        15_000,
-        at_least=0,
-        doc="The highest share.assignment.interval.ms of a group.",
-    )
+    min_assignment_interval_ms: int = _bound("group.share.min.assignment.interval.ms", 0, at_least=0)
+    max_assignment_interval_ms: int = _bound("group.share.max.assignment.interval.ms", 15_000, at_least=0)
     record_lock_duration_ms: int = int32_option(
         "group.share.record.lock.duration.ms",
         30_000,
@@ -73,19 +57,11 @@ class ShareConfig:
         at_most=3_600_000,
         doc="How long a member may hold a record before it is delivered again.",
     )
-    min_record_lock_duration_ms: int = int32_option(
-        "group.share.min.record.lock.duration.ms",
-        15_000,
-        at_least=1000,
-        at_most=30_000,
-        doc="The lowest share.record.lock.duration.ms of a group.",
+    min_record_lock_duration_ms: int = _bound(
+        "group.share.min.record.lock.duration.ms", 15_000, at_least=1000, at_most=30_000
     )
-    max_record_lock_duration_ms: int = int32_option(
-        "group.share.max.record.lock.duration.ms",
-        60_000,
-        at_least=30_000,
-        at_most=3_600_000,
-        doc="The highest share.record.lock.duration.ms of a group.",
+    max_record_lock_duration_ms: int = _bound(
+        "group.share.max.record.lock.duration.ms", 60_000, at_least=30_000, at_most=3_600_000
     )
     delivery_count_limit: int = int32_option(
         "group.share.delivery.count.limit",
@@ -94,20 +70,8 @@ class ShareConfig:
         at_most=10,
         doc="How often a share group delivers a record at most.",
     )
-    min_delivery_count_limit: int = int32_option(
-        "group.share.min.delivery.count.limit",
-        2,
-        at_least=2,
-        at_most=5,
-        doc="The lowest share.delivery.count.limit of a group.",
-    )
-    max_delivery_count_limit: int = int32_option(
-        "group.share.max.delivery.count.limit",
-        10,
-        at_least=5,
-        at_most=25,
-        doc="The highest share.delivery.count.limit of a group.",
-    )
+    min_delivery_count_limit: int = _bound("group.share.min.delivery.count.limit", 2, at_least=2, at_most=5)
+    max_delivery_count_limit: int = _bound("group.share.max.delivery.count.limit", 10, at_least=5, at_most=25)
     partition_max_record_locks: int = int32_option(
         "group.share.partition.max.record.locks",
         2000,
@@ -115,19 +79,11 @@ class ShareConfig:
         at_most=10_000,
         doc="How far a share group reads beyond a partition's oldest unfinished record.",
     )
-    min_partition_max_record_locks: int = int32_option(
-        "group.share.min.partition.max.record.locks",
-        100,
-        at_least=100,
-        at_most=2000,
-        doc="The lowest share.partition.max.record.locks of a group.",
+    min_partition_max_record_locks: int = _bound(
+        "group.share.min.partition.max.record.locks", 100, at_least=100, at_most=2000
     )
-    max_partition_max_record_locks: int = int32_option(
-        "group.share.max.partition.max.record.locks",
-        10_000,
-        at_least=2000,
-        at_most=10_000,
-        doc="The highest share.partition.max.record.locks of a group.",
+    max_partition_max_record_locks: int = _bound(
+        "group.share.max.partition.max.record.locks", 10_000, at_least=2000, at_most=10_000
     )
     max_size: int = int32_option(
         "group.share.max.size", 200, at_least=1, at_most=1000, doc="The maximum number of members in a share group."

@@ -8,7 +8,6 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import NamedTuple
 
 from moldau.core.base.durations import reset_duration_ms
 from moldau.core.base.errors import ConfigError, ErrorCode, Refusal
@@ -141,39 +140,19 @@ class ClientMetricsSettings:
     metrics: tuple[str, ...] = option("metrics", (), acted_on=False, doc="Prefixes of the metrics that clients send.")
 
 
-class _ConfigBound(NamedTuple):
-    """The broker configs that limit a group config, with their default values."""
-
-    key: str
-    lowest_name: str
-    lowest: int
-    highest_name: str
-    highest: int
-
-
-def _bounds() -> tuple[_ConfigBound, ...]:
-    found: list[_ConfigBound] = []
-    for kind in ("consumer", "share", "streams"):
-        for key, lowest, highest in (
-            ("heartbeat.interval.ms", 5000, 15_000),
-            ("session.timeout.ms", 45_000, 60_000),
-            ("assignment.interval.ms", 0, 15_000),
-        ):
-            names = (f"group.{kind}.min.{key}", f"group.{kind}.max.{key}")
-            found.append(_ConfigBound(f"{kind}.{key}", names[0], lowest, names[1], highest))
-    for key, lowest, highest in (
-        ("record.lock.duration.ms", 15_000, 60_000),
-        ("delivery.count.limit", 2, 10),
-        ("partition.max.record.locks", 100, 10_000),
-    ):
-        names = (f"group.share.min.{key}", f"group.share.max.{key}")
-        found.append(_ConfigBound(f"share.{key}", names[0], lowest, names[1], highest))
-    cap = "group.streams.max.standby.replicas"
-    found.append(_ConfigBound("streams.num.standby.replicas", cap, 0, cap, 2))
-    return tuple(found)
-
-
-_BOUNDS = _bounds()
+# The defaults of `group.KIND.min.NAME` and `group.KIND.max.NAME`, which limit the group config `KIND.NAME`.
+_COMMON_BOUNDS = {
+    "heartbeat.interval.ms": (5000, 15_000),
+    "session.timeout.ms": (45_000, 60_000),
+    "assignment.interval.ms": (0, 15_000),
+}
+_BOUNDS = {
+    **{f"{kind}.{name}": ends for kind in ("consumer", "share", "streams") for name, ends in _COMMON_BOUNDS.items()},
+    "share.record.lock.duration.ms": (15_000, 60_000),
+    "share.delivery.count.limit": (2, 10),
+    "share.partition.max.record.locks": (100, 10_000),
+    "streams.num.standby.replicas": (0, 2),  # the broker's key has no "num."
+}
 
 NO_LIMITS: Mapping[str, int] = {}
 
@@ -201,15 +180,16 @@ def group_problem(name: str, settings: Mapping[str, str], limits: Mapping[str, i
         config = parse(GroupSettings, settings)
     except ConfigError as error:
         return Refusal(ErrorCode.INVALID_CONFIG, str(error))
-    for bound in _BOUNDS:
-        if bound.key not in settings:  # the broker's default applies
+    for key, (lowest, highest) in _BOUNDS.items():
+        if key not in settings:  # the broker's default applies
             continue
-        value = getattr(config, rows[bound.key].field)
-        if value < limits.get(bound.lowest_name, bound.lowest):
-            text = f"{bound.key} must be greater than or equal to {bound.lowest_name}"
-            return Refusal(ErrorCode.INVALID_CONFIG, text)
-        if value > limits.get(bound.highest_name, bound.highest):
-            return Refusal(ErrorCode.INVALID_CONFIG, f"{bound.key} must be less than or equal to {bound.highest_name}")
+        kind, setting = key.replace(".num.", ".").split(".", 1)
+        min_key, max_key = f"group.{kind}.min.{setting}", f"group.{kind}.max.{setting}"
+        value = getattr(config, rows[key].field)
+        if value < limits.get(min_key, lowest):
+            return Refusal(ErrorCode.INVALID_CONFIG, f"{key} must be greater than or equal to {min_key}")
+        if value > limits.get(max_key, highest):
+            return Refusal(ErrorCode.INVALID_CONFIG, f"{key} must be less than or equal to {max_key}")
     return None
 
 
