@@ -20,8 +20,9 @@ from moldau.core.coordinators.group.consumer.member import (
     MemberSubscription,
     PartitionEpochs,
 )
-from moldau.core.coordinators.shard import CoordinatorRecord
+from moldau.core.coordinators.shard import CoordinatorRecord, decode_value, encode_record
 from moldau.core.protocol import codec
+from moldau.core.protocol.schema import declared_in
 from moldau.core.protocol.stored import consumer_groups as stored
 
 _INT16 = struct.Struct(">h")
@@ -69,36 +70,21 @@ class ConsumerGroupChange(NamedTuple):
     value: Any
 
 
-_KEYS: Mapping[ConsumerGroupRecordType, type[Any]] = {
-    ConsumerGroupRecordType.GROUP: stored.ConsumerGroupMetadataKey,
-    ConsumerGroupRecordType.TOPICS: stored.ConsumerGroupPartitionMetadataKey,
-    ConsumerGroupRecordType.MEMBER: stored.ConsumerGroupMemberMetadataKey,
-    ConsumerGroupRecordType.TARGET: stored.ConsumerGroupTargetAssignmentMetadataKey,
-    ConsumerGroupRecordType.TARGET_OF_MEMBER: stored.ConsumerGroupTargetAssignmentMemberKey,
-    ConsumerGroupRecordType.ASSIGNMENT: stored.ConsumerGroupCurrentMemberAssignmentKey,
-    ConsumerGroupRecordType.REGEX: stored.ConsumerGroupRegularExpressionKey,
-}
-_OF_GROUPS = frozenset(
-    {ConsumerGroupRecordType.GROUP, ConsumerGroupRecordType.TOPICS, ConsumerGroupRecordType.TARGET}
-)  # their keys hold only the group id
-_TYPES = frozenset(_KEYS)
+_KEYS, _VALUES = declared_in([stored], "coordinator-key"), declared_in([stored], "coordinator-value")
+# The keys of these types hold only the group id.
+_OF_GROUPS = frozenset({ConsumerGroupRecordType.GROUP, ConsumerGroupRecordType.TOPICS, ConsumerGroupRecordType.TARGET})
 
 
 def encode(change: ConsumerGroupChange) -> CoordinatorRecord:
-    kind = change.kind
-    cls = _KEYS[kind]
-    message = cls(change.group_id) if kind in _OF_GROUPS else cls(change.group_id, change.name)
-    key = _INT16.pack(kind) + codec.encoder(cls, 0)(message)
-    if change.value is None:
-        return CoordinatorRecord(key, None)
-    value = _WRITERS[kind](change.value)
-    return CoordinatorRecord(key, _VERSION + codec.encoder(type(value), 0)(value))
+    group_id, kind, name, value = change
+    key = _KEYS[kind](group_id) if kind in _OF_GROUPS else _KEYS[kind](group_id, name)
+    return encode_record(key, None if value is None else _WRITERS[kind](value))
 
 
 def parse(record: CoordinatorRecord) -> ConsumerGroupChange | None:
     """Decode a record; None for the record types of other group types. Raises CorruptData."""
     number = _INT16.unpack_from(record.key)[0] if len(record.key) >= _INT16.size else 0
-    if number not in _TYPES:
+    if number not in _KEYS:
         return None
     kind = ConsumerGroupRecordType(number)
     key, _ = codec.decoder(_KEYS[kind], 0)(record.key, 2, len(record.key))
@@ -109,9 +95,8 @@ def parse(record: CoordinatorRecord) -> ConsumerGroupChange | None:
         return ConsumerGroupChange(key.group_id, kind, name, None)
     if record.value[:2] != _VERSION:
         raise CorruptData(f"a record of type {number} has an unknown version: {record.value[:2].hex()}")
-    cls, read = _READERS[kind]
-    value, _ = codec.decoder(cls, 0)(record.value, 2, len(record.value))
-    return ConsumerGroupChange(key.group_id, kind, name, read(value))
+    value = _READERS[kind](decode_value(_VALUES[kind], record.value, 0))
+    return ConsumerGroupChange(key.group_id, kind, name, value)
 
 
 def _write_subscription(value: MemberSubscription) -> stored.ConsumerGroupMemberMetadataValue:
@@ -206,32 +191,21 @@ def _read_epochs(topics: list[stored.TopicPartitions], member_epoch: int) -> Par
 _STATES = frozenset(MemberState)
 
 _WRITERS: Mapping[ConsumerGroupRecordType, Callable[[Any], Any]] = {
-    ConsumerGroupRecordType.GROUP: lambda value: stored.ConsumerGroupMetadataValue(value.epoch, value.topics_hash),
+    ConsumerGroupRecordType.GROUP: lambda value: stored.ConsumerGroupMetadataValue(*value),
     ConsumerGroupRecordType.MEMBER: _write_subscription,
-    ConsumerGroupRecordType.TARGET: lambda value: stored.ConsumerGroupTargetAssignmentMetadataValue(
-        value.epoch, value.made_ms
-    ),
+    ConsumerGroupRecordType.TARGET: lambda value: stored.ConsumerGroupTargetAssignmentMetadataValue(*value),
     ConsumerGroupRecordType.TARGET_OF_MEMBER: _write_target,
     ConsumerGroupRecordType.ASSIGNMENT: _write_assignment,
     ConsumerGroupRecordType.REGEX: lambda value: stored.ConsumerGroupRegularExpressionValue(
         sorted(value.topics), value.version, value.resolved_ms
     ),
 }
-_READERS: Mapping[ConsumerGroupRecordType, tuple[type[Any], Callable[[Any], Any]]] = {
-    ConsumerGroupRecordType.GROUP: (
-        stored.ConsumerGroupMetadataValue,
-        lambda value: GroupEpoch(value.epoch, value.metadata_hash),
-    ),
-    ConsumerGroupRecordType.TOPICS: (stored.ConsumerGroupPartitionMetadataValue, lambda value: value),
-    ConsumerGroupRecordType.MEMBER: (stored.ConsumerGroupMemberMetadataValue, _read_subscription),
-    ConsumerGroupRecordType.TARGET: (
-        stored.ConsumerGroupTargetAssignmentMetadataValue,
-        lambda value: TargetEpoch(value.assignment_epoch, value.assignment_timestamp),
-    ),
-    ConsumerGroupRecordType.TARGET_OF_MEMBER: (stored.ConsumerGroupTargetAssignmentMemberValue, _read_target),
-    ConsumerGroupRecordType.ASSIGNMENT: (stored.ConsumerGroupCurrentMemberAssignmentValue, _read_assignment),
-    ConsumerGroupRecordType.REGEX: (
-        stored.ConsumerGroupRegularExpressionValue,
-        lambda value: ResolvedRegex(frozenset(value.topics), value.version, value.timestamp),
-    ),
+_READERS: Mapping[ConsumerGroupRecordType, Callable[[Any], Any]] = {
+    ConsumerGroupRecordType.GROUP: lambda value: GroupEpoch(value.epoch, value.metadata_hash),
+    ConsumerGroupRecordType.TOPICS: lambda value: value,
+    ConsumerGroupRecordType.MEMBER: _read_subscription,
+    ConsumerGroupRecordType.TARGET: lambda value: TargetEpoch(value.assignment_epoch, value.assignment_timestamp),
+    ConsumerGroupRecordType.TARGET_OF_MEMBER: _read_target,
+    ConsumerGroupRecordType.ASSIGNMENT: _read_assignment,
+    ConsumerGroupRecordType.REGEX: lambda value: ResolvedRegex(frozenset(value.topics), value.version, value.timestamp),
 }
