@@ -73,9 +73,7 @@ class _ShardSlot(Generic[S]):
     loading: S | None = None
     batches: Iterator[bytes] | None = None  # what is left to replay; None before loading has begun
     retry_at_ms: int | None = None  # when to load again: 0 for the next tick, later when loading itself failed
-    postponed: list[Callable[[S, ClockReading], CoordinatorResult]] = field(
-        default_factory=list
-    )  # to decide once loaded
+    postponed: list[Decide[S]] = field(default_factory=list)  # to decide once loaded
     failed_ms: int | None = None  # when the log failed last
     records: int = 0
     began_ms: int = 0
@@ -145,7 +143,7 @@ class CoordinatorRuntime(Generic[S]):
             return ErrorCode.NOT_COORDINATOR
         return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if slot.shard is None else ErrorCode.NONE
 
-    def run(self, index: int, decide: Callable[[S, ClockReading], CoordinatorResult]) -> ErrorCode:
+    def run(self, index: int, decide: Decide[S]) -> ErrorCode:
         """Run `decide` on a shard and apply the result. Any code but NONE means that it did not run.
 
         Replies go to their `Pending`, also if the log fails later.
@@ -177,7 +175,7 @@ class CoordinatorRuntime(Generic[S]):
         slot = self._slots.get(index)
         return None if slot is None else slot.shard
 
-    def run_everywhere(self, decide: Callable[[S, ClockReading], CoordinatorResult]) -> None:
+    def run_everywhere(self, decide: Decide[S]) -> None:
         """Run `decide` on every shard; on a loading one, once it is loaded."""
         for slot in list(self._slots.values()):
             if slot.shard is None:

@@ -57,7 +57,7 @@ class OffsetExpiry:
                 budget -= 1 + self._expire_classic(group, wall_ms, out)
             elif consumers is not None:
                 topics = self._consumers.topics_in_use(consumers) or frozenset()
-                looked_at, kept = self._expire_offsets(group_id, (topics, -1), wall_ms, out)
+                looked_at, kept = self._expire_offsets(group_id, topics, -1, wall_ms, out)
                 if not consumers.subscriptions and not kept and not self._offsets.has_pending(group_id):
                     out.records += tombstones(consumers)
                 budget -= 1 + looked_at
@@ -75,17 +75,19 @@ class OffsetExpiry:
                 return 0  # rebalancing, or its subscriptions are unknown
             topics = subscribed
         since_ms = group.state_since_ms if group.protocol_type is not None and is_empty else -1
-        looked_at, kept = self._expire_offsets(group_id, (topics, since_ms), wall_ms, out)
+        looked_at, kept = self._expire_offsets(group_id, topics, since_ms, wall_ms, out)
         is_unused = is_empty and not kept and not group.members.pending
         if is_unused and not self._offsets.has_pending(group_id):
             out.records.append(records.group_tombstone(group_id))
         return looked_at
 
     def _expire_offsets(
-        self, group_id: str, use: tuple[frozenset[str], int], wall_ms: int, out: CoordinatorResult
+        self, group_id: str, topics: frozenset[str], since_ms: int, wall_ms: int, out: CoordinatorResult
     ) -> tuple[int, bool]:
-        """Return (offsets checked, whether any remain). `use`: the subscribed topics, and when the group emptied."""
-        topics, since_ms = use
+        """Expire a group's offsets, and return (offsets checked, whether any remain).
+
+        `topics` are the subscribed ones. `since_ms` is when the group became empty, or -1.
+        """
         looked_at, kept = 0, False
         for topic, partition, offset in self._offsets.of_group(group_id):
             looked_at += 1

@@ -7,20 +7,20 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from typing import Any
 
 from moldau.core.base.errors import CorruptData, ErrorCode
 from moldau.core.base.ids import ZERO_UUID
 from moldau.core.base.options import LONG_MAX
-from moldau.core.base.pending import Pending
 from moldau.core.coordinators.batches import ControlRecordType, read, read_plain, transaction_end
 from moldau.core.coordinators.group import records
 from moldau.core.coordinators.group.classic.description import describe_classic_group, group_overview
 from moldau.core.coordinators.group.classic.group import ClassicGroup, TimerKey, TimerKind
+from moldau.core.coordinators.group.classic.member import Waiter
 from moldau.core.coordinators.group.classic.subscription import CONSUMER
 from moldau.core.coordinators.group.config import GroupConfig
 from moldau.core.coordinators.group.consumer.manager import ConsumerGroupManager, GroupEnvironment
 from moldau.core.coordinators.group.consumer.migration import tombstones
+from moldau.core.coordinators.group.consumer.offset_validation import validate_offset_fetch
 from moldau.core.coordinators.group.consumer.records import ConsumerGroupChange
 from moldau.core.coordinators.group.consumer.records import parse as parse_change
 from moldau.core.coordinators.group.consumer.requests import ConsumerHeartbeatParams, ConsumerHeartbeatResult
@@ -47,8 +47,6 @@ from moldau.core.coordinators.shard import ClockReading, CoordinatorRecord, Coor
 from moldau.core.coordinators.timers import CoordinatorTimers
 
 log = logging.getLogger("moldau.groups")
-
-Waiter = Pending[Any]
 
 _OFFSETS_TIMER: TimerKey = (TimerKind.OFFSETS, "", "")
 
@@ -135,9 +133,7 @@ class GroupShard:
         if group is None and group_id in self.consumers.by_id:
             out.reply(waiter, self.consumers.leave(group_id, leavers, now, out))
         elif group is None:
-            out.reply(
-                waiter, [LeaveResult(who.member_id, who.instance_id, ErrorCode.UNKNOWN_MEMBER_ID) for who in leavers]
-            )
+            out.reply(waiter, [LeaveResult(*who, ErrorCode.UNKNOWN_MEMBER_ID) for who in leavers])
         else:
             out.reply(waiter, group.leave(leavers, now, out))
         return out
@@ -183,11 +179,8 @@ class GroupShard:
     def _check_commit(self, request: OffsetCommitParams, now: ClockReading) -> ErrorCode:
         if request.group_id in self.shares.by_id:
             return ErrorCode.GROUP_ID_NOT_FOUND
-        if request.transactional and (request.generation, request.member_id, request.instance_id) == (
-            -1,
-            NO_MEMBER,
-            None,
-        ):
+        names_nobody = request.generation == -1 and request.member_id == NO_MEMBER and request.instance_id is None
+        if request.transactional and names_nobody:
             return ErrorCode.NONE  # older clients name no member, even in a non-empty group
         group = self.groups.get(request.group_id)
         if group is None and request.group_id in self.consumers.by_id:
@@ -210,7 +203,7 @@ class GroupShard:
         """Handle OffsetFetch, of all topics if `topics` is None. Replies with a list of `FetchedTopic`."""
         group_id = reader.group_id
         if group_id in self.consumers.by_id:
-            error = self.consumers.check_fetch(*reader)
+            error = validate_offset_fetch(self.consumers.by_id[group_id], reader.member_id, reader.epoch)
             if error is not ErrorCode.NONE:
                 return read_result(waiter, error)
         if topics is None:
@@ -258,12 +251,10 @@ class GroupShard:
         group = self.groups.get(group_id)
         found = group if group is not None else self.consumers.by_id.get(group_id)
         if found is None:
-            out.reply(waiter, ErrorCode.GROUP_ID_NOT_FOUND)
-            return out
+            return read_result(waiter, ErrorCode.GROUP_ID_NOT_FOUND)
         consumes = group is None or group.protocol_type == CONSUMER
         if group is not None and group.state is not ClassicGroupState.EMPTY and not consumes:
-            out.reply(waiter, ErrorCode.NON_EMPTY_GROUP)  # the subscriptions of its members are unknown
-            return out
+            return read_result(waiter, ErrorCode.NON_EMPTY_GROUP)  # the subscriptions of its members are unknown
         read = self.consumers.topics_in_use(found)
         errors: list[ErrorCode] = []
         doomed: dict[OffsetKey, None] = {}

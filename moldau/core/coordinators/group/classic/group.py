@@ -192,24 +192,13 @@ class ClassicGroup:
         self.members.update(member, request)
         member.is_new = False
         self._reset_session(member, now)
-        if self.state is _STABLE and self.members.choose_protocol() == self.protocol:
-            self._take_over(member, leader_before, request, waiter, now, out)
+        if self.state is not _STABLE or self.members.choose_protocol() != self.protocol:
+            self.members.wait_join(member, waiter, out)
+            # In CompletingRebalance the leader may already be assigning to the old id, so another rebalance is needed.
+            self._rebalance(now, out)
             return
-        self.members.wait_join(member, waiter, out)
-        # In CompletingRebalance the leader may already be assigning to the old id, so another rebalance is needed.
-        self._rebalance(now, out)
-
-    def _take_over(
-        self,
-        member: ClassicGroupMember,
-        leader_before: str | None,
-        request: JoinParams,
-        waiter: Waiter,
-        now: ClockReading,
-        out: CoordinatorResult,
-    ) -> None:
-        """The new id of a static member takes over the old one's assignment, without a rebalance."""
-        assignments = {each.member_id: each.assignment for each in self.members}
+        # The new id takes over the old one's assignment, without a rebalance.
+        assignments = {peer.member_id: peer.assignment for peer in self.members}
         out.records.append(self._stable_record(assignments, now))
         is_leader = member.member_id == self.members.leader
         if request.knows_skip_assignment:

@@ -46,7 +46,4 @@ class ClassicGroupMember:
         return b""
 
     def vote(self, candidates: Container[str]) -> str | None:
-        for name, _ in self.protocols:
-            if name in candidates:
-                return name
-        return None
+        return next((name for name, _ in self.protocols if name in candidates), None)

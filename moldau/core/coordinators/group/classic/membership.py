@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 
 from moldau.core.base.errors import ErrorCode
@@ -22,7 +23,7 @@ class ClassicMembership:
         self.pending: set[str] = set()  # ids sent with MEMBER_ID_REQUIRED whose members have not joined yet
         self.unsynced: set[str] = set()  # members of this generation that have not asked for their assignment
         self.waiting_joins = 0
-        self._support: dict[str, int] = {}  # protocol name -> members that offer it
+        self._support: Counter[str] = Counter()  # protocol name -> members that offer it
 
     def __len__(self) -> int:
         return len(self.by_id)
@@ -84,12 +85,8 @@ class ClassicMembership:
 
     def check(self, member_id: str, instance_id: str | None) -> ErrorCode:
         """Check that the sender is a member and the current owner of its instance id."""
-        if instance_id is not None:
-            known_as = self.instances.get(instance_id)
-            if known_as is None:
-                return ErrorCode.UNKNOWN_MEMBER_ID
-            if known_as != member_id:
-                return ErrorCode.FENCED_INSTANCE_ID
+        if instance_id is not None and self.instances.get(instance_id) != member_id:
+            return ErrorCode.FENCED_INSTANCE_ID if instance_id in self.instances else ErrorCode.UNKNOWN_MEMBER_ID
         return ErrorCode.NONE if member_id in self.by_id else ErrorCode.UNKNOWN_MEMBER_ID
 
     def all_joined(self) -> bool:
@@ -111,17 +108,13 @@ class ClassicMembership:
         return False
 
     def has_common_protocol(self, protocols: Protocols) -> bool:
-        return any(self._support.get(name, 0) == len(self.by_id) for name, _ in protocols)
+        return any(self._support[name] == len(self.by_id) for name, _ in protocols)
 
     def choose_protocol(self) -> str | None:
         """The common protocol with the most votes; the first one in a tie."""
         candidates = {name for name, members in self._support.items() if members == len(self.by_id)}
-        votes: dict[str, int] = {}
-        for member in self:
-            choice = member.vote(candidates)
-            if choice is not None:
-                votes[choice] = votes.get(choice, 0) + 1
-        return max(votes, key=lambda name: votes[name]) if votes else None
+        votes = Counter(choice for member in self if (choice := member.vote(candidates)) is not None)
+        return votes.most_common(1)[0][0] if votes else None
 
     def wait_join(self, member: ClassicGroupMember, waiter: Waiter, out: CoordinatorResult) -> None:
         """Park a join until the next generation starts."""
@@ -154,8 +147,7 @@ class ClassicMembership:
         return [w for member in self for w in (member.waiting_join, member.waiting_sync) if w is not None]
 
     def _add_support(self, protocols: Protocols) -> None:
-        for name in {name for name, _ in protocols}:
-            self._support[name] = self._support.get(name, 0) + 1
+        self._support.update({name for name, _ in protocols})
 
     def _drop_support(self, protocols: Protocols) -> None:
         for name in {name for name, _ in protocols}:

@@ -6,15 +6,13 @@ that are joining the next one do not.
 
 from __future__ import annotations
 
-import struct
-
 from moldau.core.base.errors import CorruptData
 from moldau.core.coordinators.group.classic.group import ClassicGroup
+from moldau.core.coordinators.shard import leading_int16
 from moldau.core.protocol import codec
 from moldau.core.protocol.messages.consumer_protocol import ConsumerProtocolSubscription
 
 CONSUMER = "consumer"
-_VERSION = struct.Struct(">h")
 
 
 def subscribed_topics(group: ClassicGroup) -> frozenset[str] | None:
@@ -24,9 +22,9 @@ def subscribed_topics(group: ClassicGroup) -> frozenset[str] | None:
     topics: set[str] = set()
     for metadata in group.generation_metadata:
         try:
-            if len(metadata) < _VERSION.size or _VERSION.unpack_from(metadata)[0] < 0:
+            if leading_int16(metadata) < 0:
                 return None
-            subscription, _ = codec.decoder(ConsumerProtocolSubscription, 0)(metadata, _VERSION.size, len(metadata))
+            subscription, _ = codec.decoder(ConsumerProtocolSubscription, 0)(metadata, 2, len(metadata))
         except CorruptData:
             return None
         topics.update(subscription.topics)

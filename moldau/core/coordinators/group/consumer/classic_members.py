@@ -49,12 +49,8 @@ def supports(group: ConsumerGroup, request: JoinParams) -> bool:
 
 def check_instance(group: ConsumerGroup, member_id: str, instance_id: str | None) -> ErrorCode:
     """Check that the sender is a member and the current owner of its instance id."""
-    if instance_id is not None:
-        known_as = group.instances.get(instance_id)
-        if known_as is not None and known_as != member_id:
-            return ErrorCode.FENCED_INSTANCE_ID
-        if known_as is None:
-            return ErrorCode.UNKNOWN_MEMBER_ID
+    if instance_id is not None and group.instances.get(instance_id) != member_id:
+        return ErrorCode.FENCED_INSTANCE_ID if instance_id in group.instances else ErrorCode.UNKNOWN_MEMBER_ID
     return ErrorCode.NONE if member_id in group.subscriptions else ErrorCode.UNKNOWN_MEMBER_ID
 
 
@@ -120,7 +116,7 @@ def sync(group: ConsumerGroup, request: SyncParams, image: MetadataImage) -> Syn
     if request.protocol_type not in (None, CONSUMER) or request.protocol not in (None, protocol):
         return ErrorCode.INCONSISTENT_GROUP_PROTOCOL
     current = group.current_assignment(request.member_id)
-    if current.epoch < group.target_epoch.epoch and current.state is not MemberState.UNREVOKED_PARTITIONS:
+    if current.epoch < group.target_epoch.epoch and not current.is_revoking:
         return ErrorCode.REBALANCE_IN_PROGRESS
     assert subscription.classic is not None
     version = consumer_protocol.version_of(subscription.classic.protocols[0][1])
@@ -132,7 +128,7 @@ def sync(group: ConsumerGroup, request: SyncParams, image: MetadataImage) -> Syn
 def must_join(group: ConsumerGroup, member_id: str, rules: HeartbeatContext) -> bool:
     """Whether a classic member must rejoin, to reconcile or to trigger a new target assignment."""
     current = group.current_assignment(member_id)
-    if current.state is MemberState.UNREVOKED_PARTITIONS or current.epoch < group.target_epoch.epoch:
+    if current.is_revoking or current.epoch < group.target_epoch.epoch:
         return True
     if may_assign(group, rules) or _has_other_topics(group, rules.image):
         return True
@@ -152,16 +148,12 @@ def _has_other_topics(group: ConsumerGroup, image: MetadataImage) -> bool:
 
 def leaving(group: ConsumerGroup, leavers: Iterable[LeavingMember]) -> list[tuple[str, ErrorCode]]:
     """The member id and error code of each leaving member, of either protocol."""
-    found = []
-    for who in leavers:
-        member_id, error = who.member_id, ErrorCode.NONE
-        if member_id == NO_MEMBER and who.instance_id is not None:
-            member_id = group.instances.get(who.instance_id, NO_MEMBER)
-            error = ErrorCode.NONE if member_id else ErrorCode.UNKNOWN_MEMBER_ID
-        else:
-            error = check_instance(group, member_id, who.instance_id)
-        found.append((member_id, error))
-    return found
+    results = []
+    for member_id, instance_id in leavers:
+        if member_id == NO_MEMBER and instance_id is not None:
+            member_id = group.instances.get(instance_id, NO_MEMBER)
+        results.append((member_id, check_instance(group, member_id, instance_id)))
+    return results
 
 
 def _protocol(subscription: MemberSubscription) -> str | None:

@@ -14,13 +14,8 @@ from moldau.core.coordinators.group.consumer import classic_members, migration
 from moldau.core.coordinators.group.consumer.description import describe_consumer_group
 from moldau.core.coordinators.group.consumer.group import ConsumerGroup, ConsumerGroupDraft
 from moldau.core.coordinators.group.consumer.heartbeats import HeartbeatContext, check_member, heartbeat
-from moldau.core.coordinators.group.consumer.member import (
-    JOINING_EPOCH,
-    STATIC_LEAVING_EPOCH,
-    MemberState,
-    only_partitions,
-)
-from moldau.core.coordinators.group.consumer.offset_validation import validate_offset_commit, validate_offset_fetch
+from moldau.core.coordinators.group.consumer.member import JOINING_EPOCH, STATIC_LEAVING_EPOCH, only_partitions
+from moldau.core.coordinators.group.consumer.offset_validation import validate_offset_commit
 from moldau.core.coordinators.group.consumer.records import ConsumerGroupChange, ConsumerGroupRecordType, GroupEpoch
 from moldau.core.coordinators.group.consumer.requests import (
     ConsumerGroupDescription,
@@ -65,6 +60,10 @@ class GroupEnvironment:
         self.group_images = GroupImages()
         self.assignment_interval_ms = assignment_interval_ms
 
+    def image_of(self, group_id: str) -> MetadataImage:
+        """Return the committed metadata in which a group's subscriptions are looked up."""
+        return self.group_images.of(self.image, group_id)
+
 
 class ConsumerGroupManager:
     __slots__ = ("_assignors", "_config", "_new_uuid", "_timers", "_world", "by_id")
@@ -88,13 +87,9 @@ class ConsumerGroupManager:
         """The committed metadata."""
         return self._world.image
 
-    def image_of(self, group_id: str) -> MetadataImage:
-        """The committed metadata, in which the group's subscriptions are looked up."""
-        return self._world.group_images.of(self._world.image, group_id)
-
     def topics_in_use(self, group: ClassicGroup | ConsumerGroup) -> frozenset[str] | None:
         """The stored names of the topics that a group of either protocol subscribes to; None if they are unknown."""
-        image = self.image_of(group.group_id)
+        image = self._world.image_of(group.group_id)
         if isinstance(group, ConsumerGroup):
             return stored_topics(group.topics(), image)
         names = subscribed_topics(group)
@@ -117,7 +112,7 @@ class ConsumerGroupManager:
             return self._decide(ConsumerGroup(request.group_id), request, now, out)
         made = ConsumerGroupDraft(ConsumerGroup(request.group_id))
         if classic.members:
-            upgraded = migration.upgraded(classic, self._config, self.image_of(request.group_id))
+            upgraded = migration.upgraded(classic, self._config, self._world.image_of(request.group_id))
             if isinstance(upgraded, Refusal):
                 return ConsumerHeartbeatResult(upgraded.code, upgraded.message)
             made = upgraded
@@ -143,11 +138,8 @@ class ConsumerGroupManager:
             return self._join_or_heartbeat(group, request, now, out)
         if request.epoch == STATIC_LEAVING_EPOCH:
             draft = ConsumerGroupDraft(group)
-            draft.put(
-                ConsumerGroupRecordType.ASSIGNMENT,
-                group.current_assignment(request.member_id).left_temporarily(),
-                request.member_id,
-            )
+            left = group.current_assignment(request.member_id).left_temporarily()
+            draft.put(ConsumerGroupRecordType.ASSIGNMENT, left, request.member_id)
             out.records += draft.records
         else:
             self._remove(group, [request.member_id], now, out)
@@ -199,7 +191,7 @@ class ConsumerGroupManager:
         used = {each.regex for each in draft.subscriptions.values()}
         for regex in draft.regexes.keys() - used:
             draft.put(ConsumerGroupRecordType.REGEX, None, regex)
-        new_hash = topics_hash(draft.topics(), self.image_of(group.group_id))
+        new_hash = topics_hash(draft.topics(), self._world.image_of(group.group_id))
         draft.put(ConsumerGroupRecordType.GROUP, GroupEpoch(draft.epoch + 1, new_hash))
         out.records += draft.records
 
@@ -287,10 +279,6 @@ class ConsumerGroupManager:
             self._reset_session(group, request.member_id, now)
         return error
 
-    def check_fetch(self, group_id: str, member_id: str | None, epoch: int) -> ErrorCode:
-        """Validate an offset fetch. Requests that name no member are allowed."""
-        return validate_offset_fetch(self.by_id[group_id], member_id, epoch)
-
     # Describing
 
     def describe(self, group_id: str) -> ConsumerGroupDescription | None:
@@ -309,19 +297,13 @@ class ConsumerGroupManager:
         group = self.by_id.get(group_id)
         if group is None or member_id not in group.subscriptions:
             return
-        if (
-            kind is not TimerKind.REVOKE
-            or group.current_assignment(member_id).state is MemberState.UNREVOKED_PARTITIONS
-        ):
+        if kind is not TimerKind.REVOKE or group.current_assignment(member_id).is_revoking:
             self._remove(group, [member_id], now, out)
 
     def _watch_revocation(self, group: ConsumerGroup, member_id: str, now: ClockReading) -> None:
         key = (TimerKind.REVOKE, group.group_id, member_id)
         subscription = group.subscriptions[member_id]
-        if (
-            group.current_assignment(member_id).state is MemberState.UNREVOKED_PARTITIONS
-            and subscription.classic is None
-        ):
+        if group.current_assignment(member_id).is_revoking and subscription.classic is None:
             self._timers.set(key, now.monotonic_ms + subscription.rebalance_timeout_ms)
         else:
             self._timers.cancel(key)
@@ -363,7 +345,7 @@ class ConsumerGroupManager:
 
     def _rules(self, group_id: str, now: ClockReading) -> HeartbeatContext:
         interval_ms = self._setting(group_id, ASSIGNMENT_INTERVAL, self._world.assignment_interval_ms)
-        return HeartbeatContext(self.image_of(group_id), self._assignors, interval_ms, now.wall_ms)
+        return HeartbeatContext(self._world.image_of(group_id), self._assignors, interval_ms, now.wall_ms)
 
     def _setting(self, group_id: str, key: str, default: int) -> int:
         own = self.image.config(ResourceType.GROUP, group_id).get(key)

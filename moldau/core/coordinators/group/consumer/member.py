@@ -59,6 +59,11 @@ class CurrentAssignment:
     assigned: PartitionEpochs = field(default_factory=dict)
     revoking: PartitionEpochs = field(default_factory=dict)
 
+    @property
+    def is_revoking(self) -> bool:
+        """Whether the member has yet to confirm a revocation."""
+        return self.state is MemberState.UNREVOKED_PARTITIONS
+
     def left_temporarily(self) -> CurrentAssignment:
         """After a static member left temporarily: pending revocations are released, the rest stays reserved."""
         return replace(self, epoch=STATIC_LEAVING_EPOCH, state=MemberState.STABLE, revoking={})

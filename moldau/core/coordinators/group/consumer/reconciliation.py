@@ -49,15 +49,9 @@ def reconcile(
     `owned` is what it reports (None: not reported), `is_free` tells whether no other member owns a partition, and
     `changed` whether its subscription has just changed.
     """
-    epoch = current.epoch
-    if current.state is _STABLE and epoch == goal.epoch:
+    if is_reconciled(current, goal.epoch) or (current.is_revoking and _still_owns(current.revoking, owned)):
         return _without_unsubscribed(current, goal, owned) if changed else current
-    if current.state is _UNREVOKED:
-        if _still_owns(current.revoking, owned):
-            return _without_unsubscribed(current, goal, owned) if changed else current
-        # If it revoked only because it unsubscribed, there may be no newer target epoch.
-        epoch = min(epoch + 1, goal.epoch)
-    return _next_assignment(current, goal, owned, is_free, epoch)
+    return _next_assignment(current, goal, owned, is_free)
 
 
 def _still_owns(revoking: PartitionEpochs, owned: Partitions | None) -> bool:
@@ -65,11 +59,7 @@ def _still_owns(revoking: PartitionEpochs, owned: Partitions | None) -> bool:
 
 
 def _next_assignment(
-    current: CurrentAssignment,
-    goal: MemberTarget,
-    owned: Partitions | None,
-    is_free: Callable[[bytes, int], bool],
-    epoch: int,
+    current: CurrentAssignment, goal: MemberTarget, owned: Partitions | None, is_free: Callable[[bytes, int], bool]
 ) -> CurrentAssignment:
     kept: dict[bytes, dict[int, int]] = {}
     revoking: dict[bytes, dict[int, int]] = {}
@@ -78,6 +68,8 @@ def _next_assignment(
         for partition, since in epochs.items():
             (kept if partition in wanted else revoking).setdefault(topic_id, {})[partition] = since
     if revoking and _still_owns(revoking, owned):
+        # A confirmed revocation raises the epoch. If the member only unsubscribed, there may be no newer target epoch.
+        epoch = min(current.epoch + 1, goal.epoch) if current.is_revoking else current.epoch
         return _moved(current, epoch, _UNREVOKED, kept, revoking)
     state = _STABLE
     for topic_id, partitions in goal.partitions.items():

@@ -60,7 +60,7 @@ class ShareGroupManager:
         return CoordinatorResult(draft.records, [(waiter, result)], after_commit=result.assignment is not None)
 
     def _stay(self, draft: ShareGroup, request: ShareHeartbeat, now: ClockReading) -> ShareHeartbeatResult:
-        member_id, image = request.member_id, self._image_of(draft.group_id)
+        member_id, image = request.member_id, self._world.image_of(draft.group_id)
         settings = self._world.share_config.of_group(image, draft.group_id)
         has_missed_response = request.epoch != draft.assignment_of(member_id).member_epoch
         heartbeats.update_member(draft, request, image)
@@ -85,7 +85,7 @@ class ShareGroupManager:
         draft = self._draft(group_id, "Group", create=create)
         if isinstance(draft, Refusal):
             return read_result(waiter, draft)
-        if refusal := change(draft, self._image_of(group_id)):
+        if refusal := change(draft, self._world.image_of(group_id)):
             return read_result(waiter, refusal)
         return CoordinatorResult(draft.records, [(waiter, draft)], after_commit=True, only_records=True)
 
@@ -119,7 +119,7 @@ class ShareGroupManager:
 
     def _remove(self, draft: ShareGroup, member_id: str) -> None:
         draft.remove_member(member_id)
-        heartbeats.bump_epoch(draft, self._image_of(draft.group_id))
+        heartbeats.bump_epoch(draft, self._world.image_of(draft.group_id))
         self._timers.cancel((TimerKind.SESSION, draft.group_id, member_id))
 
     def _draft(self, group_id: str, noun: str, *, create: bool) -> ShareGroup | Refusal:
@@ -130,6 +130,3 @@ class ShareGroupManager:
         return (
             ShareGroup(group_id) if create else Refusal(ErrorCode.GROUP_ID_NOT_FOUND, f"{noun} {group_id} not found.")
         )
-
-    def _image_of(self, group_id: str) -> MetadataImage:
-        return self._world.group_images.of(self._world.image, group_id)
