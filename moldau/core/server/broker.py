@@ -114,7 +114,7 @@ class BrokerServer:
         self._make_remote_log_manager()
         self.controller.on_image.append(self._image_changed)
 
-        self.controller.load()
+        self.controller.writer.load()
         if self.remote is not None and env.files.exists(self._restored_file):
             self.remote.ownership.note_restored(self.controller.writer.stored())
         has_both_roles = set(config.process_roles) == {BROKER, CONTROLLER}
@@ -192,7 +192,7 @@ class BrokerServer:
         self._catching_up = BROKER in config.process_roles  # a controller-only node has no partitions
         self._start_ticking()
         self.joining = True
-        self.controller.join_quorum()
+        self.controller.writer.join_quorum()
         if BROKER not in config.process_roles:
             return
         await self.member.register_broker(self.directories)

@@ -117,12 +117,10 @@ def _startup_changes(
 
 
 def _elect_self(topic_id: bytes, index: int, partition: PartitionImage, broker_id: int) -> PartitionChangeRecord | None:
-    if partition.leader == broker_id:
-        return PartitionChangeRecord(partition_id=index, topic_id=topic_id, leader=broker_id)
-    if partition.leader != NO_LEADER:
+    if partition.leader not in (broker_id, NO_LEADER):
         return None
     record = PartitionChangeRecord(partition_id=index, topic_id=topic_id, leader=broker_id)
-    if broker_id in partition.isr:
+    if partition.leader == broker_id or broker_id in partition.isr:
         return record
     if broker_id in partition.eligible or partition.last_known_eligible == (broker_id,):
         record.isr = [broker_id]

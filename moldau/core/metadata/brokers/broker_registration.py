@@ -230,15 +230,11 @@ def registration_record(image: MetadataImage, request: BrokerRegistrationRequest
     )
     known = image.brokers.get(request.broker_id)
     if known is not None and known.incarnation_id == request.incarnation_id:
-        _keep_state(record, known)
+        # The same process registers again, so it keeps its epoch and state.
+        record.broker_epoch = known.epoch
+        record.fenced = known.fenced
+        record.in_controlled_shutdown = known.in_controlled_shutdown
     return record
-
-
-def _keep_state(record: RegisterBrokerRecord, known: BrokerImage) -> None:
-    """The same process registers again: keep its epoch and state."""
-    record.broker_epoch = known.epoch
-    record.fenced = known.fenced
-    record.in_controlled_shutdown = known.in_controlled_shutdown
 
 
 def decide_controller_registration(

@@ -43,14 +43,11 @@ class BrokerHeartbeatManager:
     def start_all(self, image: MetadataImage, now_ms: int) -> None:
         """This controller became active: start a session for every unfenced broker."""
         self._looked_ms = now_ms
-        self._sessions = {
-            BrokerEpoch(broker.id, broker.epoch): BrokerSession(now_ms)
-            for broker in image.brokers.values()
-            if not broker.fenced
-        }
+        self._sessions = {}
+        self.start_missing(image, now_ms)
 
     def start_missing(self, image: MetadataImage, now_ms: int) -> None:
-        """After a rollback: start a session for each unfenced broker that has none."""
+        """Start a session for each unfenced broker that has none."""
         for broker in image.brokers.values():
             if not broker.fenced:
                 self._sessions.setdefault(BrokerEpoch(broker.id, broker.epoch), BrokerSession(now_ms))

@@ -85,9 +85,7 @@ def decide_assignment(
         partition = topic.partitions[index]
         if broker_id not in partition.replicas or directory_of(partition, broker_id) == directory:
             continue
-        known = dict(zip(partition.replicas, partition.directories, strict=False))
-        known[broker_id] = directory
-        directories = [known.get(replica, UNASSIGNED_DIRECTORY) for replica in partition.replicas]
+        directories = [directory if id == broker_id else directory_of(partition, id) for id in partition.replicas]
         records.append(PartitionChangeRecord(partition_id=index, topic_id=topic_id, directories=directories))
     yield from in_chunks(records)
 

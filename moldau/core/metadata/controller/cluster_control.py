@@ -7,6 +7,7 @@ response is sent after the commit.
 from __future__ import annotations
 
 import logging
+import operator
 from collections import deque
 from collections.abc import Callable, Collection, Iterator
 from itertools import islice
@@ -31,11 +32,10 @@ from moldau.core.metadata.partitions.isr_updates import decide_alter_partition
 from moldau.core.metadata.partitions.log_comparison import LogComparisons, PartitionKey
 from moldau.core.metadata.partitions.partition_change import TopicConfigLookup
 from moldau.core.protocol.messages.allocate_producer_ids import AllocateProducerIdsRequest, AllocateProducerIdsResponse
-from moldau.core.protocol.messages.alter_partition import AlterPartitionRequest, AlterPartitionResponse, TopicData
+from moldau.core.protocol.messages.alter_partition import AlterPartitionRequest, AlterPartitionResponse
 from moldau.core.protocol.messages.assign_replicas_to_dirs import (
     AssignReplicasToDirsRequest,
     AssignReplicasToDirsResponse,
-    DirectoryData,
 )
 from moldau.core.protocol.messages.broker_heartbeat import BrokerHeartbeatRequest, BrokerHeartbeatResponse
 from moldau.core.protocol.messages.broker_registration import BrokerRegistrationRequest, BrokerRegistrationResponse
@@ -74,7 +74,7 @@ class ClusterControlManager:
         self._heard: set[BrokerEpoch] = set()
         self.liveness_probe: LivenessProbe | None = None  # set if there are other nodes
         self.own_id = -1  # this node, which is known to be alive
-        self.defer: Callable[[Callable[[], None]], object] = _call_now  # to the next loop iteration
+        self.defer: Callable[[Callable[[], None]], object] = operator.call  # to the next loop iteration
         self._in_transition: set[BrokerEpoch] = set()
         self._ended: set[BrokerEpoch] = set()  # brokers that exited during their transition
         self._replaced: deque[bytes] = deque(maxlen=REPLACED_INCARNATIONS_MAX)  # incarnation ids
@@ -97,13 +97,14 @@ class ClusterControlManager:
 
     def connection_lost(self, broker: BrokerEpoch) -> None:
         """Probe a broker whose heartbeat connection has closed."""
-        found = self._writer.latest.brokers.get(broker.broker_id)
-        if self._writer.active and found is not None and found.epoch == broker.epoch:
-            self._suspect(found)
+        suspect = self._unfenced_peer(broker)
+        if self._writer.active and suspect is not None and self.liveness_probe is not None:
+            self.liveness_probe.check_address(suspect)
 
-    def _suspect(self, broker: BrokerImage) -> None:
-        if self.liveness_probe is not None and not broker.fenced and broker.id != self.own_id:
-            self.liveness_probe.check_address(broker)
+    def _unfenced_peer(self, broker: BrokerEpoch) -> BrokerImage | None:
+        """Return the registration of another node's broker, if it is unfenced in this epoch."""
+        peer = self._writer.latest.brokers.get(broker.broker_id)
+        return peer if peer and peer.epoch == broker.epoch and not peer.fenced and peer.id != self.own_id else None
 
     def _log_rejection(self, request: BrokerRegistrationRequest, refusal: Refusal) -> None:
         """Once for each process and cause, because a broker retries several times a second."""
@@ -152,12 +153,9 @@ class ClusterControlManager:
         else:
             if before in self._in_transition and known is not None and known.incarnation_id != request.incarnation_id:
                 self._ended.add(before)  # otherwise the two would keep undoing each other's partition changes
-            settings, takeover = (
-                self._settings,
-                broker_registration.ControllerTakeover(self._image_at_takeover, self._heard),
-            )
+            takeover = broker_registration.ControllerTakeover(self._image_at_takeover, self._heard)
             self._in_slices(
-                lambda latest: broker_registration.restart_partition_changes(latest, request, settings, takeover),
+                lambda latest: broker_registration.restart_partition_changes(latest, request, self._settings, takeover),
                 registered,
             )
         return answer
@@ -166,8 +164,7 @@ class ClusterControlManager:
         """Renew a broker's session and move it to its next state."""
         answer: Pending[BrokerHeartbeatResponse] = Pending()
         writer, broker = self._writer, BrokerEpoch(request.broker_id, request.broker_epoch)
-        refused = None if writer.active else NOT_ACTIVE
-        refused = refused or broker_state.epoch_problem(writer.latest, *broker)
+        refused = self._problem(*broker)
         if refused is not None:
             return completed(BrokerHeartbeatResponse(error_code=refused.code))
         fenced = writer.latest.brokers[request.broker_id].fenced
@@ -218,12 +215,11 @@ class ClusterControlManager:
 
     def alter_partition(self, request: AlterPartitionRequest, version: int) -> Pending[AlterPartitionResponse]:
         refused = self._problem(request.broker_id, request.broker_epoch)
-        topics: list[TopicData] = []
-        if refused is None:
-            decision = decide_alter_partition(self._writer.latest, request, version, self._settings)
-            topics = decision.answer
-            refused = self._writer.append(decision.records) if decision.records else None
-        return self._respond(refused, AlterPartitionResponse(topics=topics))
+        if refused is not None:
+            return completed(AlterPartitionResponse(error_code=refused.code))
+        decision = decide_alter_partition(self._writer.latest, request, version, self._settings)
+        refused = self._writer.append(decision.records) if decision.records else None
+        return self._respond(refused, AlterPartitionResponse(topics=decision.answer))
 
     def allocate_producer_ids(self, request: AllocateProducerIdsRequest) -> Pending[AllocateProducerIdsResponse]:
         if not self._writer.active:
@@ -240,12 +236,11 @@ class ClusterControlManager:
     def assign_replicas(self, request: AssignReplicasToDirsRequest) -> Pending[AssignReplicasToDirsResponse]:
         """Record the log directories of a broker's replicas."""
         refused = self._problem(request.broker_id, request.broker_epoch)
-        placed: list[DirectoryData] = []
-        if refused is None:
-            decision = decide_directories(self._writer.latest, request, self._settings)
-            placed = decision.answer
-            refused = self._writer.append_all(in_chunks(decision.records))
-        return self._respond(refused, AssignReplicasToDirsResponse(directories=placed))
+        if refused is not None:
+            return completed(AssignReplicasToDirsResponse(error_code=refused.code))
+        decision = decide_directories(self._writer.latest, request, self._settings)
+        refused = self._writer.append_all(in_chunks(decision.records))
+        return self._respond(refused, AssignReplicasToDirsResponse(directories=decision.answer))
 
     def register_controller(self, request: ControllerRegistrationRequest) -> Pending[ControllerRegistrationResponse]:
 
@@ -275,8 +270,7 @@ class ClusterControlManager:
         for broker in self._sessions.expired(now_ms):
             if broker.broker_id == self.own_id:
                 continue  # the broker of a single node sends no heartbeats
-            found = self._writer.latest.brokers.get(broker.broker_id)
-            if found is not None and found.epoch == broker.epoch and not found.fenced:  # a clean shutdown fenced it
+            if self._unfenced_peer(broker) is not None:  # a clean shutdown fenced it
                 log.warning(
                     "broker %d sent no heartbeat for %d ms: fencing it", broker.broker_id, self._sessions.timeout_ms
                 )
@@ -314,9 +308,9 @@ class ClusterControlManager:
             return
         answer_ms = self._config.silence_max_ms // PROBE_TIMEOUT_DIVISOR or PROBE_TIMEOUT_MS
         for broker in self._sessions.silent(since_ms):
-            found = self._writer.latest.brokers.get(broker.broker_id)
-            if found is not None and found.live and found.epoch == broker.epoch and found.id != self.own_id:
-                self.liveness_probe.ask(found, answer_ms, self._on_hung_broker)
+            peer = self._unfenced_peer(broker)
+            if peer is not None and peer.live:
+                self.liveness_probe.ask(peer, answer_ms, self._on_hung_broker)
 
     def _on_hung_broker(self, broker: BrokerEpoch) -> None:
         """Move leadership away from a hung broker, unless it has sent a heartbeat since the probe."""
@@ -393,7 +387,3 @@ class ClusterControlManager:
         records = list(islice(elections, ELECTIONS_MAX))
         refused = self._writer.append(records) if records else None
         return refused is not None or len(records) < ELECTIONS_MAX
-
-
-def _call_now(call: Callable[[], None]) -> None:
-    call()

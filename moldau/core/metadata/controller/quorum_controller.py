@@ -42,12 +42,7 @@ from moldau.core.metadata.topics import partition_creation, topic_creation, topi
 from moldau.core.metadata.topics.partition_creation import NewPartitions, PartitionCreationResults
 from moldau.core.metadata.topics.replica_placer import usable_brokers
 from moldau.core.metadata.topics.tenant_policy import TenantTopicPolicy, ignore_rejection
-from moldau.core.metadata.topics.topic_creation import (
-    NewTopic,
-    RandomBytes,
-    TopicCreationResults,
-    TopicDefaults,
-)
+from moldau.core.metadata.topics.topic_creation import NewTopic, RandomBytes, TopicCreationResults, TopicDefaults
 from moldau.core.metadata.topics.topic_records import TopicDeletionResult, TopicToDelete
 from moldau.core.net.node_client import ControllerChannel
 from moldau.core.quorum.driver import QuorumDriver
@@ -131,14 +126,6 @@ class QuorumController:
         return None if self.writer.active else self.channel
 
     # --- start ---------------------------------------------------------------------------------------------------
-
-    def load(self) -> None:
-        """Load the stored metadata, and with it `quorum.voters`. Raises StorageError."""
-        self.writer.load()
-
-    def join_quorum(self) -> None:
-        """Join a quorum of several nodes. The broker then registers with a request. Raises StorageError."""
-        self.writer.join_quorum()
 
     def start(self, registration: LocalRegistration) -> Pending[Refusal | bool]:
         """Become leader as the only voter, register this broker and restore its leaderships. True once committed.
@@ -248,9 +235,7 @@ class QuorumController:
         elsewhere = self._remote_controller
         if elsewhere is not None:
             return controller_client.allocate_producer_ids(elsewhere, BrokerEpoch(self.broker_id, self.broker_epoch))
-        return self.writer.submit(
-            producer_ids.decide_block(self.latest, self.broker_id, self.broker_epoch), COMMIT_TIMEOUT_MS
-        )
+        return self.writer.submit(producer_ids.decide_block(self.latest, self.broker_id, self.broker_epoch))
 
     def assign_directories(self, wanted: Mapping[tuple[bytes, int], bytes]) -> Pending[Refusal | bool]:
         """Record the log directories of this broker's replicas, by (topic id, partition). True once committed."""
@@ -299,7 +284,7 @@ class QuorumController:
 
     def delete_acls(self, filters: Sequence[AclFilter]) -> Pending[list[acls.DeleteAclsOutcome] | Refusal]:
         """Delete ACLs; each filter's result lists its matches."""
-        return self.writer.submit(acls.decide_deletion(self.latest, filters), COMMIT_TIMEOUT_MS)
+        return self.writer.submit(acls.decide_deletion(self.latest, filters))
 
     def alter_scram_credentials(
         self, deletions: Sequence[scram.ScramDeletion], upsertions: Sequence[scram.ScramUpsertion]
@@ -387,7 +372,7 @@ class QuorumController:
         if reached is not None and self.writer.active:
             self.on_limit_reached(reached)
             return completed(reached.refusal())
-        return self.writer.submit(Decision([], decision.answer) if validate_only else decision, COMMIT_TIMEOUT_MS)
+        return self.writer.submit(Decision([], decision.answer) if validate_only else decision)
 
     def auto_create_specs(self, names: Sequence[str]) -> list[NewTopic]:
         return [self._auto_create_spec(name) for name in names]
