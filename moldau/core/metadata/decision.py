@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, Generic, TypeVar
 
@@ -35,3 +35,9 @@ class Decision(Generic[A]):
 def in_chunks(records: Iterable[MetadataRecord]) -> Iterator[Decision[None]]:
     """Split records that need not be atomic into appends of bounded size."""
     return (Decision(chunk, None) for chunk in batched(records, CHUNK))
+
+
+def combine(changes: Sequence[list[MetadataRecord] | Refusal]) -> Decision[list[Refusal | None]]:
+    """Join independent changes into one decision. Each has a result: its rejection, or None."""
+    records = [record for change in changes if not isinstance(change, Refusal) for record in change]
+    return Decision(records, [change if isinstance(change, Refusal) else None for change in changes])

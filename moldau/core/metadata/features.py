@@ -247,10 +247,7 @@ def upgrade_bootstrap_records(bootstrap: Sequence[Any]) -> list[Any]:
 
 
 def _replay(draft: MetadataDelta, record: FeatureLevelRecord) -> None:
-    if record.feature_level == 0:
-        draft.features.discard(record.name)
-    else:
-        draft.features[record.name] = record.feature_level
+    draft.features.set_or_discard(record.name, record.feature_level)
 
 
 REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {FeatureLevelRecord: _replay}

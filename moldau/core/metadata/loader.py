@@ -49,7 +49,7 @@ class MetadataLoader:
         self._offset = base.offset
         self._epoch = base.epoch
         self._timestamp_ms = base.timestamp_ms
-        self._transaction = transaction
+        self.transaction = transaction  # the buffered records of the open transaction, if any
 
     def replay(self, records: Iterable[MetadataRecord], offset: int, epoch: int, timestamp_ms: int) -> None:
         """Replay a batch whose last offset is `offset`. Raises CorruptData."""
@@ -64,25 +64,20 @@ class MetadataLoader:
         return self._draft.freeze(self._offset, self._epoch, self._timestamp_ms)
 
     @property
-    def transaction(self) -> list[MetadataRecord] | None:
-        """The buffered records of the open transaction, if any."""
-        return self._transaction
-
-    @property
     def in_transaction(self) -> bool:
         """Whether a transaction is open. The next writer must abort it first."""
-        return self._transaction is not None
+        return self.transaction is not None
 
     def _take(self, record: MetadataRecord) -> None:
         if isinstance(record, BeginTransactionRecord):
-            self._transaction = []
+            self.transaction = []
         elif isinstance(record, AbortTransactionRecord):
-            self._transaction = None
+            self.transaction = None
         elif isinstance(record, EndTransactionRecord):
-            held, self._transaction = self._transaction or [], None
+            held, self.transaction = self.transaction or [], None
             for one in held:
                 replay(self._draft, one)
-        elif self._transaction is not None:
-            self._transaction.append(record)
+        elif self.transaction is not None:
+            self.transaction.append(record)
         else:
             replay(self._draft, record)

@@ -18,6 +18,7 @@ from moldau.core.metadata.configs import remote_topics
 from moldau.core.metadata.configs.config_records import (
     CONDITION,
     TOO_LONG,
+    change_records,
     is_conditional,
     too_long,
     topic_config_problem,
@@ -25,15 +26,14 @@ from moldau.core.metadata.configs.config_records import (
 )
 from moldau.core.metadata.configs.dead_letters import DeadLetterPolicy
 from moldau.core.metadata.configs.resource_configs import NO_LIMITS, client_metrics_problem, group_problem
-from moldau.core.metadata.decision import Decision, MetadataRecord
+from moldau.core.metadata.decision import Decision, MetadataRecord, combine
 from moldau.core.metadata.image.metadata_image import CLUSTER_DEFAULT, MetadataImage, ResourceType
 from moldau.core.metadata.partitions import eligible_leader_replicas
 from moldau.core.metadata.partitions.partition_change import default_settings
 from moldau.core.metadata.topics import placement_constraints
 from moldau.core.metadata.topics.tenant_policy import TenantTopicPolicy
 from moldau.core.metadata.topics.topic_names import topic_name_problem
-from moldau.core.metadata.topics.topic_records import OPERATIONS_MAX
-from moldau.core.protocol.stored.metadata import ConfigRecord
+from moldau.core.metadata.topics.topic_records import OPERATIONS_MAX, TOO_MANY_OPERATIONS
 
 
 class AlterConfigOp(IntEnum):
@@ -102,21 +102,12 @@ def decide_alterations(
     """Alter distinct resources, with one result each. `brokers` has the broker options by key."""
     policy = policy or TenantTopicPolicy(image)
     dead_letters = dead_letters or DeadLetterPolicy(image, default_settings)
-    records: list[MetadataRecord] = []
-    outcomes: list[AlterConfigResult] = []
-    for each in alterations:
-        new = _alter(image, each, brokers, group_limits, policy, dead_letters)
-        new = eligible_leader_replicas.min_isr_problem(image, new) or new if isinstance(new, list) else new
-        if isinstance(new, Refusal):
-            outcomes.append(new)
-        else:
-            outcomes.append(None)
-            records += new
+    decision = combine([_alter(image, wanted, brokers, group_limits, policy, dead_letters) for wanted in alterations])
+    records = decision.records
     size = sum(len(record.resource_name) + len(record.name) + len(record.value or "") for record in records)
     if len(records) > OPERATIONS_MAX or size > BATCH_BYTES_MAX:
-        too_many = Refusal(ErrorCode.POLICY_VIOLATION, "Unable to perform excessively large batch operation.")
-        return Decision([], [too_many] * len(outcomes))
-    return Decision([*records, *eligible_leader_replicas.clear_elr_records(image, records)], outcomes)
+        return Decision([], [TOO_MANY_OPERATIONS] * len(alterations))
+    return Decision([*records, *eligible_leader_replicas.clear_elr_records(image, records)], decision.answer)
 
 
 def apply_alteration(
@@ -168,19 +159,14 @@ def _alter(
         return after
     problem = group_problem(name, after, group_limits) if kind == ResourceType.GROUP else None
     problem = problem or _problem(image, kind, name, after) or dead_letters.change_problem(kind, name, after)
-    if problem is None and kind == ResourceType.TOPIC and is_conditional(before) != is_conditional(after):
-        problem = Refusal(ErrorCode.INVALID_CONFIG, CONDITION_FIXED)
-    if problem is None and kind == ResourceType.TOPIC:
-        text = remote_topics.change_problem(image, name, after, policy.defaults)
-        problem = None if text is None else Refusal(ErrorCode.INVALID_CONFIG, text)
-    if problem is None and kind == ResourceType.TOPIC:
-        problem = _placement_problem(image, name, {key: value for key, value in after.items() if key not in before})
     if problem is not None:
         return problem
+    if kind == ResourceType.TOPIC and (text := _topic_change_problem(image, name, after, policy)):
+        return Refusal(ErrorCode.INVALID_CONFIG, text)
     # A broker config is written even if unchanged: Kafka's brokers then reload the files that it names.
     named = {change.name for change in alteration.changes} if kind == ResourceType.BROKER else set()
-    keys = sorted({key for key in before.keys() | after.keys() if before.get(key) != after.get(key)} | named)
-    return [ConfigRecord(resource_type=kind, resource_name=name, name=key, value=after.get(key)) for key in keys]
+    records = change_records(kind, name, before, after, always=named)
+    return eligible_leader_replicas.min_isr_problem(image, records) or records
 
 
 def _problem(image: MetadataImage, kind: int, name: str, settings: Mapping[str, str]) -> AlterConfigResult:
@@ -200,11 +186,17 @@ def _broker_problem(name: str) -> AlterConfigResult:
     return invalid_request("Invalid negative broker ID.") if int(name) < 0 else None
 
 
-def _placement_problem(image: MetadataImage, name: str, added: Mapping[str, str]) -> AlterConfigResult:
-    """Reject `moldau.` configs for a topic that has replicas on Apache Kafka brokers."""
+def _topic_change_problem(
+    image: MetadataImage, name: str, after: Mapping[str, str], policy: TenantTopicPolicy
+) -> str | None:
+    """Return why an existing topic cannot get these valid configs, or None."""
+    before = image.config(ResourceType.TOPIC, name)
+    if is_conditional(before) != is_conditional(after):
+        return CONDITION_FIXED
+    added = {key: value for key, value in after.items() if key not in before}
     replicas = {replica for partition in image.topics_by_name[name].partitions for replica in partition.replicas}
-    problem = placement_constraints.constraint_problem(image, added, sorted(replicas))
-    return None if problem is None else Refusal(ErrorCode.INVALID_CONFIG, problem)
+    problem = remote_topics.change_problem(image, name, after, policy.defaults)
+    return problem or placement_constraints.constraint_problem(image, added, sorted(replicas))
 
 
 def _topic_problem(image: MetadataImage, name: str, settings: Mapping[str, str]) -> AlterConfigResult:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any
 
 from moldau.core.base.errors import ConfigError
@@ -60,6 +60,14 @@ def ineffective_configs(settings: Mapping[str, str]) -> list[str]:
     return [key for key, text in settings.items() if key in options and options[key].has_no_effect(text)]
 
 
+def change_records(
+    kind: int, name: str, before: Mapping[str, str], after: Mapping[str, str], always: Iterable[str] = ()
+) -> list[ConfigRecord]:
+    """Return the records that change a resource's configs. The keys in `always` are written even if unchanged."""
+    changed = {key for key in before.keys() | after.keys() if before.get(key) != after.get(key)}
+    return [ConfigRecord(kind, name, key, after.get(key)) for key in sorted(changed.union(always))]
+
+
 def _replay(draft: MetadataDelta, record: ConfigRecord) -> None:
     if shadow_topic_configs.is_shadow_record(record):
         shadow_topic_configs.replay(draft, record)
@@ -71,10 +79,7 @@ def _replay(draft: MetadataDelta, record: ConfigRecord) -> None:
         settings.pop(record.name, None)
     else:
         settings[record.name] = record.value
-    if settings:
-        draft.configs[resource] = settings
-    else:
-        draft.configs.discard(resource)
+    draft.configs.set_or_discard(resource, settings)
     if record.resource_type == ResourceType.TOPIC and remote_topics.is_tiered(before) > remote_topics.is_tiered(
         settings
     ):

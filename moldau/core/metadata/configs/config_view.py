@@ -85,13 +85,17 @@ class ConfigEntry(NamedTuple):
         return self._replace(value=None, synonyms=synonyms, sensitive=True)
 
 
-def value_type(option: Option) -> ConfigType:
-    return ConfigType[option.kind]
+def option_entry(option: Option, value: str | None, synonyms: list[ConfigSynonym]) -> ConfigEntry:
+    """Describe an option. Its source is that of the first synonym, and its text says if it has no effect."""
+    source = synonyms[0].source if synonyms else ConfigSource.DEFAULT
+    text = option.doc if option.acted_on else f"{option.doc} {NOT_ACTED_ON}"
+    return ConfigEntry(option.key, value, source, False, ConfigType[option.kind], synonyms, text)
 
 
-def documentation(option: Option) -> str:
-    """The option's description, with a note if it has no effect."""
-    return option.doc if option.acted_on else f"{option.doc} {NOT_ACTED_ON}"
+def _broker_entry(option: Option, value: str | None, synonyms: list[ConfigSynonym]) -> ConfigEntry:
+    """Describe a broker's option, which may be read-only or secret."""
+    row = option_entry(option, value, synonyms)._replace(read_only=option.update == READ_ONLY)
+    return row.hidden() if option.secret else row
 
 
 def display_value(option: Option, text: str) -> str:
@@ -210,8 +214,7 @@ class ConfigView:
             value = display_value(option, defaults.get(key, option.text(option.default)))
             names = TOPIC_CONFIG_SYNONYMS.get(key)
             chosen = [] if names is None else self._synonyms(image, names[0][0])
-            source = chosen[0].source if chosen else ConfigSource.DEFAULT
-            yield option, ConfigEntry(key, value, source, False, value_type(option), chosen, documentation(option))
+            yield option, option_entry(option, value, chosen)
 
     def broker_rows(self, image: MetadataImage) -> list[ConfigEntry]:
         """All configs of this broker, sorted by name. Unknown keys are listed without their values."""
@@ -221,11 +224,8 @@ class ConfigView:
             if option.internal and key not in settings:
                 continue
             chosen = self._synonyms(image, key)
-            source = chosen[0].source if chosen else ConfigSource.DEFAULT
             value = display_value(option, settings[key]) if key in settings else chosen[0].value if chosen else None
-            read_only = option.update == READ_ONLY
-            row = ConfigEntry(key, value, source, read_only, value_type(option), chosen, documentation(option))
-            rows.append(row.hidden() if option.secret else row)
+            rows.append(_broker_entry(option, value, chosen))
         for name, source in (
             (self._node_id, ConfigSource.DYNAMIC_BROKER),
             (CLUSTER_DEFAULT, ConfigSource.DYNAMIC_DEFAULT),
@@ -242,12 +242,8 @@ class ConfigView:
             option = self.options.get(key)
             if option is None:
                 rows.append(self._unknown_entry(key, value, ConfigSource.DYNAMIC_DEFAULT))
-                continue
-            read_only = option.update == READ_ONLY
-            synonyms = [ConfigSynonym(key, value, ConfigSource.DYNAMIC_DEFAULT)]
-            kind, text = value_type(option), documentation(option)
-            row = ConfigEntry(key, value, ConfigSource.DYNAMIC_DEFAULT, read_only, kind, synonyms, text)
-            rows.append(row.hidden() if option.secret else row)
+            else:
+                rows.append(_broker_entry(option, value, [ConfigSynonym(key, value, ConfigSource.DYNAMIC_DEFAULT)]))
         return rows
 
     def _unknown_entry(self, key: str, text: str, source: ConfigSource) -> ConfigEntry:

@@ -11,8 +11,7 @@ from moldau.core.metadata.configs.config_view import (
     ConfigSynonym,
     ConfigType,
     display_value,
-    documentation,
-    value_type,
+    option_entry,
 )
 from moldau.core.metadata.configs.resource_configs import client_metrics_options, group_options
 
@@ -52,12 +51,7 @@ def logger_entries(levels: Mapping[str, str]) -> list[ConfigEntry]:
 
 
 def _entry(option: Option, own: Mapping[str, str], source: ConfigSource, defaults: list[ConfigSynonym]) -> ConfigEntry:
-    key = option.key
-    text = documentation(option)
-    if key not in own:
-        value, source = defaults[0][1:] if defaults else (option.text(option.default), ConfigSource.DEFAULT)
-        return ConfigEntry(key, value, source, False, value_type(option), defaults, text)
-    value = display_value(option, own[key])
-    return ConfigEntry(
-        key, value, source, False, value_type(option), [ConfigSynonym(key, value, source), *defaults], text
-    )
+    if option.key not in own:
+        return option_entry(option, defaults[0].value if defaults else option.text(option.default), defaults)
+    value = display_value(option, own[option.key])
+    return option_entry(option, value, [ConfigSynonym(option.key, value, source), *defaults])

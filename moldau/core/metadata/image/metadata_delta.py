@@ -8,19 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Generic, TypeVar
 
 from moldau.core.base.errors import CorruptData
-from moldau.core.metadata.image.metadata_image import (
-    BrokerImage,
-    ConfigResource,
-    MetadataImage,
-    PartitionImage,
-    QuotaEntity,
-    TopicImage,
-)
-from moldau.security.acl import AclBinding
-from moldau.security.tenants.tenant import Tenant
+from moldau.core.metadata.image.metadata_image import MetadataImage, PartitionImage, TopicImage
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -51,6 +42,13 @@ class CopyOnWriteMap(Generic[K, V]):
             self._copy = dict(self._base)
         return self._copy.pop(key, None)
 
+    def set_or_discard(self, key: K, value: V) -> None:
+        """Set `key`, or remove it if `value` is empty or zero."""
+        if value:
+            self[key] = value
+        else:
+            self.discard(key)
+
     def keys(self) -> Iterator[K]:
         return iter(list(self._base if self._copy is None else self._copy))
 
@@ -76,38 +74,20 @@ class TopicDelta:
 
 
 class MetadataDelta:
-    __slots__ = (
-        "_base",
-        "_names",
-        "_open",
-        "_topics",
-        "acls",
-        "brokers",
-        "cluster_id",
-        "configs",
-        "features",
-        "kept",
-        "next_producer_id",
-        "quotas",
-        "similar_names",
-        "tenants",
-    )
-
     def __init__(self, base: MetadataImage) -> None:
-        self._base = base
-        self._names: CopyOnWriteMap[str, TopicImage] = CopyOnWriteMap(base.topics_by_name)
-        self._topics: CopyOnWriteMap[bytes, TopicImage] = CopyOnWriteMap(base.topics_by_id)
+        self._names = CopyOnWriteMap(base.topics_by_name)
+        self._topics = CopyOnWriteMap(base.topics_by_id)
         self._open: dict[bytes, TopicDelta] = {}
         self.cluster_id = base.cluster_id
-        self.brokers: CopyOnWriteMap[int, BrokerImage] = CopyOnWriteMap(base.brokers)
-        self.similar_names: CopyOnWriteMap[str, frozenset[str]] = CopyOnWriteMap(base.similar_names)
-        self.configs: CopyOnWriteMap[ConfigResource, Mapping[str, str]] = CopyOnWriteMap(base.configs)
-        self.features: CopyOnWriteMap[str, int] = CopyOnWriteMap(base.features)
-        self.kept: CopyOnWriteMap[tuple[object, ...], Any] = CopyOnWriteMap(base.kept)
+        self.brokers = CopyOnWriteMap(base.brokers)
+        self.similar_names = CopyOnWriteMap(base.similar_names)
+        self.configs = CopyOnWriteMap(base.configs)
+        self.features = CopyOnWriteMap(base.features)
+        self.kept = CopyOnWriteMap(base.kept)
         self.next_producer_id = base.next_producer_id
-        self.quotas: CopyOnWriteMap[QuotaEntity, Mapping[str, float]] = CopyOnWriteMap(base.quotas)
-        self.acls: CopyOnWriteMap[bytes, AclBinding] = CopyOnWriteMap(base.acls)
-        self.tenants: CopyOnWriteMap[str, Tenant] = CopyOnWriteMap(base.tenants)
+        self.quotas = CopyOnWriteMap(base.quotas)
+        self.acls = CopyOnWriteMap(base.acls)
+        self.tenants = CopyOnWriteMap(base.tenants)
 
     def add_topic(self, name: str, id: bytes) -> None:
         """Add a topic without partitions. Raises CorruptData if its id is in use."""

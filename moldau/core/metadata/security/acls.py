@@ -15,7 +15,7 @@ from moldau.core.metadata.decision import Decision, MetadataRecord
 from moldau.core.metadata.image.metadata_delta import MetadataDelta
 from moldau.core.metadata.image.metadata_image import MetadataImage
 from moldau.core.metadata.topics.topic_creation import RandomBytes
-from moldau.core.metadata.topics.topic_records import OPERATIONS_MAX
+from moldau.core.metadata.topics.topic_records import OPERATIONS_MAX, TOO_MANY_OPERATIONS
 from moldau.core.protocol.stored.metadata import AccessControlEntryRecord, RemoveAccessControlEntryRecord
 from moldau.security.acl import (
     CLUSTER_NAME,
@@ -29,8 +29,6 @@ from moldau.security.acl import (
 
 CreateAclOutcome = Refusal | None
 DeleteAclsOutcome = Refusal | list[AclBinding]
-
-_TOO_MANY = Refusal(ErrorCode.POLICY_VIOLATION, "Unable to perform excessively large batch operation.")
 
 
 def acl_problem(acl: AclBinding) -> Refusal | None:
@@ -98,7 +96,7 @@ def decide_creation(
             there.add(acl)
             records.append(_record(random_uuid(random(16)), acl))
     if len(records) > OPERATIONS_MAX:
-        return Decision([], [_TOO_MANY] * len(outcomes))
+        return Decision([], [TOO_MANY_OPERATIONS] * len(outcomes))
     return Decision(records, outcomes)
 
 
@@ -115,7 +113,7 @@ def decide_deletion(image: MetadataImage, filters: Sequence[AclFilter]) -> Decis
         doomed.update(dict.fromkeys(found))
         answers.append(list(found.values()))
     if len(doomed) > OPERATIONS_MAX:
-        return Decision([], [_TOO_MANY] * len(answers))
+        return Decision([], [TOO_MANY_OPERATIONS] * len(answers))
     return Decision([RemoveAccessControlEntryRecord(id=id) for id in doomed], answers)
 
 

@@ -11,7 +11,7 @@ from ipaddress import ip_address
 from typing import Any, NamedTuple
 
 from moldau.core.base.errors import ErrorCode, Refusal, invalid_request
-from moldau.core.metadata.decision import Decision, MetadataRecord
+from moldau.core.metadata.decision import Decision, MetadataRecord, combine
 from moldau.core.metadata.image.metadata_delta import MetadataDelta
 from moldau.core.metadata.image.metadata_image import MetadataImage, QuotaEntity
 from moldau.core.protocol.stored.metadata import ClientQuotaRecord, EntityData
@@ -101,16 +101,7 @@ def quota_filter(components: Sequence[tuple[str, int, str | None]], *, strict: b
 
 def decide_quotas(image: MetadataImage, alterations: Sequence[QuotaAlteration]) -> Decision[list[Refusal | None]]:
     """Set and remove quotas, with one result per entity. A rejected one does not affect the others."""
-    records: list[MetadataRecord] = []
-    outcomes: list[Refusal | None] = []
-    for alteration in alterations:
-        decided = _decide(image, alteration)
-        if isinstance(decided, Refusal):
-            outcomes.append(decided)
-        else:
-            outcomes.append(None)
-            records += decided
-    return Decision(records, outcomes)
+    return combine([_decide(image, alteration) for alteration in alterations])
 
 
 def _decide(image: MetadataImage, alteration: QuotaAlteration) -> list[MetadataRecord] | Refusal:
@@ -192,10 +183,7 @@ def _replay(draft: MetadataDelta, record: ClientQuotaRecord) -> None:
         quotas.pop(record.key, None)
     else:
         quotas[record.key] = record.value
-    if quotas:
-        draft.quotas[entity] = quotas
-    else:
-        draft.quotas.discard(entity)
+    draft.quotas.set_or_discard(entity, quotas)
 
 
 REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {ClientQuotaRecord: _replay}

@@ -13,7 +13,7 @@ exist, which keeps out the nodes that would serve a tenant's client without a ma
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Sequence
 from typing import NamedTuple
 
 from moldau.core.base.errors import ErrorCode, Refusal, invalid_request, some_of
@@ -25,14 +25,15 @@ from moldau.core.metadata.configs.config_alteration import (
     ConfigChange,
     apply_alteration,
 )
+from moldau.core.metadata.configs.config_records import change_records
 from moldau.core.metadata.configs.dead_letters import records_for_kept_groups
-from moldau.core.metadata.decision import Decision, MetadataRecord
+from moldau.core.metadata.decision import Decision, MetadataRecord, combine
 from moldau.core.metadata.features import controllers_with_tenants
 from moldau.core.metadata.image.metadata_image import CLUSTER_DEFAULT, NO_LEADER, MetadataImage, ResourceType
 from moldau.core.metadata.tenants import shares, tenant_resources
 from moldau.core.metadata.tenants.tenant_settings import settings_problem
 from moldau.core.metadata.topics.topic_names import CONSUMER_OFFSETS, TRANSACTION_STATE
-from moldau.core.metadata.topics.topic_records import OPERATIONS_MAX
+from moldau.core.metadata.topics.topic_records import OPERATIONS_MAX, TOO_MANY_OPERATIONS
 from moldau.core.protocol.stored.metadata import ConfigRecord, FeatureLevelRecord
 from moldau.security.tenants.settings import (
     DELETED_TENANTS,
@@ -65,18 +66,12 @@ def decide_tenants(
     """Alter distinct tenants, with one result each."""
     if len(alterations) == 1 and is_deletion(alterations[0]):
         return _decide_deletion(image, alterations[0].name, keep_data=_KEEP_DATA in alterations[0].changes)
-    records: list[MetadataRecord] = []
-    outcomes: list[AlterConfigResult] = []
-    for each in alterations:
-        new = _alter(image, each, around)
-        outcomes.append(new if isinstance(new, Refusal) else None)
-        records += [] if isinstance(new, Refusal) else new
-    if len(records) > OPERATIONS_MAX:
-        too_many = Refusal(ErrorCode.POLICY_VIOLATION, "Unable to perform excessively large batch operation.")
-        return Decision([], [too_many] * len(outcomes))
-    if records and not image.features.get(TENANT_VERSION):
-        records.insert(0, FeatureLevelRecord(name=TENANT_VERSION, feature_level=1))
-    return Decision(records, outcomes)
+    decision = combine([_alter(image, alteration, around) for alteration in alterations])
+    if len(decision.records) > OPERATIONS_MAX:
+        return Decision([], [TOO_MANY_OPERATIONS] * len(alterations))
+    if decision.records and not image.features.get(TENANT_VERSION):
+        decision.records.insert(0, FeatureLevelRecord(name=TENANT_VERSION, feature_level=1))
+    return decision
 
 
 def is_creation(alteration: ConfigAlteration) -> bool:
@@ -110,14 +105,7 @@ def _alter(image: MetadataImage, alteration: ConfigAlteration, around: Surroundi
     problem = settings_problem(after, before) or shares.shares_problem(image, name, after)
     if problem is not None:
         return Refusal(ErrorCode.INVALID_CONFIG, problem)
-    return _changes(name, before, after)
-
-
-def _changes(name: str, before: Mapping[str, str], after: Mapping[str, str]) -> list[MetadataRecord]:
-    keys = sorted(key for key in before.keys() | after.keys() if before.get(key) != after.get(key))
-    return [
-        ConfigRecord(resource_type=TENANT_RESOURCE, resource_name=name, name=key, value=after.get(key)) for key in keys
-    ]
+    return change_records(TENANT_RESOURCE, name, before, after)
 
 
 def _creation_problem(image: MetadataImage, name: str, id: str, voters: Collection[int]) -> AlterConfigResult:
@@ -187,7 +175,7 @@ def _decide_deletion(image: MetadataImage, name: str, *, keep_data: bool) -> Dec
         return Decision(records[:OPERATIONS_MAX], [Refusal(ErrorCode.THROTTLING_QUOTA_EXCEEDED, text)])
     if keep_data and name in image.tenants:
         records += records_for_kept_groups(image, image.tenants[name])
-    records += [_remember_deletion(image, name), *_changes(name, settings, {})]
+    records += [_remember_deletion(image, name), *change_records(TENANT_RESOURCE, name, settings, {})]
     if len(image.tenants) == 1:
         records.append(FeatureLevelRecord(name=TENANT_VERSION, feature_level=0))
     return Decision(records, [None])

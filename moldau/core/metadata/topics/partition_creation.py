@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
@@ -42,9 +43,7 @@ def decide_partition_creation(
 ) -> Decision[PartitionCreationResults]:
     """Add partitions, with one result per name. A rejected topic does not affect the others."""
     policy = policy or TenantTopicPolicy(image)
-    counts: dict[str, int] = {}
-    for growth in growths:
-        counts[growth.name] = counts.get(growth.name, 0) + 1
+    counts = Counter(growth.name for growth in growths)
     outcomes: PartitionCreationResults = {}
     records: list[MetadataRecord] = []
     for growth in growths:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, NamedTuple
 
@@ -17,7 +18,6 @@ from moldau.core.metadata.image.metadata_image import (
     MoveState,
     PartitionImage,
     ResourceType,
-    TopicImage,
 )
 from moldau.core.metadata.topics.topic_names import collision_key
 from moldau.core.protocol.stored.metadata import (
@@ -32,6 +32,7 @@ from moldau.core.protocol.stored.metadata import (
 
 # Kafka's limit on the records of one atomic operation.
 OPERATIONS_MAX = 10_000
+TOO_MANY_OPERATIONS = Refusal(ErrorCode.POLICY_VIOLATION, "Unable to perform excessively large batch operation.")
 UNKNOWN_PARTITION = Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "This server does not host this topic-partition.")
 
 _NO_LEADER_CHANGE = -2
@@ -58,15 +59,10 @@ def decide_deletion(
 ) -> Decision[list[TopicDeletionResult]]:
     """Delete topics, with one result per requested name or id."""
     answers, wanted = _distinct(doomed)
-    by_id: dict[bytes, int] = {}
-    found: list[TopicImage | None] = []
-    for entry in wanted:
-        topic = image.topics_by_id.get(entry.id) if entry.name is None else image.topics_by_name.get(entry.name)
-        found.append(topic)
-        if topic is not None:
-            by_id[topic.id] = by_id.get(topic.id, 0) + 1
+    topics = [image.topics_by_id.get(id) if name is None else image.topics_by_name.get(name) for name, id in wanted]
+    by_id = Counter(topic.id for topic in topics if topic is not None)
     records: list[MetadataRecord] = []
-    for entry, topic in zip(wanted, found, strict=True):
+    for entry, topic in zip(wanted, topics, strict=True):
         if topic is None:
             answers.append(TopicDeletionResult(entry.name, entry.id, _unknown(entry)))
         elif by_id[topic.id] == 1:
@@ -227,10 +223,7 @@ def _replay_removal(draft: MetadataDelta, record: RemoveTopicRecord) -> None:
     if form is None:
         return
     left = (draft.similar_names.get(form) or frozenset()) - {name}
-    if left:
-        draft.similar_names[form] = left
-    else:
-        draft.similar_names.discard(form)
+    draft.similar_names.set_or_discard(form, left)
 
 
 def _replay_clear(draft: MetadataDelta, record: ClearElrRecord) -> None:

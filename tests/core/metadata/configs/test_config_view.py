@@ -15,8 +15,7 @@ from moldau.core.metadata.configs.config_view import (
     ConfigSource,
     ConfigType,
     ConfigView,
-    documentation,
-    value_type,
+    option_entry,
 )
 from moldau.core.metadata.image.metadata_image import MetadataImage, ResourceType
 from moldau.core.protocol.stored.metadata import ConfigRecord
@@ -179,9 +178,9 @@ def test_options_are_described_with_kafka_types_and_documentation() -> None:
         "preallocate": ConfigType.BOOLEAN,
         "compression.type": ConfigType.STRING,
     }
-    assert {key: value_type(options[key]) for key in kinds} == kinds
-    assert documentation(options["preallocate"]).endswith(NOT_ACTED_ON)
-    assert documentation(options["segment.bytes"]) == options["segment.bytes"].doc
+    assert {key: option_entry(options[key], None, []).type for key in kinds} == kinds
+    assert option_entry(options["preallocate"], None, []).documentation.endswith(NOT_ACTED_ON)
+    assert option_entry(options["segment.bytes"], None, []).documentation == options["segment.bytes"].doc
 
 
 def test_a_secret_is_described_without_its_value() -> None:
