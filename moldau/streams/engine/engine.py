@@ -29,7 +29,7 @@ from moldau.streams.dsl.topology import TOTAL, Step, needs_old_values, needs_ret
 from moldau.streams.dsl.windowing import early_interval_of
 from moldau.streams.engine.error_handling import BulkWriter, DroppedRecords, ErrorPolicy, OriginalRecord, RecordWriter
 from moldau.streams.engine.frontiers import Frontier, Frontiers, flow_name, frontier_key
-from moldau.streams.engine.join_tables import JoinTables, TableContext, TableCopier, table_shape
+from moldau.streams.engine.join_tables import JoinTables, TableCopier, table_shape
 from moldau.streams.engine.joins import StreamTableJoin
 from moldau.streams.engine.missing_fields import MissingFields
 from moldau.streams.engine.operator_task import OperatorTask
@@ -39,6 +39,7 @@ from moldau.streams.engine.repartition import AggregateRepartitioner, JoinRepart
 from moldau.streams.engine.retractions import SENT_SHAPE, SentResults
 from moldau.streams.engine.shuffle import ShuffleWriter
 from moldau.streams.engine.sources.change_shuffle import ChangeShuffleWriter
+from moldau.streams.engine.sources.lookup_rows import TableContext
 from moldau.streams.engine.step_runner import result_batch
 from moldau.streams.engine.stream_time import FUTURE, UNKNOWN, EngineClock, StreamTime, TimeProgress, combined_progress
 from moldau.streams.engine.tasks import JoinTask, MergeTask, SourceTask, StreamReader, StreamTask, Subtopology
