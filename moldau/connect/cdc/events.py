@@ -33,7 +33,6 @@ import msgspec
 from msgspec import structs
 
 from moldau.connect.cdc.connector import DEBEZIUM_VERSION, CaptureSource
-from moldau.connect.cdc.history_ports import Headers
 from moldau.connect.cdc.masks import Mask
 from moldau.connect.cdc.names import TableId, adjusted
 from moldau.connect.cdc.schemas import INT64, STRING, TRANSACTION_BLOCK, optional, stand_in, zero
@@ -107,7 +106,7 @@ class TableEvents:
         self._skips_unchanged = connector.skips_unchanged
         self.table = table
         self.topic = connector.topic(*table)
-        self._headers = connector.history.headers(table)
+        self.headers = connector.history.headers(table)  # `rows` for creates and updates, `reads` for snapshots
         self._width = len(columns)
         known = {
             each.name: self._field(at, each, each.schema) for at, each in enumerate(columns) if each.schema is not None
@@ -128,21 +127,6 @@ class TableEvents:
         fields = {"before": row, "after": row, "source": source_schema, "transaction": TRANSACTION_BLOCK, "op": STRING}
         times = dict.fromkeys(("ts_ms", "ts_us", "ts_ns"), optional(INT64))
         self.value_schema = Schema("struct", name=self._name("Envelope"), version=2, fields=fields | times)
-
-    @property
-    def headers(self) -> Headers:
-        """The headers of the next record that is a create or an update. They change with the table's history."""
-        return self._headers.rows
-
-    @property
-    def read_headers(self) -> Headers:
-        """The headers of the next row of a snapshot."""
-        return self._headers.reads
-
-    @property
-    def delete_headers(self) -> Headers:
-        """The headers of the next delete and its tombstone."""
-        return self._headers.deletes
 
     def _name(self, last: str) -> str:
         return adjusted(f"{self.topic}.{last}", self._connector.schema_adjustment)
@@ -264,7 +248,7 @@ class TableEvents:
         is_change: bool = True,
     ) -> SourceRecord:
         transactions = self._transactions if is_change else None
-        current = self._headers
+        current = self.headers
         common = current.deletes if after is None else current.reads if op == "r" else current.rows
         if type(after) is InexactRow:
             headers = (*headers, *self._texts_header(after))

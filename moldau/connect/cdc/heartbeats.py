@@ -5,11 +5,11 @@ from __future__ import annotations
 import time
 
 from moldau.connect.cdc.connector import CaptureSource
-from moldau.connect.cdc.schemas import INT64, STRING, common_struct
+from moldau.connect.cdc.schemas import INT64, STRING, connector_struct
 from moldau.connect.records import SourceRecord
 
-_KEY = common_struct("ServerNameKey", {"serverName": STRING})
-_VALUE = common_struct("Heartbeat", {"ts_ms": INT64})
+_KEY = connector_struct("common.ServerNameKey", serverName=STRING)
+_VALUE = connector_struct("common.Heartbeat", ts_ms=INT64)
 
 
 class Heartbeats:

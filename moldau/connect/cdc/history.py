@@ -372,11 +372,8 @@ class TableHistory:
                 records[at] = structs.replace(records[at], headers=headers)
             elif not entry.rows:
                 carriers += carrier
-            entry.mark, entry.lacks_carrier, entry.rows = (
-                mark,
-                at is None and entry.rows > 0 and self._sends_carriers,
-                0,
-            )
+            entry.lacks_carrier = at is None and entry.rows > 0 and self._sends_carriers
+            entry.mark, entry.rows = mark, 0
             entry.is_awaited = False
             self._changed(entry)
         self._ended.clear()

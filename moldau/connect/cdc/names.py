@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from moldau.core.base.java_regex import compile_java
@@ -55,6 +55,19 @@ class Selection(NamedTuple):
 
     def match(self, name: str) -> bool:
         return self.include.match(name) if self.include else not self.exclude.match(name)
+
+
+def in_sequence(steps: Mapping[str, str | None], spare: str) -> Iterator[tuple[str, str | None]]:
+    """Order simultaneous renames and drops of columns so that each new name is free. A swap goes through `spare`."""
+    waiting = dict(steps)
+    while waiting:
+        old = next((old for old, new in waiting.items() if new not in waiting), None)
+        if old is None:
+            old = next(iter(waiting))
+            waiting[spare] = waiting.pop(old)
+            yield old, spare
+        else:
+            yield old, waiting.pop(old)
 
 
 def topic_name(name: str) -> str:

@@ -171,8 +171,9 @@ def source_schema(connector: str, own: Mapping[str, Schema]) -> Schema:
     return Schema("struct", name=f"io.debezium.connector.{connector}.Source", version=1, fields={**common, **own})
 
 
-def common_struct(name: str, fields: Mapping[str, Schema]) -> Schema:
-    return Schema("struct", name=f"io.debezium.connector.common.{name}", version=1, fields=fields)
+def connector_struct(name: str, /, **fields: Schema) -> Schema:
+    """Return the struct `io.debezium.connector.NAME` with these fields."""
+    return Schema("struct", name=f"io.debezium.connector.{name}", version=1, fields=fields)
 
 
 TRANSACTION_BLOCK = Schema(

@@ -7,20 +7,18 @@ from typing import Any
 
 from moldau.connect.cdc.connector import CaptureSource
 from moldau.connect.cdc.names import TableId
-from moldau.connect.cdc.schemas import INT64, STRING, common_struct, optional
+from moldau.connect.cdc.schemas import INT64, STRING, connector_struct, optional
 from moldau.connect.records import Schema, SourceRecord
 
 _COLLECTION = Schema("struct", True, "event.collection", {"data_collection": STRING, "event_count": INT64}, version=1)
-_KEY = common_struct("TransactionMetadataKey", {"id": STRING})
-_VALUE = common_struct(
-    "TransactionMetadataValue",
-    {
-        "status": STRING,
-        "id": STRING,
-        "event_count": optional(INT64),
-        "data_collections": Schema("array", optional=True, items=_COLLECTION),
-        "ts_ms": INT64,
-    },
+_KEY = connector_struct("common.TransactionMetadataKey", id=STRING)
+_VALUE = connector_struct(
+    "common.TransactionMetadataValue",
+    status=STRING,
+    id=STRING,
+    event_count=optional(INT64),
+    data_collections=Schema("array", optional=True, items=_COLLECTION),
+    ts_ms=INT64,
 )
 
 

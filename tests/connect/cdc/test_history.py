@@ -266,7 +266,7 @@ def test_the_position_forgets_tables_that_are_gone() -> None:
         table = TableId("public", f"staging_{number}")
         capture.history.truncated(TableEvents(capture.connector, table, [], [], INT32), {})
     capture.restart()
-    assert find_mark(capture.events.headers) is not None
+    assert find_mark(capture.events.headers.rows) is not None
     assert find_mark(capture.history.headers(TableId("public", "staging_0")).rows) is None
 
 

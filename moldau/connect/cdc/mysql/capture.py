@@ -16,13 +16,11 @@ from __future__ import annotations
 import logging
 import time
 
-import pymysql
-
 from moldau.connect.cdc.heartbeats import Heartbeats
 from moldau.connect.cdc.incremental import IncrementalSnapshot
 from moldau.connect.cdc.mysql.binlog import BinlogGone
 from moldau.connect.cdc.mysql.catalog import Catalog
-from moldau.connect.cdc.mysql.connection import DENIED, code_of, quoted
+from moldau.connect.cdc.mysql.connection import DENIED, quoted
 from moldau.connect.cdc.mysql.migrations import Migrations
 from moldau.connect.cdc.mysql.offsets import Place, stored_place
 from moldau.connect.cdc.mysql.rights import Rights, named_tables
@@ -160,18 +158,14 @@ class Capture:
         current = self._catalog.describe(table)
         if current is None:
             return None
-        try:
-            ddl = self._server.control.rows(f"SHOW CREATE TABLE {quoted(*table)}")[0][1]
-        except pymysql.MySQLError as error:
-            if code_of(error) not in DENIED:
-                raise
+        if (rows := self._server.control.try_rows(f"SHOW CREATE TABLE {quoted(*table)}", *DENIED)) is None:
             logger.warning(
                 "%s writes no schema change record for %s, because its user may read only some of the columns",
                 *(self._settings.name, table),
             )
             return None
         source = source_block(self._settings, table, time.time_ns() // 1000, *self._place[:2], "true")
-        return schema_change(self._settings, source, ddl, "CREATE", table, current)
+        return schema_change(self._settings, source, rows[0][1], "CREATE", table, current)
 
     def _begin_again(self, error: BinlogGone) -> None:
         if not self._settings.starts_anew_after_stop:

@@ -39,13 +39,17 @@ class Catalog:
     def literal(self, text: str) -> str:
         return self._server.control.literal(text)
 
-    def selected(self) -> dict[TableId, str]:
-        """Return the kind of each table that the include and exclude lists select."""
+    def tables(self) -> dict[TableId, str]:
+        """Return the type of each table that the user sees."""
         rows = self.rows(
             "SELECT TABLE_SCHEMA, TABLE_NAME, TABLE_TYPE FROM information_schema.TABLES"
             " WHERE TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED')"
         )
-        kinds = {TableId(database, name): kind for database, name, kind in rows}
+        return {TableId(database, name): kind for database, name, kind in rows}
+
+    def selected(self) -> dict[TableId, str]:
+        """Return the kind of each table that the include and exclude lists select."""
+        kinds = self.tables()
         return {table: kinds[table] for table in sorted(filter(self._settings.captures, kinds))}
 
     def captured(self) -> list[TableId]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from moldau.connect.cdc.mysql.known_tables import KnownTable
@@ -62,16 +62,3 @@ def edited(before: KnownTable, edits: Sequence[ColumnEdit], is_captured: Callabl
     after = KnownTable(columns, new_key, is_exact, dropped=tuple(sorted(dropped)))
     earlier = {new: kind for old, kind in before.columns.items() if (new := new_names.get(old, old))}
     return Edited(after, steps, next(iter(causes), None), list(filter(is_captured, retyped(earlier, added))))
-
-
-def in_sequence(steps: Mapping[str, str | None]) -> Iterator[tuple[str, str | None]]:
-    """Order simultaneous steps so that none takes a name that is in use. A cycle goes through a temporary name."""
-    waiting = dict(steps)
-    while waiting:
-        old = next((old for old, new in waiting.items() if new not in waiting), None)
-        if old is None:
-            old = next(iter(waiting))
-            waiting["__moldau_renamed"] = waiting.pop(old)
-            yield old, "__moldau_renamed"
-        else:
-            yield old, waiting.pop(old)

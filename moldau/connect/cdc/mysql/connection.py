@@ -100,6 +100,15 @@ class Connection:
             cursor.execute(statement)
             return list(cursor.fetchall())
 
+    def try_rows(self, statement: str, *expected_errors: int) -> list[tuple[Any, ...]] | None:
+        """Return the statement's rows, or None if it fails with one of these error codes."""
+        try:
+            return self.rows(statement)
+        except pymysql.MySQLError as error:
+            if code_of(error) not in expected_errors:
+                raise
+            return None
+
     def value(self, statement: str) -> Any:
         return self.rows(statement)[0][0]
 

@@ -31,7 +31,7 @@ from moldau.connect.cdc.events import Source
 from moldau.connect.cdc.incremental import IncrementalSnapshot
 from moldau.connect.cdc.mysql.cascades import Cascades
 from moldau.connect.cdc.mysql.catalog import Catalog
-from moldau.connect.cdc.mysql.column_edits import Edited, edited, in_sequence
+from moldau.connect.cdc.mysql.column_edits import Edited, edited
 from moldau.connect.cdc.mysql.columns import Table
 from moldau.connect.cdc.mysql.known_tables import KnownTable, KnownTables
 from moldau.connect.cdc.mysql.offsets import Order
@@ -45,7 +45,7 @@ from moldau.connect.cdc.named_columns import (
     require_no_hidden_key,
     require_no_successor,
 )
-from moldau.connect.cdc.names import TableId
+from moldau.connect.cdc.names import TableId, in_sequence
 from moldau.connect.records import Position, SourceRecord
 
 logger = logging.getLogger("moldau.connect")
@@ -185,7 +185,7 @@ class Migrations:
                 self._hide(table)
             elif isinstance(effect, ddl.Altered):
                 edit = self._alter(effect, causes)
-                steps += ((table, *step) for step in in_sequence(edit.steps))
+                steps += ((table, *step) for step in in_sequence(edit.steps, "__moldau_renamed"))
                 retypes += ((table, name) for name in edit.retyped)
             elif isinstance(effect, ddl.Truncated) or self._create(effect, causes):
                 records += self._emptied(effect, causes, context)

@@ -15,7 +15,7 @@ from moldau.connect.cdc.mysql.columns import Column, Table
 from moldau.connect.cdc.mysql.settings import BinlogSettings
 from moldau.connect.cdc.mysql.tables import source_schema
 from moldau.connect.cdc.names import TableId
-from moldau.connect.cdc.schemas import BOOLEAN, INT32, INT64, STRING, optional
+from moldau.connect.cdc.schemas import BOOLEAN, INT32, INT64, STRING, connector_struct, optional
 from moldau.connect.records import Schema, SourceRecord
 
 # java.sql.Types; 1111 is OTHER.
@@ -29,13 +29,9 @@ _JDBC_TYPES = {
 }  # fmt: skip
 
 
-def _struct(name: str, /, **fields: Schema) -> Schema:
-    return Schema("struct", name=f"io.debezium.connector.{name}", version=1, fields=fields)
-
-
 _TEXT, _NUMBER, _FLAG = optional(STRING), optional(INT32), optional(BOOLEAN)
 _TEXTS = Schema("array", optional=True, items=STRING)
-_COLUMN = _struct(
+_COLUMN = connector_struct(
     "schema.Column",
     name=STRING,
     jdbcType=INT32,
@@ -53,14 +49,14 @@ _COLUMN = _struct(
     defaultValueExpression=_TEXT,
     enumValues=_TEXTS,
 )
-_TABLE = _struct(
+_TABLE = connector_struct(
     "schema.Table",
     defaultCharsetName=_TEXT,
     primaryKeyColumnNames=_TEXTS,
     columns=Schema("array", items=_COLUMN),
     comment=_TEXT,
 )
-_CHANGES = Schema("array", items=_struct("schema.Change", type=STRING, id=STRING, table=optional(_TABLE)))
+_CHANGES = Schema("array", items=connector_struct("schema.Change", type=STRING, id=STRING, table=optional(_TABLE)))
 
 
 def schema_change(
@@ -76,7 +72,7 @@ def schema_change(
         "ddl": ddl,
         "tableChanges": [change] if table.name else [],
     }
-    value_schema = _struct(
+    value_schema = connector_struct(
         f"{settings.connector_name}.SchemaChangeValue",
         source=source_schema(settings),
         ts_ms=INT64,
@@ -85,7 +81,7 @@ def schema_change(
         ddl=_TEXT,
         tableChanges=_CHANGES,
     )
-    key_schema = _struct(f"{settings.connector_name}.SchemaChangeKey", databaseName=STRING)
+    key_schema = connector_struct(f"{settings.connector_name}.SchemaChangeKey", databaseName=STRING)
     key = {"databaseName": table.namespace}
     return SourceRecord(settings.prefix, value, key, None, settings.headers, value_schema, key_schema, partition=0)
 

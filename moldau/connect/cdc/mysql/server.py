@@ -130,11 +130,7 @@ class Server:
         return True
 
     def _log_status(self) -> tuple[str, ...]:
-        try:
-            rows = self.control.rows(self._status)
-        except pymysql.MySQLError as error:
-            if code_of(error) != _SYNTAX_ERROR:
-                raise
+        if (rows := self.control.try_rows(self._status, _SYNTAX_ERROR)) is None:
             self._status = "SHOW BINARY LOG STATUS"  # since MySQL 8.4
             rows = self.control.rows(self._status)
         return rows[0] if rows else ()

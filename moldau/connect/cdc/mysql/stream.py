@@ -92,7 +92,7 @@ class Stream:
         self._chunks = chunks
         self._snapshot = snapshot
         self._migrations = migrations
-        self._binlog = Binlog(settings, server, place)
+        self.binlog = Binlog(settings, server, place)
         self._gtids = None if place.gtids is None else GtidSet(place.gtids)
         self._metadata = TransactionMetadata(settings) if settings.transaction_metadata else None
         self._resumed: Place | None = place
@@ -101,7 +101,7 @@ class Stream:
         self._tables = MappedTables(settings, server, self._charsets, migrations, self._metadata, snapshot)
         self.place = place
         # Files and positions may be another server's until this one has sent some.
-        self.reached: Order = (0, 0) if self._binlog.by_gtids else place.order
+        self.reached: Order = (0, 0) if self.binlog.by_gtids else place.order
         self.committed = Place("0", 0, place.gtids)  # the end of the last transaction
         self.records: list[SourceRecord] = []  # released; the caller takes them
         self.size = 0  # of the events behind `records`
@@ -117,11 +117,7 @@ class Stream:
         }
 
     def close(self) -> None:
-        self._binlog.close()
-
-    @property
-    def binlog(self) -> Binlog:
-        return self._binlog
+        self.binlog.close()
 
     @property
     def is_between_transactions(self) -> bool:
@@ -133,11 +129,11 @@ class Stream:
 
     def step(self, wait_s: float) -> bool:
         """Handle one event. False if none came."""
-        event = self._binlog.next(wait_s)
+        event = self.binlog.next(wait_s)
         if event is None:
             return False
         if self._transaction is None and event.end:
-            self.reached = max(self.reached, order_of(self._binlog.file, event.start))
+            self.reached = max(self.reached, order_of(self.binlog.file, event.start))
             if self.has_ended:
                 return True
         if event.kind == HEARTBEAT:
@@ -168,7 +164,7 @@ class Stream:
             self._not_read(event, f"an event of type {event.kind} cannot be decoded ({error!r})")
 
     def _not_read(self, event: Event, why: str) -> None:
-        what = f"at {self._binlog.file}:{event.start}, {why}"
+        what = f"at {self.binlog.file}:{event.start}, {why}"
         if self._settings.failure_mode == "fail":
             raise ConfigError(f"{what}. event.processing.failure.handling.mode=warn skips such events") from None
         self._settings.counts["skipped_events"] += 1
@@ -185,10 +181,10 @@ class Stream:
     def _pass(self, event: Event) -> None:
         """Move past an event outside of transactions, or the last one of a transaction."""
         if event.end:
-            self.reached = max(self.reached, order_of(self._binlog.file, event.end))
+            self.reached = max(self.reached, order_of(self.binlog.file, event.end))
             is_skipping = self._resumed is not None and (self.place.event or event.kind != HEARTBEAT)
-            if not is_skipping and self.reached == order_of(self._binlog.file, event.end):
-                self.place = Place(self._binlog.file, event.end, self.place.gtids, server_id=self._server.id)
+            if not is_skipping and self.reached == order_of(self.binlog.file, event.end):
+                self.place = Place(self.binlog.file, event.end, self.place.gtids, server_id=self._server.id)
 
     def _open(self, event: Event, gtid: str | None = None, commit_us: int | None = None) -> Transaction:
         if self._transaction is not None:  # the server crashed while it wrote the last one, and rolled it back
@@ -198,7 +194,7 @@ class Stream:
             # This server may have committed in another order, or split the rows into other events.
             logger.warning("%s reads a transaction again from its start: the server changed", self._settings.name)
             resumed = None
-        start = Place(self._binlog.file, event.start, self.place.gtids, server_id=self._server.id)
+        start = Place(self.binlog.file, event.start, self.place.gtids, server_id=self._server.id)
         self._transaction = Transaction(start, gtid, commit_us, (resumed.event, resumed.row) if resumed else (0, 0))
         self._counts_annotations &= resumed is not None
         return self._transaction
@@ -224,7 +220,7 @@ class Stream:
         if self._gtids is not None and transaction.gtid:
             self._gtids.add(transaction.gtid)
         gtids = None if self._gtids is None else str(self._gtids)
-        self.place = self.committed = Place(self._binlog.file, event.end, gtids, server_id=self._server.id)
+        self.place = self.committed = Place(self.binlog.file, event.end, gtids, server_id=self._server.id)
         self._tables.by_number.clear()
 
     def _release(self, transaction: Transaction) -> None:
@@ -288,7 +284,7 @@ class Stream:
             if settings.schema_changes and kind != "TRUNCATE":
                 transaction.add([self._schema_change(transaction, event, kind, table, text) for table in tables])
             if not transaction.is_written():
-                place, source = f"{self._binlog.file}:{event.start}", partial(self._source, transaction, event)
+                place, source = f"{self.binlog.file}:{event.start}", partial(self._source, transaction, event)
                 context = Context(place, source, self._is_unread, bool(event.flags & _THREAD_SPECIFIC))
                 transaction.add(self._migrations.apply(statement.effects, text, context))
                 transaction.has_migration = True
@@ -316,18 +312,18 @@ class Stream:
         self, transaction: Transaction, event: Event, kind: str, table: TableId, text: str
     ) -> SourceRecord:
         after = self._catalog.describe(table) if kind in ("CREATE", "ALTER") else None
-        if after is not None and self._server.mentions_later(self._binlog.file, event.end, table.name):
+        if after is not None and self._server.mentions_later(self.binlog.file, event.end, table.name):
             after = None
         return schema_change(self._settings, self._source(transaction, event, table), text, kind, table, after)
 
     def _source(self, transaction: Transaction, event: Event, table: TableId) -> dict[str, Any]:
         logged: dict[str, Any] = {"gtid": transaction.gtid, "thread": transaction.thread, "query": transaction.query}
-        time_us, file = _time_us(transaction, event), self._binlog.file
+        time_us, file = _time_us(transaction, event), self.binlog.file
         return source_block(self._settings, table, time_us, file, event.start, server_id=event.server_id, **logged)
 
     def _on_table_map(self, event: Event) -> None:
         try:
-            self._tables.map(event, self._binlog.file)
+            self._tables.map(event, self.binlog.file)
         except Unreadable as error:
             tables = filter(self._settings.captures, [table_id(event.body)[0]])
             raise self._unreadable_change(list(tables), str(error)) from None

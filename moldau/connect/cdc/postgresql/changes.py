@@ -153,7 +153,7 @@ class ChangeDecoder:
             return begin
         if table.id == self.incremental.watched or _OPS[kind] in self._skipped or not table.allows_runs:
             return begin
-        last, headers = self._endings[kind], table.events.headers
+        last, headers = self._endings[kind], table.events.headers.rows
         end = table.encoder.run(messages, begin, records.append, self._source_parts, last, headers)
         if end > begin:
             self._live.changes += end - begin
@@ -382,7 +382,7 @@ class ChangeDecoder:
         except DECLINED:
             return None
         events = table.events
-        headers = events.delete_headers if new is None else events.headers
+        headers = events.headers.deletes if new is None else events.headers.rows
         record = SourceRecord(events.topic, value, key, None, headers, events.value_schema, events.key_schema)
         if new is None and self._tombstones:
             return [record, SourceRecord(events.topic, None, key, None, headers, None, events.key_schema)]

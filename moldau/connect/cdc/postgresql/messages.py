@@ -9,15 +9,10 @@ from moldau.connect.cdc.events import Source
 from moldau.connect.cdc.postgresql.pgoutput import LogicalMessage
 from moldau.connect.cdc.postgresql.settings import PostgresSettings
 from moldau.connect.cdc.postgresql.source_info import SOURCE
-from moldau.connect.cdc.schemas import INT64, STRING, TRANSACTION_BLOCK, binary, optional
-from moldau.connect.records import Schema, SourceRecord
+from moldau.connect.cdc.schemas import INT64, STRING, TRANSACTION_BLOCK, binary, connector_struct, optional
+from moldau.connect.records import SourceRecord
 
-
-def _struct(name: str, **fields: Schema) -> Schema:
-    return Schema("struct", name=f"io.debezium.connector.postgresql.{name}", version=1, fields=fields)
-
-
-_KEY = _struct("MessageKey", prefix=optional(STRING))
+_KEY = connector_struct("postgresql.MessageKey", prefix=optional(STRING))
 
 
 class MessageEvents:
@@ -25,9 +20,9 @@ class MessageEvents:
 
     def __init__(self, settings: PostgresSettings) -> None:
         content, self._convert = binary(settings.binary_mode)
-        message = _struct("Message", prefix=optional(STRING), content=optional(content))
-        self._schema = _struct(
-            "MessageValue",
+        message = connector_struct("postgresql.Message", prefix=optional(STRING), content=optional(content))
+        self._schema = connector_struct(
+            "postgresql.MessageValue",
             op=STRING,
             ts_ms=optional(INT64),
             source=SOURCE,

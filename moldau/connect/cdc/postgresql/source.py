@@ -18,10 +18,6 @@ class PostgresSource(PostgresSettings):
 
     _capture: Capture | None = None
 
-    @property
-    def stop_scope(self) -> str:
-        return f"{self.hostname}:{self.port}/{self.database}"
-
     def start(self, positions: Positions) -> None:
         try:
             from moldau.connect.cdc.postgresql.capture import Capture

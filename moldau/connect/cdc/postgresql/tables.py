@@ -295,7 +295,7 @@ class CapturedTable:
             first, second, third = self._context.sources.parts(of.time_us, of.xid, None, of.snapshot.encode())
             tail = b"%b%d%b%b%b%d%b%b" % (first, lsn, second, encoder.names, third, lsn, ending(b"r"), encoder.end)
             head, new, key = encoder.head_without_before, encoder.new, encoder.key
-            topic, headers, join = self.events.topic, self.events.read_headers, b"".join
+            topic, headers, join = self.events.topic, self.events.headers.reads, b"".join
             value_schema, key_schema = self.events.value_schema, self.events.key_schema
             with suppress(*DECLINED):
                 return [

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from moldau.connect.cdc.mysql.column_edits import edited, in_sequence
+from moldau.connect.cdc.mysql.column_edits import edited
 from moldau.connect.cdc.mysql.known_tables import KnownTable, KnownTables
 from moldau.connect.cdc.mysql.sql import ddl
 from moldau.connect.cdc.mysql.sql.column_types import ColumnType
 from moldau.connect.cdc.mysql.sql.statements import parse_statement
-from moldau.connect.cdc.names import TableId
+from moldau.connect.cdc.names import TableId, in_sequence
 
 ITEMS = TableId("shop", "items")
 CREATE = """CREATE TABLE items (id INT PRIMARY KEY, n INT(11) UNSIGNED, price DECIMAL(8, 2), `the note` VARCHAR(20),
@@ -90,7 +90,7 @@ def test_names_of_tables_are_folded_as_the_server_does() -> None:
 
 def test_simultaneous_renames_never_take_a_name_that_is_in_use() -> None:
     row = {name: name for name in "abcdef"}
-    for old, new in in_sequence({"a": "b", "b": "a", "c": "d", "d": "e", "e": None}):
+    for old, new in in_sequence({"a": "b", "b": "a", "c": "d", "d": "e", "e": None}, "spare"):
         value = row.pop(old)
         assert new not in row
         row |= {new: value} if new else {}

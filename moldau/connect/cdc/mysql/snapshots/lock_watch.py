@@ -14,7 +14,7 @@ from contextlib import closing
 
 import pymysql
 
-from moldau.connect.cdc.mysql.connection import LOCK_WAIT_TIMEOUT, Connection, code_of, quoted
+from moldau.connect.cdc.mysql.connection import LOCK_WAIT_TIMEOUT, Connection, quoted
 from moldau.connect.cdc.mysql.settings import BinlogSettings
 from moldau.connect.cdc.names import TableId
 from moldau.core.base.errors import ConfigError
@@ -67,10 +67,4 @@ class LockWatch:
 
 
 def _is_blocked(connection: Connection, table: TableId) -> bool:
-    try:
-        connection.rows(f"SELECT 1 FROM {quoted(*table)} LIMIT 0")
-    except pymysql.MySQLError as error:
-        if code_of(error) != LOCK_WAIT_TIMEOUT:
-            raise
-        return True
-    return False
+    return connection.try_rows(f"SELECT 1 FROM {quoted(*table)} LIMIT 0", LOCK_WAIT_TIMEOUT) is None

@@ -177,10 +177,8 @@ class Snapshot:
                 if is_partial:
                     settings.counts["repeated_snapshots"] += 1
                     logger.warning("%s reads %s again from its start: it has no key to resume by", settings.name, table)
-                is_new, is_filtered = (
-                    not (is_partial or self.progress.is_repeated),
-                    bool(settings.snapshot_select(table)),
-                )
+                is_new = not (is_partial or self.progress.is_repeated)
+                is_filtered = bool(settings.snapshot_select(table))
                 records += settings.history.begin(captured.events, source, is_new=is_new, is_filtered=is_filtered)
             if captured is last:
                 break
@@ -224,11 +222,8 @@ class Snapshot:
 
     def _lock(self, table: TableId) -> bool:
         """Keep DDL out from here on. False if the table is gone; the binlog after the view says where to."""
-        try:
-            self._connection.rows(f"SELECT 1 FROM {quoted(*table)} LIMIT 0")
-        except pymysql.MySQLError as error:
-            if code_of(error) not in (NO_SUCH_TABLE, NO_SUCH_DATABASE):
-                raise
+        select = f"SELECT 1 FROM {quoted(*table)} LIMIT 0"
+        if self._connection.try_rows(select, NO_SUCH_TABLE, NO_SUCH_DATABASE) is None:
             return False
         self._watch.tables.append(table)
         return True

@@ -105,13 +105,7 @@ def _block_writers(locker: Connection, tables: Sequence[TableId]) -> bool:
 
 
 def _lock(locker: Connection, statement: str) -> bool:
-    try:
-        locker.rows(statement)
-    except pymysql.MySQLError as error:
-        if code_of(error) not in _TRY_AGAIN:
-            raise
-        return False
-    return True
+    return locker.try_rows(statement, *_TRY_AGAIN) is not None
 
 
 def _has_long_statement(connection: Connection) -> bool:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 import msgspec
 
+from moldau.connect.cdc.names import in_sequence
 from moldau.connect.cdc.postgresql.migrations.table_state import ColumnState, Shape
 from moldau.connect.cdc.postgresql.pgoutput import RelationColumn
 
@@ -108,15 +109,9 @@ def renames(old: Layout, new: Layout, is_selected: Callable[[str], bool]) -> lis
         is_by_name = name in numbers and (old.oid != new.oid or UNKNOWN in (number, numbers[name]))
         targets.setdefault(name, name if is_by_name and name not in targets.values() else None)
     targets = {name: to if to and is_selected(to) else None for name, to in targets.items() if is_selected(name)}
-    steps: list[Rename] = [(name, None) for name, target in targets.items() if target is None]
-    waiting = {name: target for name, target in targets.items() if target is not None and target != name}
-    while waiting:
-        if name := next((name for name, target in waiting.items() if target not in waiting), ""):
-            steps.append((name, waiting.pop(name)))
-            continue
-        name, spare = next(iter(waiting)), "moldau_renamed"  # columns have swapped their names
-        while spare in targets or spare in numbers:
-            spare += "_"
-        steps.append((name, spare))
-        waiting[spare] = waiting.pop(name)
-    return steps
+    drops = [(name, None) for name, target in targets.items() if target is None]
+    moves = {name: target for name, target in targets.items() if target is not None and target != name}
+    spare = "moldau_renamed"
+    while spare in targets or spare in numbers:
+        spare += "_"
+    return [*drops, *in_sequence(moves, spare)]
