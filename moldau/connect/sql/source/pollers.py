@@ -91,11 +91,10 @@ class TablePoller(ABC):
         if self._asked.suffix:
             self._select = self._select.suffix_with(sa.text(_PARAMETER.sub(r"\\:", self._asked.suffix)))
 
-    def _has_new_columns(self) -> bool:
+    def _refresh_columns(self) -> None:
         """If the table was altered, describe it again and rebuild `_select`. Call it in a transaction."""
-        if is_altered := self._from.refresh():
+        if self._from.refresh():
             self._read_columns_of(self._from.table)
-        return is_altered
 
     def _require_not_null(self, names: Sequence[str]) -> None:
         if self._asked.validates and self._db.nullable(self._table.name) >= set(names):
@@ -164,15 +163,13 @@ class TablePoller(ABC):
 
     def _with_key(self, record: SourceRecord) -> SourceRecord:
         assert record.value_schema is not None
-        key, fields = record.value, record.value_schema.fields
+        row, fields = record.value, record.value_schema.fields
         if len(self._key) == 1:
-            [name] = self._key
-            return SourceRecord(
-                self._topic, record.value, key[name], value_schema=record.value_schema, key_schema=fields[name]
-            )
-        schema = Schema("struct", fields={name: fields[name] for name in self._key})
-        key = {name: key[name] for name in self._key}
-        return SourceRecord(self._topic, record.value, key, value_schema=record.value_schema, key_schema=schema)
+            key, schema = row[self._key[0]], fields[self._key[0]]
+        else:
+            key = {name: row[name] for name in self._key}
+            schema = Schema("struct", fields={name: fields[name] for name in self._key})
+        return SourceRecord(self._topic, row, key, value_schema=record.value_schema, key_schema=schema)
 
 
 class BulkPoller(TablePoller):
@@ -191,7 +188,7 @@ class BulkPoller(TablePoller):
 
     def _all(self) -> Iterator[SourceBatch]:
         with self._db.snapshot():
-            self._has_new_columns()
+            self._refresh_columns()
             name, streamed = self._table.name, {"stream_results": True}
             if isinstance(name, QueryText) and all(
                 isinstance(each, sa.ColumnClause) for each in self._select.selected_columns
@@ -213,14 +210,9 @@ class IncrementingPoller(TablePoller):
     """
 
     def __init__(
-        self,
-        database: Database,
-        table: SqlTable,
-        topic: str,
-        asked: PollerSettings,
-        stored: Position | None,
-        column: str,
+        self, database: Database, table: SqlTable, topic: str, asked: PollerSettings, stored: Position | None
     ) -> None:
+        column = asked.counting or database.incrementing_key(table.name)
         super().__init__(database, table, topic, asked)
         name = self._name = self._column_name(column)
         self._require_not_null([name])
@@ -253,7 +245,7 @@ class IncrementingPoller(TablePoller):
         if self._is_unique or self._last is None or self._ahead:
             return None
         with self._db.snapshot():
-            self._has_new_columns()
+            self._refresh_columns()
             same = self._select.add_columns(self._column).where(self._column == self._last)
             rows = self._db.connection.execute(same).all()
         count, seen = self._count, self._seen
@@ -288,7 +280,7 @@ class IncrementingPoller(TablePoller):
         limit = self._asked.rows
         indexed = not self._gaps or self._from.is_indexed(self._name) is not False
         with self._db.snapshot():
-            self._has_new_columns()
+            self._refresh_columns()
             select = self._select.add_columns(self._column).order_by(self._column)
             late: Sequence[Any] = ()
             if self._gaps.ranges:
@@ -367,14 +359,9 @@ class TimestampPoller(TablePoller):
     """
 
     def __init__(
-        self,
-        database: Database,
-        table: SqlTable,
-        topic: str,
-        asked: PollerSettings,
-        stored: Position | None,
-        counting: str | None,
+        self, database: Database, table: SqlTable, topic: str, asked: PollerSettings, stored: Position | None
     ) -> None:
+        counting = None if asked.mode == "timestamp" else asked.counting or database.incrementing_key(table.name)
         super().__init__(database, table, topic, asked)
         names = [self._column_name(name) for name in asked.timestamps]
         self._require_not_null(names)
@@ -422,7 +409,7 @@ class TimestampPoller(TablePoller):
             if late := self._late(start, order):
                 return self._batch(late, self._position())
         with self._db.snapshot():
-            self._has_new_columns()
+            self._refresh_columns()
             select = self._select.add_columns(*order).order_by(*order)
             new = select.where(self._db.is_before(self._time, self._until), *self._after())
             if self._skipped:
@@ -451,7 +438,7 @@ class TimestampPoller(TablePoller):
         if not self._has_passed(start):
             return ()  # they are read in their order
         with self._db.snapshot():
-            self._has_new_columns()
+            self._refresh_columns()
             select = self._select.add_columns(*order).order_by(*order)
             select = select.where(self._time == self._db.time_operand(start, self._type))
             if self._number is not None:
@@ -538,8 +525,5 @@ def poller(
     """The poller for the mode. Raises ValueError if the table does not suit it."""
     if asked.mode == "bulk":
         return BulkPoller(database, table, topic, asked)
-    if asked.mode == "timestamp":
-        return TimestampPoller(database, table, topic, asked, stored, None)
-    counting = asked.counting or database.incrementing_key(table.name)
-    kind = TimestampPoller if asked.mode == "timestamp+incrementing" else IncrementingPoller
-    return kind(database, table, topic, asked, stored, counting)
+    kind = IncrementingPoller if asked.mode == "incrementing" else TimestampPoller
+    return kind(database, table, topic, asked, stored)

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from datetime import UTC
 
 from moldau.connect.records import TOPIC_NAME
-from moldau.connect.settings import BadSettings, Secret, Setting
+from moldau.connect.settings import BadSettings, Secret, Setting, checking, collecting
 from moldau.connect.sql.database import Database, QueryText, TableName
 from moldau.connect.sql.jdbc_settings import JdbcSettings
 from moldau.connect.sql.source.numeric_mapping import BEST_FIT, EAGER_DOUBLE, NONE, PRECISION_ONLY
@@ -177,10 +177,8 @@ class SqlSourceSettings(JdbcSettings):
             "incrementing.column.mapping": lambda: column_mapping(self.counting_by_table),
         }
         for name, parse in parsers.items():
-            try:
+            with collecting(problems), checking(name):
                 parse()
-            except ValueError as error:
-                problems[name] = str(error)
         for names in _EXCLUSIVE:
             first, *others = [name for name in names if self.settings[name]] or [""]
             problems |= dict.fromkeys(others, f"it cannot be combined with {first}")
