@@ -50,23 +50,16 @@ _LIBPQ = (
     " ssl_min_protocol_version target_session_attrs tcp_user_timeout user"
 )
 
-# Parameters of the JDBC driver that libpq has under another name, or under its own.
-_JDBC = {
+# Parameters of the JDBC driver that libpq has under the same name, and under another.
+_SAME_NAME = ("options", "password", "sslcert", "sslkey", "sslmode", "sslpassword", "sslrootcert", "user")
+_RENAMED = {
     "ApplicationName": "application_name",
     "channelBinding": "channel_binding",
     "connectTimeout": "connect_timeout",
     "gssEncMode": "gssencmode",
     "loginTimeout": "connect_timeout",
-    "options": "options",
-    "password": "password",
     "requireAuth": "require_auth",
     "sslNegotiation": "sslnegotiation",
-    "sslcert": "sslcert",
-    "sslkey": "sslkey",
-    "sslmode": "sslmode",
-    "sslpassword": "sslpassword",
-    "sslrootcert": "sslrootcert",
-    "user": "user",
 }
 # Parameters that request what is done anyway.
 _GRANTED = {("useSSL", "false"), ("stringtype", "unspecified")}
@@ -207,8 +200,8 @@ def libpq_parameters(asked: Mapping[str, str]) -> dict[str, str]:
     """Translate the JDBC driver's parameters to libpq's. Raises ValueError."""
     parameters: dict[str, str] = {}
     for name, value in asked.items():
-        if name in _JDBC:
-            parameters[_JDBC[name]] = value
+        if name in _SAME_NAME or name in _RENAMED:
+            parameters[_RENAMED.get(name, name)] = value
         elif name == "ssl" and value in ("", "true", "false"):
             if value != "false" and "sslmode" not in asked:
                 parameters["sslmode"] = "require" if asked.get("sslfactory") == _NO_CHECKS else "verify-full"

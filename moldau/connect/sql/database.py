@@ -7,7 +7,7 @@ import time
 import warnings
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from datetime import datetime, timedelta
 from itertools import chain
 from typing import Any, ClassVar, NamedTuple
@@ -90,6 +90,7 @@ class SqlTable:
         self.shape = shape
         self.traits = TableTraits()
         self.columns = dict(columns)
+        self.declared: Mapping[str, str] = {}  # only in MySQL: the types as SHOW COLUMNS gives them
         self.primary_key: frozenset[str] | None = None  # read only by a sink that needs it
         self.generated: frozenset[str] = frozenset()  # the columns that the database computes, and no sink may write
         self.always_numbered: frozenset[str] = frozenset()  # GENERATED ALWAYS AS IDENTITY, which a sink can override
@@ -182,11 +183,9 @@ class Database(ABC):
         self._connection.close()
         self._engine.dispose()
 
-    @contextmanager
-    def snapshot(self) -> Iterator[None]:
+    def snapshot(self) -> AbstractContextManager[None]:
         """A read-only transaction that sees the database as of its first statement."""
-        with self.transaction():
-            yield
+        return self.transaction()
 
     @property
     def driver(self) -> Any:
@@ -341,6 +340,18 @@ class Database(ABC):
         """Run a statement verbatim, without parameter substitution."""
         self.driver.cursor().execute(statement)
 
+    def query(self, statement: str, arguments: Sequence[Any] | None = None) -> Sequence[Any]:
+        """Return the rows of a statement with `%s` parameters, which the drivers of MySQL and PostgreSQL take."""
+        with self.driver.cursor() as cursor:
+            cursor.execute(statement, arguments)
+            rows: Sequence[Any] = cursor.fetchall()
+        return rows
+
+    def has_rows(self, name: TableName, *conditions: sa.ColumnElement[bool]) -> bool:
+        """Return whether the table has a row that meets all the conditions."""
+        rows = sa.select(sa.literal(1)).select_from(self.clause(name)).where(*conditions)
+        return self.connection.scalar(rows.limit(1)) is not None
+
     def quote(self, name: str | TableName) -> str:
         """A quoted identifier. Raises ValueError for an invalid one."""
         if isinstance(name, TableName):
@@ -429,8 +440,7 @@ class Database(ABC):
             return lowest
         earlier, later = sorted((timedelta(0), written))
         ends = (self.time_operand(now + each, column) for each in (earlier + timedelta(minutes=1), later))
-        rows: Selected = sa.select(sa.literal_column("1")).select_from(self.clause(table.name))
-        offset = later if self.connection.scalar(rows.where(time.between(*ends)).limit(1)) else earlier
+        offset = later if self.has_rows(table.name, time.between(*ends)) else earlier
         return lowest if offset == written else timedelta(0)
 
     def jdbc_time(self, table: SqlTable, time: Column, column: TypeEngine[Any], at: datetime) -> Any:
@@ -444,8 +454,7 @@ class Database(ABC):
 
     def time_operand(self, value: Any, column: TypeEngine[Any]) -> Any:
         """A time as a query operand. `value` may come from a stored position."""
-        del column
-        return value
+        return sa.literal(datetime.fromisoformat(value) if isinstance(value, str) else value, column)
 
     # For the sink. The result of each call is that of its rows applied one by one.
 
@@ -512,22 +521,9 @@ class Database(ABC):
     def upsert(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
         """Insert or update rows. Of rows with the same key, the last one wins."""
 
+    @abstractmethod
     def update(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
         """Update the rows with these keys, and skip the keys that have none. `columns` includes `keys`."""
-        target = self.writable(table, columns)
-        given = {
-            column: sa.bindparam(f"moldau_{place}", type_=target.c[column].type) for place, column in enumerate(columns)
-        }
-        changes = {target.c[column]: value for column, value in given.items() if column not in keys}
-        if changes:
-            statement = target.update().where(*(target.c[key] == given[key] for key in keys)).values(changes)
-            named = [{f"moldau_{place}": value for place, value in enumerate(row)} for row in rows]
-            try:
-                self.connection.execute(statement, named)
-            except sa.exc.DBAPIError as error:
-                if isinstance(error.orig, self.data_errors):
-                    raise error.orig from None
-                raise
 
     @abstractmethod
     def delete(self, table: SqlTable, keys: Sequence[str], rows: Rows) -> None:

@@ -143,10 +143,8 @@ class GenericDatabase(Database):
         return until if getattr(column, "timezone", False) else until.replace(tzinfo=None)
 
     def is_before(self, column: Column, now: Any) -> sa.ColumnElement[bool]:
-        return column <= self.time_operand(now, column.type)
-
-    def time_operand(self, value: Any, column: TypeEngine[Any]) -> sa.ColumnElement[Any]:
-        return sa.literal(datetime.fromisoformat(value) if isinstance(value, str) else value, column)
+        latest: Column = self.time_operand(now, column.type)
+        return column <= latest
 
     def fitted(self, table: SqlTable, column: str, values: Sequence[Any]) -> Sequence[Any]:
         values = super().fitted(table, column, values)
@@ -166,8 +164,10 @@ class GenericDatabase(Database):
             self.connection.execute(self.writable(table, columns).insert(), named)
 
     def update(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
-        with _as_value_errors():
-            super().update(table, columns, keys, rows)
+        target = self.writable(table, columns)
+        given = {name: sa.bindparam(f"moldau_{place}", type_=target.c[name].type) for place, name in enumerate(columns)}
+        if changes := {target.c[name]: value for name, value in given.items() if name not in keys}:
+            self._run_many(target.update().where(*(target.c[key] == given[key] for key in keys)).values(changes), rows)
 
     def upsert(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
         target = self.writable(table, columns)
@@ -183,9 +183,13 @@ class GenericDatabase(Database):
     def delete(self, table: SqlTable, keys: Sequence[str], rows: Rows) -> None:
         target = self.writable(table, keys)
         same = [target.c[key] == sa.bindparam(f"moldau_{place}") for place, key in enumerate(keys)]
+        self._run_many(target.delete().where(*same), rows)
+
+    def _run_many(self, statement: sa.Executable, rows: Rows) -> None:
+        """Run the statement for each row, whose values are the parameters moldau_0, moldau_1 and so on."""
         named = [{f"moldau_{place}": value for place, value in enumerate(row)} for row in rows]
         with _as_value_errors():
-            self.connection.execute(target.delete().where(*same), named)
+            self.connection.execute(statement, named)
 
 
 def _text(value: Any) -> str:

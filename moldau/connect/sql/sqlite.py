@@ -132,6 +132,10 @@ class SQLite(Database):
         row = self.driver.execute("SELECT strftime('%Y-%m-%d %H:%M:%S', 'now', ?)", (f"-{delay_ms / 1000} seconds",))
         return str(row.fetchone()[0])
 
+    def time_operand(self, value: Any, column: TypeEngine[Any]) -> Any:
+        del column
+        return value
+
     def is_before(self, column: Column, now: Any) -> sa.ColumnElement[bool]:
         # CURRENT_TIMESTAMP has whole seconds: the present one may get more rows. Numbers can be of any unit.
         return sa.or_(sa.func.typeof(column) != "text", sa.func.strftime("%Y-%m-%d %H:%M:%f", column) < now)
@@ -140,12 +144,9 @@ class SQLite(Database):
         self._many(f"{self._insert(table, columns)}", table, columns, rows)
 
     def upsert(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
-        changed = ", ".join(
-            f"{name} = excluded.{name}" for name in map(self.quote, columns) if name not in map(self.quote, keys)
-        )
-        conflict = (
-            f"ON CONFLICT ({', '.join(map(self.quote, keys))}) DO {f'UPDATE SET {changed}' if changed else 'NOTHING'}"
-        )
+        others = [self.quote(column) for column in columns if column not in keys]
+        action = "UPDATE SET " + ", ".join(f"{name} = excluded.{name}" for name in others) if others else "NOTHING"
+        conflict = f"ON CONFLICT ({', '.join(map(self.quote, keys))}) DO {action}"
         insert = self._insert(table, columns) + ("" if table.traits.is_view else f" {conflict}")
         if not table.traits.is_view and len(columns) == len(table.columns):
             self._many(insert, table, columns, rows)
@@ -153,7 +154,7 @@ class SQLite(Database):
         # INSERT checks NOT NULL of the absent columns before it finds the conflict, and a view has no conflicts.
         name, places = self.quote(table.name), [columns.index(key) for key in keys]
         same = " AND ".join(f"{self.quote(key)} = ?" for key in keys)
-        assigned = ", ".join(f"{self.quote(column)} = ?" for column in columns if column not in keys)
+        assigned = ", ".join(f"{other} = ?" for other in others)
         cursor = self.driver.cursor()
         for row in _stored(table, columns, rows):
             key = [row[place] for place in places]

@@ -12,7 +12,7 @@ from typing import Any
 import pymysql
 from pymysql.cursors import SSCursor
 
-from moldau.connect.cdc.events import Source, TableEvents
+from moldau.connect.cdc.events import Source
 from moldau.connect.cdc.mysql.catalog import Catalog
 from moldau.connect.cdc.mysql.columns import BINARIES, INTEGERS, SPATIAL, TEXTS, Table
 from moldau.connect.cdc.mysql.connection import Connection, quoted
@@ -24,15 +24,11 @@ from moldau.connect.cdc.mysql.tables import CapturedTable, source_block
 from moldau.connect.cdc.names import TableId
 from moldau.connect.sql.database import SqlTable
 from moldau.connect.sql.mysql import literals
-from moldau.connect.sql.mysql.dialect import MySQLTable
 from moldau.connect.verify.reader import CODE_POINTS, Column, Incomparable, Query, TableReader
 from moldau.connect.verify.sides import SourceRow, SourceTable, TargetDatabase
 from moldau.connect.verify.texts import HASH_DIGITS, LONGEST_BYTES, Form, text, without_trailing_zeros
 
 _SOURCE_SESSION = ("SET SESSION TRANSACTION READ ONLY", "SET lock_wait_timeout = 5")
-_TABLES = """
-SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED')
-"""
 _DECLARED = re.compile(r"(\w+)(?:\((\d+)(?:,(\d+))?\))?")
 _TRIMMED = "TRIM(TRAILING '.' FROM TRIM(TRAILING '0' FROM {}))"
 _BYTES = f"IF(LENGTH({{0}}) > {LONGEST_BYTES}, CONCAT('sha256:', SHA2({{0}}, 256)), LOWER(HEX({{0}})))"
@@ -127,15 +123,12 @@ class MySqlSourceTable:
         self._dated = [index for index, column in enumerate(table.columns) if column.type in ("date", "datetime")]
         self.adjusted: dict[str, str] = {}
         self.id = table.id
+        self.events = self._table.events
         self.names: Sequence[str] = [column.name for column in table.columns]
         self.reader: TableReader = MySqlReader(
             lambda statement: _stream(connection.driver, statement), quoted(*self.id)
         )
         self.source_block: Source = source_block(settings, self.id, time.time_ns() // 1000, "", 0, "true")
-
-    @property
-    def events(self) -> TableEvents:
-        return self._table.events
 
     def rows(self, texts: Sequence[str], condition: str, limit: int | None = None) -> Iterator[SourceRow]:
         table, width = self._table.table, len(self.names)
@@ -178,8 +171,7 @@ class MySqlSourceDatabase:
         self._catalog = Catalog(settings, self._server)
 
     def tables(self) -> list[TableId]:
-        rows = _rows(lambda statement: iter(self._server.control.rows(statement)), _TABLES)
-        tables = sorted(TableId(*row) for row in rows)
+        tables = sorted(self._catalog.tables())
         captured = list(filter(self._settings.captures, tables))
         Rights(self._settings, self._server, None).require_listed(captured, ())  # warns of what the catalog may hide
         return tables
@@ -208,7 +200,6 @@ class MySqlTarget(TargetDatabase):
     def stored_texts(
         self, table: SqlTable, reader: TableReader, column: str, values: Sequence[Any]
     ) -> list[str | None]:
-        assert isinstance(table, MySQLTable)
         described = reader.columns[column]
         fitted = literals.fitted(table.declared[column], table.columns[column], values)
         if described.type == "float":

@@ -86,13 +86,10 @@ class TableReader(ABC):
 
     def checksum(self, texts: Sequence[str], condition: str) -> Checksum | None:
         """None if a row is too large to hash. In a sum, unlike with XOR, equal rows do not cancel each other."""
-        hashed = self.unmerged(self.select([f"{self.hash_sql(texts)} AS row_hash"], condition))
+        # The limit keeps the server from merging the subquery, which would compute each hash twice.
+        hashed = self.select([f"{self.hash_sql(texts)} AS row_hash"], condition) + f" LIMIT {2**62}"
         [(rows, hashes, total)] = self.query(f"SELECT count(*), count(row_hash), sum(row_hash) FROM ({hashed}) hashed")
         return (int(rows), int(total or 0)) if rows == hashes else None
-
-    def unmerged(self, subquery: str) -> str:
-        """Keeps the planner from computing a subquery's column once for each use."""
-        return f"{subquery} LIMIT {2**62}"
 
     def pieces(self, rows: int) -> Iterator[str]:
         """Conditions that together select each row once, and about `rows` rows each."""

@@ -37,10 +37,6 @@ _SYSTEM_DATABASES = ("information_schema", "mysql", "performance_schema", "sys")
 _TABLE_TYPES = {"TABLE": ("BASE TABLE", "SYSTEM VERSIONED"), "VIEW": ("VIEW",)}
 
 
-class MySQLTable(SqlTable):
-    declared: dict[str, str]  # the types as SHOW COLUMNS gives them
-
-
 class MySQL(MySQLWrites):
     data_errors = (ValueError, pymysql.DataError, pymysql.IntegrityError)
     statement_errors = (pymysql.OperationalError, pymysql.ProgrammingError)
@@ -98,12 +94,12 @@ class MySQL(MySQLWrites):
                 raise
             return None
 
-    def find(self, name: TableName) -> MySQLTable | None:
+    def find(self, name: TableName) -> SqlTable | None:
         shape = self.shape(name)
         if shape is None:
             return None
         declared = {column: text if isinstance(text, str) else text.decode() for column, text, _ in shape}
-        table = MySQLTable(name, {column: columns.declared_type(text) for column, text in declared.items()}, shape)
+        table = SqlTable(name, {column: columns.declared_type(text) for column, text in declared.items()}, shape)
         table.declared = declared
         if self._writes:
             table.traits = self.traits(name)

@@ -385,13 +385,6 @@ class MySQLWrites(Database):
                 raise ValueError(message)
         return count
 
-    def query(self, statement: str, arguments: Sequence[Any] | None = None) -> Sequence[Any]:
-        """The rows of a statement."""
-        with self.driver.cursor() as cursor:
-            cursor.execute(statement, arguments)
-            rows: Sequence[Any] = cursor.fetchall()
-        return rows
-
 
 def _tuple(row: Sequence[Any]) -> str:
     return f"({','.join(map(literal, row))})"

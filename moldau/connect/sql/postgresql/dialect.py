@@ -11,7 +11,7 @@ from __future__ import annotations
 import logging
 import re
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from datetime import UTC, datetime, time, timedelta
 from functools import partial
 from operator import itemgetter
@@ -214,10 +214,8 @@ class PostgreSQL(Database):
 
     has_late_rows = True
 
-    @contextmanager
-    def snapshot(self) -> Iterator[None]:
-        with self.transaction(_SNAPSHOT):
-            yield
+    def snapshot(self) -> AbstractContextManager[None]:
+        return self.transaction(_SNAPSHOT)
 
     def partition(self, name: TableName) -> Partition:
         return {"protocol": "1", "table": f"{self.driver.info.dbname}.{name.schema or self._schema}.{name.table}"}
@@ -323,9 +321,6 @@ class PostgreSQL(Database):
     def is_before(self, column: Column, now: Any) -> sa.ColumnElement[bool]:
         latest: sa.ColumnElement[Any] = self.time_operand(now, sa.DateTime(timezone=now.tzinfo is not None))
         return column <= latest
-
-    def time_operand(self, value: Any, column: TypeEngine[Any]) -> sa.ColumnElement[Any]:
-        return sa.literal(datetime.fromisoformat(value) if isinstance(value, str) else value, column)
 
     def fitted(self, table: SqlTable, column: str, values: Sequence[Any]) -> Sequence[Any]:
         assert isinstance(table, _PostgreSQLTable)

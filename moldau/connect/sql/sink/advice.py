@@ -98,9 +98,8 @@ def named_column(error: BaseException, columns: Collection[str]) -> str | None:
 def _without_uniqueness(database: Database, name: TableName, index: str) -> str:
     """MySQL does not drop an index that a foreign key needs, so a plain one takes its place."""
     table, quoted = database.quote(name), database.quote(index)
-    with database.driver.cursor() as cursor:
-        cursor.execute(f"SHOW CREATE TABLE {table}")
-        definition = re.search(rf"UNIQUE KEY {re.escape(quoted)} (\(.*\))", cursor.fetchall()[0][1])
+    [(_, created, *_)] = database.query(f"SHOW CREATE TABLE {table}")
+    definition = re.search(rf"UNIQUE KEY {re.escape(quoted)} (\(.*\))", created)
     return f"ALTER TABLE {table} DROP INDEX {quoted}" + (f", ADD INDEX {definition[1]}" if definition else "")
 
 

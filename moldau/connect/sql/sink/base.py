@@ -283,8 +283,7 @@ class BaseSqlSink(FingerprintingSink):
         table = tables.get(name := tables.name_for(place.topic))
         columns = [table.column(field) for field in (options.pk_fields or KAFKA_COLUMNS)[:2]] if table else []
         same = [self._db.column(column) == value for column, value in zip(columns, place, strict=False) if column]
-        rows = sa.select(sa.literal(1)).select_from(self._db.clause(name)).where(*same).limit(1)
-        if len(same) == len(place) and self._db.connection.scalar(rows):
+        if len(same) == len(place) and self._db.has_rows(name, *same):
             raise UnusableTable(
                 f"the topic {place.topic} was created again, and with {options.names.pk_mode}=kafka its records would "
                 f"replace the old rows of {name}: move those rows or set {options.names.table_format}; "

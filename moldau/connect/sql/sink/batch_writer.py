@@ -61,17 +61,7 @@ class BatchWriter:
     def write(self, records: Sequence[SinkRecord]) -> None:
         """Call it in a transaction. Raises the database's `data_errors` for a bad record, and NeedsDdl."""
         self.rows.begin()
-        logs = self.rows.logs
-        for counts in (
-            self.counts,
-            self.rows.omitted,
-            self.rows.crowded_out,
-            logs.misfits,
-            logs.kept_out,
-            logs.unfit.moved,
-            self.rows.rounded,
-        ):
-            counts.clear()
+        self.counts.clear()
         if isinstance(records, RowRecords) and not may_be_events(records.rows.fields):
             self.gone.lock(())
             self.rows.write_rows(records)

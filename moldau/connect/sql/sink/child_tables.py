@@ -66,7 +66,7 @@ class ChildTables:
         connection = self._db.connection  # waits for earlier statements, whose errors are not caught here
         try:
             with connection.begin_nested():
-                return bool(connection.scalar(sa.select(sa.literal(1)).select_from(self._db.clause(name)).limit(1)))
+                return self._db.has_rows(name)
         except sa.exc.DBAPIError as error:
             if self._db.is_transient(error.orig or error):
                 raise

@@ -117,14 +117,12 @@ class SqlSink(JdbcSettings, BaseSqlSink):
         problems: dict[str, str] = {}
         with collecting(problems), checking("connection.url"):
             self.address()
-        try:
+        with collecting(problems), checking("db.timezone"):
             options = self._sink_options()
-        except ValueError as error:
-            raise BadSettings(problems | {"db.timezone": str(error)}) from None
-        problems |= self._option_problems(options)
-        offset = datetime(2000, 1, 1, tzinfo=UTC).astimezone(options.zone).utcoffset()
-        if self.date_zone == "DB_TIMEZONE" and offset is not None and offset < timedelta():
-            problems["date.timezone"] = "in a zone west of UTC it would store each date a day early: use UTC"
+            problems |= self._option_problems(options)
+            offset = datetime(2000, 1, 1, tzinfo=UTC).astimezone(options.zone).utcoffset()
+            if self.date_zone == "DB_TIMEZONE" and offset is not None and offset < timedelta():
+                problems["date.timezone"] = "in a zone west of UTC it would store each date a day early: use UTC"
         if problems:
             raise BadSettings(problems)
 

@@ -103,9 +103,12 @@ class RowWriter:
         self.on_written: Callable[[SqlTable, list[str], _Rows], None] | None = None  # gets the keys of written rows
 
     def begin(self) -> None:
-        """Call it before the records of a batch, or of a part that is tried alone."""
+        """Reset the state and the counts, before a batch or a part of one that is tried alone."""
         self._migrations.forget()
         self._replica.begin()
+        logs = self.logs
+        for counts in (self.omitted, self.crowded_out, self.rounded, logs.misfits, logs.kept_out, logs.unfit.moved):
+            counts.clear()
         self.errors.table = None
         self._is_flattened = False
 

@@ -26,12 +26,9 @@ def runs(changes: Sequence[RowChange]) -> list[list[RowChange]]:
 
 def by_key(changes: Sequence[RowChange], keys: Sequence[Hashable] | None) -> list[list[RowChange]]:
     """Fewer groups, for a table whose rows do not affect each other: only the changes of each key keep their order."""
-    forms = list(map(_form, changes))
-    if len(set(forms)) == 1:
-        return [list(changes)]
     last: dict[Hashable, tuple[int, tuple[str, ...] | None]] = {}
     groups: dict[tuple[int, tuple[str, ...] | None], list[RowChange]] = {}
-    for change, form, key in zip(changes, forms, keys or range(len(changes)), strict=True):
+    for change, form, key in zip(changes, map(_form, changes), keys or range(len(changes)), strict=True):
         step, before = last.get(key, (0, form))
         place = last[key] = (step + (form != before), form)
         groups.setdefault(place, []).append(change)

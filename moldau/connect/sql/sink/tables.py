@@ -16,7 +16,7 @@ from sqlalchemy.types import TypeEngine
 from moldau.connect.records import SinkRecord
 from moldau.connect.runtime.tasks import ConnectorTaskFailed
 from moldau.connect.sql.database import Database, SqlTable, TableName
-from moldau.connect.sql.sink.advice import first_line, is_about_statement, is_lock_timeout
+from moldau.connect.sql.sink.advice import Violation, first_line, is_about_statement, is_lock_timeout, violation
 from moldau.connect.sql.sink.migrations.alterations import alterations_for, script
 from moldau.connect.sql.sink.options import SinkOptions
 
@@ -58,6 +58,18 @@ def format_problem(table_format: str) -> str | None:
     if "${" in _PLACEHOLDER.sub("", table_format):
         return "the supported placeholders are ${topic} and ${source.FIELD}, such as ${source.table}"
     return None if table_format.strip() else "it must not be empty"
+
+
+def read_value(database: Database, select: sa.Select[Any], *, if_denied: object) -> object:
+    """Return the query's first value, or `if_denied` for a sink that only inserts and may not read its table."""
+    connection = database.connection  # waits for earlier statements, whose errors are not caught here
+    try:
+        with connection.begin_nested() if database.family == "postgresql" else nullcontext():
+            return connection.scalar(select)
+    except sa.exc.DBAPIError as error:
+        if violation(error.orig or error) is not Violation.PRIVILEGE:
+            raise
+        return if_denied
 
 
 class TargetTables:

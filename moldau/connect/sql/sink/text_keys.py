@@ -6,7 +6,6 @@ Releases up to 0.3 stored a captured key like that if StringConverter had read i
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import nullcontext
 
 import sqlalchemy as sa
 from msgspec import structs
@@ -14,8 +13,8 @@ from msgspec import structs
 from moldau.connect.converters.json_payloads import to_json
 from moldau.connect.records import SinkRecord
 from moldau.connect.sql.database import Database, SqlTable, TableName
-from moldau.connect.sql.sink.advice import Violation, violation
 from moldau.connect.sql.sink.options import SinkOptions
+from moldau.connect.sql.sink.tables import read_value
 from moldau.connect.sql.values import ColumnKind
 
 
@@ -41,14 +40,7 @@ def first_text(database: Database, table: SqlTable, field: str) -> str:
     if (column := table.column(field)) is None or table.kinds[column] is not ColumnKind.TEXT:
         return ""
     select = sa.select(database.column(column)).select_from(database.clause(table.name)).limit(1)
-    connection = database.connection  # waits for earlier statements, whose errors are not caught here
-    try:
-        with connection.begin_nested() if database.family == "postgresql" else nullcontext():
-            return str(connection.scalar(select) or "")
-    except sa.exc.DBAPIError as error:
-        if violation(error.orig or error) is not Violation.PRIVILEGE:
-            raise
-        return ""  # a sink that only inserts may not read its table
+    return str(read_value(database, select, if_denied="") or "")
 
 
 def _with_text_key(record: SinkRecord) -> SinkRecord:

@@ -177,8 +177,7 @@ class UnfitValues:
             return self._tables.retype_if_possible(table, column, sa.Numeric())
         # SQLite's only wider type is a float, which would round a large integer that is already stored.
         is_large = ~database.column(column).between(-(2**53), 2**53)
-        large = sa.select(sa.literal(1)).select_from(database.clause(table.name)).where(is_large).limit(1)
-        if all(type(number) is int for number in numbers) or database.connection.scalar(large):
+        if all(type(number) is int for number in numbers) or database.has_rows(table.name, is_large):
             return table
         return self._tables.retype_if_possible(table, column, sa.Double())
 

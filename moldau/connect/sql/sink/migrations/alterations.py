@@ -181,7 +181,7 @@ class _MySQLAlterations(Alterations):
         return [f"{self._alter(table)} MODIFY {quoted} {definition}{rest}"] if check else []
 
     def add_members(self, table: SqlTable, column: str, values: Iterable[str], allowed: Sequence[str]) -> list[str]:
-        declared: str = getattr(table, "declared", {}).get(column, "")
+        declared = table.declared.get(column, "")
         kind = declared.partition("(")[0]
         if kind not in ("enum", "set"):
             return []
@@ -219,32 +219,26 @@ class _MySQLAlterations(Alterations):
 
     def drop_references(self, table: SqlTable) -> list[str]:
         quote = self._db.quote
-        with self._db.driver.cursor() as cursor:
-            cursor.execute(_MYSQL_REFERENCES, tuple(table.name))
-            keys = cursor.fetchall()
+        keys = self._db.query(_MYSQL_REFERENCES, tuple(table.name))
         return [f"ALTER TABLE {quote(TableName(*child))} DROP FOREIGN KEY {quote(key)}" for *child, key in keys]
 
     def drop_obstacle(self, error: BaseException) -> list[str]:
         named, quote = re.search(r"foreign key constraint '([^']+)'", str(error.args[-1])), self._db.quote
         if named is None:
             return []
-        with self._db.driver.cursor() as cursor:
-            cursor.execute(_MYSQL_CHILD, (named[1].rpartition("/")[2],))
-            return [f"ALTER TABLE {quote(child)} DROP FOREIGN KEY {quote(key)}" for child, key in cursor.fetchall()]
+        keys = self._db.query(_MYSQL_CHILD, (named[1].rpartition("/")[2],))
+        return [f"ALTER TABLE {quote(child)} DROP FOREIGN KEY {quote(key)}" for child, key in keys]
 
     def _ignores_case(self, table: SqlTable, column: str) -> bool:
-        with self._db.driver.cursor() as cursor:
-            cursor.execute(f"SHOW FULL COLUMNS FROM {self._db.quote(table.name)} WHERE Field = {literal(column)}")
-            return str(cursor.fetchall()[0][2]).endswith("_ci")
+        rows = self._db.query(f"SHOW FULL COLUMNS FROM {self._db.quote(table.name)} WHERE Field = {literal(column)}")
+        return str(rows[0][2]).endswith("_ci")
 
     def _exact_collation(self) -> str:
         return "utf8mb4_nopad_bin" if getattr(self._db, "is_mariadb", False) else "utf8mb4_0900_bin"
 
     def _definition(self, table: SqlTable, column: str) -> tuple[str, str]:
         """A column's type, and the rest of its definition, which MODIFY would otherwise remove."""
-        with self._db.driver.cursor() as cursor:
-            cursor.execute(f"SHOW CREATE TABLE {self._db.quote(table.name)}")
-            lines: list[str] = cursor.fetchall()[0][1].split("\n")
+        lines: list[str] = self._db.query(f"SHOW CREATE TABLE {self._db.quote(table.name)}")[0][1].split("\n")
         start = f"  {self._db.quote(column)} "
         definition = next(line for line in lines if line.startswith(start)).removeprefix(start).removesuffix(",")
         declared = re.match(r"\w+(\((?:[^')]|'(?:[^']|'')*')*\))?( unsigned)?( zerofill)?", definition)

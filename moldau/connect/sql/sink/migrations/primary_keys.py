@@ -165,21 +165,17 @@ class PrimaryKeys:
             is_optional: Whether the sink can go on if the table cannot be altered.
         """
         progress, snapshot = self.sweep.progress, None
-        is_emptied = progress is not None and progress.phase is Phase.REMOVED and not self._has_rows(table)
+        is_emptied = progress is not None and progress.phase is Phase.REMOVED and not self._db.has_rows(table.name)
         if progress is not None and (self.begins_snapshot or is_emptied):
             snapshot = KeySnapshot(record.origin.topic, progress.id, progress.since_ms)
         former, lacks_key = self._db.primary_key(table.name), self._lacks_key(table, keys)
         change = _KeyChange(table, former, keys, types, record, snapshot, lacks_key, is_optional)
         return NeedsMigration(partial(self._migrate, change))
 
-    def _has_rows(self, table: SqlTable) -> bool:
-        rows = sa.select(sa.literal(1)).select_from(self._db.clause(table.name))
-        return self._db.connection.scalar(rows.limit(1)) is not None
-
     def _lacks_key(self, table: SqlTable, keys: Sequence[str]) -> bool:
         columns = [self._db.column(name) for name in map(table.column, keys) if name is not None]
         if len(columns) < len(keys):
-            return self._has_rows(table)
+            return self._db.has_rows(table.name)
         is_bad = sa.or_(sa.func.count() > 1, *(column.is_(None) for column in columns))
         groups = sa.select(sa.literal(1)).select_from(self._db.clause(table.name)).group_by(*columns)
         return self._db.connection.execute(groups.having(is_bad).limit(1)).first() is not None

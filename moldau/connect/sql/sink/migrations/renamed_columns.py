@@ -227,10 +227,8 @@ class RenamedColumns:
             cause = f"the source of the table {name} renamed {changes}"
             if doubt := self._doubt(table, plan, renames, migrations, batch.fields):
                 return UnusableTable(f"{cause}, but {doubt}: {READ_AGAIN}, and run: {script(statements)}")
-            if not self._options.evolves:
-                return UnusableTable(f"{cause}: set {self._options.names.evolves}, or run: {script(statements)}")
             try:
-                self._tables.execute(cause, statements)
+                self._evolve(cause, statements)
             except UnusableTable as denied:
                 return denied
         _complete(migrations, plan)
@@ -342,8 +340,7 @@ class RenamedColumns:
         )
 
     def _has_values(self, table: SqlTable, column: str) -> bool:
-        rows = sa.select(sa.literal(1)).select_from(self._db.clause(table.name))
-        return self._db.connection.scalar(rows.where(self._db.column(column).is_not(None)).limit(1)) is not None
+        return self._db.has_rows(table.name, self._db.column(column).is_not(None))
 
     def _is_swapped_already(self, table: SqlTable, plan: Plan, fields: Fields) -> bool:
         """Names cannot show whether columns have exchanged them, but their types may."""
@@ -388,20 +385,21 @@ class RenamedColumns:
         if column in table.traits.not_null or is_key:
             if is_key or (schema is not None and not schema.optional):  # all rows have a value, and are sent again
                 return
-            statements = alterations.allow_null(table, column)
-            if not self._options.evolves:
-                raise UnusableTable(f"{cause}: set {self._options.names.evolves}, or run: {script(statements)}")
-            self._tables.execute(cause, statements)
+            self._evolve(cause, alterations.allow_null(table, column))
         quoted = self._db.quote(column)
         self._db.execute(f"UPDATE {self._db.quote(table.name)} SET {quoted} = NULL WHERE {quoted} IS NOT NULL")
+
+    def _evolve(self, cause: str, statements: Sequence[str]) -> None:
+        """Run the statements. Raise UnusableTable if the settings or the database do not allow that."""
+        if not self._options.evolves:
+            raise UnusableTable(f"{cause}: set {self._options.names.evolves}, or run: {script(statements)}")
+        self._tables.execute(cause, statements)
 
     def _retype(self, table: SqlTable, column: str, schema: Schema, *, may_replace: bool) -> None:
         """Follow a changed type. A column that cannot be replaced stays if it stores the new values as they are."""
         cause, retyped = f"the source of the table {table.name} changed the type of {column}", self._retyped
         if statements := retyped.as_text(table, column, schema):
-            if not self._options.evolves:
-                raise UnusableTable(f"{cause}: set {self._options.names.evolves}, or run: {script(statements)}")
-            self._tables.execute(cause, statements)
+            self._evolve(cause, statements)
             return
         is_garbled = retyped.garbles(table, column, schema)
         if may_replace and retyped.differs(table, column, schema):

@@ -131,12 +131,8 @@ class Widening:
 
     def _padding(self, table: SqlTable, column: str, schema: Schema | None) -> list[str]:
         """Spell the numbers that SQLite has turned into text like new values, or the key 1.50 would not find 1.5."""
-        if (
-            self._db.family != "sqlite"
-            or schema is None
-            or schema.type != "decimal"
-            or (scale := schema.scale or 0) < 1
-        ):
+        scale = (schema.scale or 0) if schema is not None and schema.type == "decimal" else 0
+        if self._db.family != "sqlite" or scale < 1:
             return []
         name, update = self._db.quote(column), f"UPDATE {self._db.quote(table.name)} SET {self._db.quote(column)} ="
         return [
@@ -162,13 +158,12 @@ class Widening:
             and any(text.endswith(" ") for text in texts)
         ):
             return sa.String(self._length(table, column))
-        if declared.startswith("enum(") and not {*texts} <= {*members_of(getattr(table, "declared", {})[column])}:
+        if declared.startswith("enum(") and not {*texts} <= {*members_of(table.declared[column])}:
             return sa.String(255)
         return None
 
     def _declared(self, table: SqlTable, column: str) -> str:
-        declared: str | None = getattr(table, "declared", {}).get(column)
-        return _text(declared or table.columns[column].compile(dialect=self._db.connection.dialect))
+        return _text(table.declared.get(column) or table.columns[column].compile(dialect=self._db.connection.dialect))
 
     def _covers(self, table: SqlTable, column: str, schema: Schema | None) -> bool:
         """Whether the column has no limit that a value of this schema can pass. It saves looking at the values."""

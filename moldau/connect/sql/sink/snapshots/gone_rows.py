@@ -375,7 +375,7 @@ class GoneRows:
             self._keep(followed, reason)
         elif is_empty and not is_proof:
             table = self._tables.get(copy.table)
-            if was_tracked or table is None or not self._store.has_rows(table):  # then no row is younger than the mark
+            if was_tracked or table is None or not self._db.has_rows(table.name):  # no row is younger than the mark
                 self._remove(followed)
             elif options.pk_mode != "record_value" and (options.pk_mode != "record_key" or record.key is None):
                 self._keep(followed, f"it has no key, and this sink may have missed that it was emptied; {_READ_AGAIN}")

@@ -13,7 +13,7 @@ from __future__ import annotations
 import hashlib
 import logging
 from collections.abc import Mapping, Sequence
-from contextlib import nullcontext
+from contextlib import closing, nullcontext
 from functools import partial
 
 import msgspec
@@ -140,12 +140,9 @@ class SnapshotTables:
         if keys:
             same = (f"{target}.{quote(key)} = noted.{name}" for key, name in zip(keys, _key_names(keys), strict=True))
             statement += f" WHERE NOT EXISTS (SELECT 1 FROM {noted} noted WHERE {' AND '.join(same)})"
-        cursor = self._db.driver.cursor()
-        try:
+        with closing(self._db.driver.cursor()) as cursor:
             cursor.execute(statement)
             return max(0, int(cursor.rowcount))
-        finally:
-            cursor.close()
 
     def _has_heirs(self, table: SqlTable) -> bool:
         """Whether tables with rows of their own inherit from it. Triggers or rules may put its own rows there."""
@@ -155,10 +152,6 @@ class SnapshotTables:
         if table.traits.has_triggers or table.traits.is_view:
             return any(is_copy(self._db, TableName(*heir)) for heir in heirs)
         return bool(heirs)
-
-    def has_rows(self, table: SqlTable) -> bool:
-        select = sa.select(sa.literal(1)).select_from(self._db.clause(table.name)).limit(1)
-        return self._db.connection.scalar(select) is not None
 
     def drop_finished(self, progress: Mapping[Copy, SnapshotProgress]) -> None:
         """Drop the tables of keys that these copies no longer need, in a transaction of its own."""
@@ -190,14 +183,11 @@ def _key_names(columns: Sequence[str]) -> list[str]:
 
 def _mysql_index(target: SqlTable, columns: Sequence[str]) -> str:
     """The target's own key may have only the start of a long column, or not be these columns at all."""
-    assert isinstance(target.shape, tuple)
-    declared = {column: text if isinstance(text, str) else text.decode() for column, text, *_ in target.shape}
     room, parts = _MYSQL_KEY_CHARACTERS // len(columns), []
     for name, column in zip(_key_names(columns), columns, strict=True):
-        is_long = (getattr(target.columns[column], "length", None) or 0) > room and not declared[column].startswith(
-            "bit"
-        )
-        is_unbounded = declared[column].endswith(("text", "blob"))
+        declared = target.declared[column]
+        is_long = (getattr(target.columns[column], "length", None) or 0) > room and not declared.startswith("bit")
+        is_unbounded = declared.endswith(("text", "blob"))
         parts.append(f"{name}({min(room, 255) if is_unbounded else room})" if is_long or is_unbounded else name)
     return ", ".join(parts)
 

@@ -31,7 +31,7 @@ from __future__ import annotations
 import zlib
 from collections import defaultdict
 from collections.abc import Callable, Iterable
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from enum import IntEnum
 from typing import Any, NamedTuple
 
@@ -39,8 +39,8 @@ import sqlalchemy as sa
 
 from moldau.connect.records import SinkRecord
 from moldau.connect.sql.database import OFFSETS_TABLE, Database, TableName
-from moldau.connect.sql.sink.advice import Violation, violation
 from moldau.connect.sql.sink.offsets_table import OFFSETS, OLDER_ROWS, TOPIC_WRITER, WRITERS
+from moldau.connect.sql.sink.tables import read_value
 
 _SERVER_HEADER = "__debezium.context.connectorLogicalName"
 _NAME_MAX = 220  # leaves room in the column `topic`
@@ -143,14 +143,7 @@ class TableWriters:
         return _UNKNOWN if self._has_any(offsets.where(OFFSETS.c.connector == self._connector).limit(1)) else _FOREIGN
 
     def _has_any(self, select: sa.Select[Any]) -> bool:
-        connection = self._db.connection
-        try:
-            with connection.begin_nested() if self._db.family == "postgresql" else nullcontext():
-                return connection.scalar(select) is not None
-        except sa.exc.DBAPIError as error:
-            if violation(error.orig or error) is not Violation.PRIVILEGE:
-                raise
-            return True  # a sink that only inserts may not read its table
+        return read_value(self._db, select, if_denied=True) is not None
 
     def older_rows(self, copy: Copy, *, is_routed: bool) -> str | None:
         """Return why the table may have rows that no registered writer has written, or None.
