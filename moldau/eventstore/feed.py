@@ -13,7 +13,7 @@ from moldau.eventstore.errors import EventsDeleted, UnknownEvent
 from moldau.eventstore.logs.log import EventLog, EventPage
 from moldau.eventstore.parts import StoreParts
 from moldau.eventstore.positions import Position
-from moldau.eventstore.reading.history import anchor_before
+from moldau.eventstore.reading.loss_check import anchor_before
 from moldau.eventstore.reading.partition_reader import PartitionReader
 from moldau.eventstore.records import Batch, Recorded
 from moldau.worker.failures import caused_by

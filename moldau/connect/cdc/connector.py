@@ -21,9 +21,9 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import ClassVar, TypeVar
 
-from moldau.connect.cdc.history import TableHistory
 from moldau.connect.cdc.masks import is_mask_setting, mask_rule
 from moldau.connect.cdc.names import Patterns, Selection, TableId, topic_name
+from moldau.connect.cdc.table_rereads import TableHistory
 from moldau.connect.connector import SourceConnector
 from moldau.connect.converters.types_header import BINARY_HEADER
 from moldau.connect.destinations import Destinations

@@ -15,8 +15,8 @@ Incremental snapshots: tables are read in chunks by key while the stream goes on
 A row that changes meanwhile is in the stream with a value that is at least as new, so no read follows a newer change.
 The cursor moves in the same batch as the chunk's records, so a restart repeats none of them.
 
-A scan of a whole table also tells sinks which rows are gone (see `history`). It first lets the stream reach the end of
-the log, so that no change from before its cause counts as a row that exists.
+A scan of a whole table also tells sinks which rows are gone (see `table_rereads`). It first lets the stream reach the
+end of the log, so that no change from before its cause counts as a row that exists.
 """
 
 from __future__ import annotations

@@ -14,7 +14,7 @@ from typing import Protocol
 from moldau.eventstore.errors import EventsLost, StoreError
 from moldau.eventstore.logs.index import StreamIndex
 from moldau.eventstore.logs.log import EventPage
-from moldau.eventstore.reading.history import Pages, has_history
+from moldau.eventstore.reading.loss_check import Pages, has_history
 
 # How long another client's open transaction may block a reader.
 BLOCKED_PAUSE_S = 0.02

@@ -28,7 +28,7 @@ from moldau.eventstore.projections.checkpoints import HOW_TO_REBUILD, ViewOutdat
 from moldau.eventstore.projections.inputs import Input
 from moldau.eventstore.projections.intake import Intake
 from moldau.eventstore.projections.lineage import DROPPED, UNKNOWN, Source
-from moldau.eventstore.reading.history import anchor_before, fetch_past
+from moldau.eventstore.reading.loss_check import anchor_before, fetch_past
 from moldau.eventstore.records import Recorded
 
 log = logging.getLogger("moldau.eventstore")

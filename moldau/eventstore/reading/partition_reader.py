@@ -12,7 +12,7 @@ from moldau.eventstore.logs.log import EventLog, EventPage
 from moldau.eventstore.logs.outages import is_outage
 from moldau.eventstore.parts import StoreParts
 from moldau.eventstore.positions import Anchor, newer
-from moldau.eventstore.reading.history import anchor_before, fetch_past, has_history
+from moldau.eventstore.reading.loss_check import anchor_before, fetch_past, has_history
 
 WAIT_S = 10.0
 

@@ -15,7 +15,7 @@ from moldau.core.protocol.event_records import DELETED_VERSION
 from moldau.eventstore.errors import EventsLost
 from moldau.eventstore.logs.log import EventLog, StreamQuery
 from moldau.eventstore.positions import Anchor
-from moldau.eventstore.reading.history import has_history
+from moldau.eventstore.reading.loss_check import has_history
 
 _ID_CHARS = 12
 

@@ -25,7 +25,7 @@ import logging
 from typing import NamedTuple
 
 from moldau.eventstore.errors import EventsLost
-from moldau.eventstore.reading.history import anchor_before
+from moldau.eventstore.reading.loss_check import anchor_before
 from moldau.eventstore.subscriptions.basis import Place, Written
 from moldau.eventstore.subscriptions.checkpoints import CheckpointLog
 from moldau.eventstore.subscriptions.context import RunContext

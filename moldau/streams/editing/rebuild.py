@@ -23,8 +23,8 @@ from moldau.streams.editing.differences import Comparison
 from moldau.streams.editing.due_results import due_since, inexact_results, is_settled, written_times
 from moldau.streams.editing.errors import HistoryMissing
 from moldau.streams.editing.expired_windows import incomplete_until, reached_time
-from moldau.streams.editing.history import History, find_history
 from moldau.streams.editing.program_graph import ANY_TOPIC, topic_read_by
+from moldau.streams.editing.rebuild_inputs import History, find_history
 from moldau.streams.editing.replay import Replay, ReplayResources, first_time
 from moldau.streams.editing.replay_store import ReplayPosition, ReplayStore
 from moldau.streams.editing.scope import RebuildScope

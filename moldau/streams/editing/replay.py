@@ -35,9 +35,9 @@ from moldau.streams.dsl.plan import JoinPlan
 from moldau.streams.dsl.stateless import RouteNode
 from moldau.streams.dsl.topology import Step
 from moldau.streams.editing.errors import HistoryMissing
-from moldau.streams.editing.history import History, Ranges
 from moldau.streams.editing.moved_keys import current_records
 from moldau.streams.editing.program_graph import topics_of
+from moldau.streams.editing.rebuild_inputs import History, Ranges
 from moldau.streams.editing.replay_engine import ReplayEngine, StoredTable
 from moldau.streams.editing.replay_results import ReplayResults
 from moldau.streams.editing.replay_store import ReplayStore

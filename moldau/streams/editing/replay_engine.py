@@ -9,7 +9,7 @@ from itertools import islice
 import numpy as np
 import polars as pl
 
-from moldau.streams.aggregation.dynamic.dynamic_windows import DynamicWindows
+from moldau.streams.aggregation.session_sliding.base import DynamicWindows
 from moldau.streams.columnar.batch import CHANGE, KEY, STREAM_TIME, TIME, ChangeKind, ColumnBatch
 from moldau.streams.columnar.serde import ValueSerde
 from moldau.streams.dsl.plan import OperatorPlan, TablePlan

@@ -23,7 +23,7 @@ from moldau.streams.errors import Unwritable
 from moldau.streams.state.changelog import Changelog, Pair
 from moldau.streams.state.formats import table_copy_format as copy_format
 from moldau.streams.state.keyed_store import KeyedStore
-from moldau.streams.state.row_history import RowHistory
+from moldau.streams.state.replaced_rows import RowHistory
 from moldau.streams.state.snapshot_file import PendingSnapshot
 
 logger = logging.getLogger("moldau.streams")

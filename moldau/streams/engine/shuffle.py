@@ -9,8 +9,8 @@ from typing import Any
 import numpy as np
 import polars as pl
 
-from moldau.streams.aggregation.dynamic.fragments import combiner_of
 from moldau.streams.aggregation.partial.partial_aggregates import OFFSET, PARTITION
+from moldau.streams.aggregation.session_sliding.fragments import combiner_of
 from moldau.streams.aggregation.stored.ranked_rows import rank_filter_of
 from moldau.streams.columnar.batch import (
     HEADERS,

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from moldau.streams.aggregation.dynamic.sessions import Sessions
-from moldau.streams.aggregation.dynamic.sliding import SlidingWindows
+from moldau.streams.aggregation.session_sliding.sessions import Sessions
+from moldau.streams.aggregation.session_sliding.sliding import SlidingWindows
 from moldau.streams.aggregation.stored.stored_aggregation import StoredAggregation
 from moldau.streams.dsl.asof_joins import AsofJoinNode
 from moldau.streams.dsl.async_steps import AsyncNode

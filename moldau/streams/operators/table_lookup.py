@@ -49,7 +49,7 @@ from moldau.streams.engine.stream_time import UNKNOWN, TimeProgress
 from moldau.streams.operators.joined_rows import RetractionMarker
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, InputProgress, OperatorContext, Sender
 from moldau.streams.operators.versions.spans import PRUNED_AT_ONCE, UNTIL, HistoryWarning, spans_of
-from moldau.streams.state.row_history import RowHistory
+from moldau.streams.state.replaced_rows import RowHistory
 from moldau.streams.state.row_queue import RowQueue
 from moldau.streams.state.row_timelines import RowTimelines, Span
 

@@ -14,7 +14,7 @@ from typing import NamedTuple
 import msgspec
 
 from moldau.streams.state.keyed_store import KeyedStore
-from moldau.streams.state.row_history import RowHistory, Version
+from moldau.streams.state.replaced_rows import RowHistory, Version
 
 BEGINNING, FOREVER = 0, 1 << 62
 

@@ -12,7 +12,7 @@ from moldau.connect.destinations import Destinations
 from moldau.connect.runtime.source.worker_destinations import WorkerDestinations
 from moldau.connect.transforms.chain import Chain
 from moldau.serialization.changes.snapshot_marks import find_mark
-from tests.connect.cdc.test_history import TABLE, Capture
+from tests.connect.cdc.test_table_rereads import TABLE, Capture
 from tests.support.brokers.in_process import InProcessBroker
 
 TOPIC = "p.public.t"

@@ -6,7 +6,7 @@ given up, a Java consumer receives the next record within 5 s, and all replicas 
 Excused is what librdkafka stores twice after an answer of Apache Kafka's nodes
 (tests/support/workloads/epoch_bump_duplicates.py).
 
-The oracle is proven in test_history.py, test_new_epochs.py and test_payments.py.
+The oracle is proven in test_log_history.py, test_new_epochs.py and test_payments.py.
 """
 
 from __future__ import annotations

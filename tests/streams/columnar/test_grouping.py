@@ -12,7 +12,7 @@ import polars as pl
 import pytest
 
 from moldau.streams import App, TestDriver, bottom, count, hopping, max, min, session, sum, top, tumbling
-from moldau.streams.aggregation.dynamic import fragments
+from moldau.streams.aggregation.session_sliding import fragments
 from moldau.streams.aggregation.stored import ranked_rows
 from moldau.streams.columnar import grouping
 from moldau.streams.columnar.grouping import find_groups, first_rows, groups_of, sort_order, sorted_by

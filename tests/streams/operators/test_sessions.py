@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from moldau.streams import App, TestDriver, collect, count, count_distinct, quantile, session, sliding
-from moldau.streams.aggregation.dynamic import dynamic_windows, long_sessions, timelines
+from moldau.streams.aggregation.session_sliding import base, long_sessions, timelines
 from moldau.streams.engine import work_budget
 from tests.support.scale import seed_range
 
@@ -135,7 +135,7 @@ def test_a_session_joins_the_records_near_its_last_one_or_warns(timestamp, time,
     ("window", "columns"), [(session(GAP), {}), (session(GAP), {"times": collect("at")}), (sliding(GAP), {})], ids=repr
 )
 def test_emit_record_equals_a_commit_for_each_record(window, columns, monkeypatch):
-    monkeypatch.setattr(dynamic_windows, "_ROUNDS_AT_ONCE", 2)
+    monkeypatch.setattr(base, "_ROUNDS_AT_ONCE", 2)
     apart, together = (
         TestDriver(visits(window, emit, 9 * GAP, **columns)[0], now_ms=NOW) for emit in ("update", "record")
     )

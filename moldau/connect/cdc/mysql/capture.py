@@ -22,11 +22,11 @@ from moldau.connect.cdc.mysql.binlog import BinlogGone
 from moldau.connect.cdc.mysql.catalog import Catalog
 from moldau.connect.cdc.mysql.connection import DENIED, quoted
 from moldau.connect.cdc.mysql.migrations import Migrations
+from moldau.connect.cdc.mysql.offset_check import ServerHistory
 from moldau.connect.cdc.mysql.offsets import Place, stored_place
 from moldau.connect.cdc.mysql.rights import Rights, named_tables
 from moldau.connect.cdc.mysql.schema_changes import schema_change
 from moldau.connect.cdc.mysql.server import Server
-from moldau.connect.cdc.mysql.server_history import ServerHistory
 from moldau.connect.cdc.mysql.settings import BinlogSettings
 from moldau.connect.cdc.mysql.setup import require_complete_binlog, require_setup
 from moldau.connect.cdc.mysql.snapshots.chunks import Chunks

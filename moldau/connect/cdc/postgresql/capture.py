@@ -14,7 +14,7 @@ from moldau.connect.cdc.names import TableId
 from moldau.connect.cdc.postgresql.catalog import may_be_renamed, read_table
 from moldau.connect.cdc.postgresql.changes import ChangeDecoder
 from moldau.connect.cdc.postgresql.connections import Connection, Connections
-from moldau.connect.cdc.postgresql.history import History
+from moldau.connect.cdc.postgresql.offset_check import History
 from moldau.connect.cdc.postgresql.pgoutput import parse_lsn
 from moldau.connect.cdc.postgresql.position import PendingTable, StreamPlace, from_position, to_position
 from moldau.connect.cdc.postgresql.replication import ReplicationStream

@@ -19,11 +19,11 @@ import msgspec
 
 from moldau.connect.cdc.connector import DEBEZIUM_VERSION
 from moldau.connect.cdc.events import Field, TableEvents
-from moldau.connect.cdc.history_ports import Headers
 from moldau.connect.cdc.postgresql.connections import RawRow
 from moldau.connect.cdc.postgresql.pgoutput import TUPLE_GLOBALS, UNCHANGED, tuple_statements
 from moldau.connect.cdc.postgresql.settings import PostgresSettings
 from moldau.connect.cdc.postgresql.values.column_types import ColumnType
+from moldau.connect.cdc.reread_protocols import Headers
 from moldau.connect.converters.json_converter import JsonConverter
 from moldau.connect.records import Schema, SourceRecord
 

@@ -7,7 +7,7 @@ lsn, lsn_proc   the last change; txId, ts_usec: its transaction
 moldau_snapshot the tables that a snapshot has yet to read, and the last key read
 moldau_hidden_keys  the tables that wait to be read again, because an update may have changed a key
 moldau_lists    a checksum of the lists that select tables; only Moldau's offsets have it
-moldau_log      which server's log it belongs to (history.py); moldau_owner: the connector's id (takeover.py)
+moldau_log      which server's log it belongs to (offset_check.py); moldau_owner: the connector's id (takeover.py)
 """
 
 from __future__ import annotations

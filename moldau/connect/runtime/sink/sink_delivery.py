@@ -16,8 +16,8 @@ from moldau.connect.records import Offsets, SinkRecord, TopicPartition
 from moldau.connect.runtime.outage import Outage
 from moldau.connect.runtime.sink.call_watch import CallWatch
 from moldau.connect.runtime.sink.dead_letter_queue import DeadLetterQueue, Failure, FailureStage
-from moldau.connect.runtime.sink.history_check import last_records
 from moldau.connect.runtime.sink.last_messages import last_messages
+from moldau.connect.runtime.sink.offset_check import last_records
 from moldau.connect.runtime.sink.sink_conversion import SinkBatch
 from moldau.connect.runtime.tasks import ConnectorTaskFailed, WorkerTask
 from moldau.worker.tracing import HEADER, Tracer

@@ -35,8 +35,8 @@ from moldau.connect.runtime.outage import Outage, RegistryOutage
 from moldau.connect.runtime.routing import TopicRoutes
 from moldau.connect.runtime.sink.dead_letter_queue import DeadLetterQueue
 from moldau.connect.runtime.sink.deleted_records import DeletedRecords
-from moldau.connect.runtime.sink.history_check import SinkHistoryCheck
 from moldau.connect.runtime.sink.last_messages import last_messages
+from moldau.connect.runtime.sink.offset_check import SinkHistoryCheck
 from moldau.connect.runtime.sink.poll_size import PollSize
 from moldau.connect.runtime.sink.remote_wait import RemoteWait
 from moldau.connect.runtime.sink.repeated_rows import RepeatedRows

@@ -34,7 +34,7 @@ from moldau.eventstore.errors import Conflict, EventsDeleted, StoreError
 from moldau.eventstore.events.deleted import Deleted
 from moldau.eventstore.logs.log import EncodedEvent, EventLog, StoredEvent, StreamQuery, StreamWrite
 from moldau.eventstore.positions import Anchor, stream_hash
-from moldau.eventstore.reading.history import fetch_past
+from moldau.eventstore.reading.loss_check import fetch_past
 from moldau.eventstore.subscriptions.basis import Basis, Written
 from moldau.eventstore.writing.arguments import new_id
 

@@ -47,9 +47,9 @@ from moldau.eventstore.subscriptions.basis import Basis, newest
 from moldau.eventstore.subscriptions.delivery import changed_split
 from moldau.eventstore.subscriptions.processes.command_order import order_of, restore_order
 from moldau.eventstore.subscriptions.processes.commands import CommandKeys, CommandSender, Outcome
+from moldau.eventstore.subscriptions.processes.loss_recovery import StepHistory
 from moldau.eventstore.subscriptions.processes.process import Process, Rejection
 from moldau.eventstore.subscriptions.processes.rules import ProcessRules
-from moldau.eventstore.subscriptions.processes.step_history import StepHistory
 from moldau.eventstore.subscriptions.processes.step_log import (
     PROCESSES_SUFFIX,
     Head,

@@ -14,7 +14,7 @@ from moldau.streams.dsl.row_versions import MICROS_PER_MS, Backdating, TopicVers
 from moldau.streams.dsl.values.timestamps import event_microseconds, event_times
 from moldau.streams.operators.operator import GROUP_KEY, VALUE, OperatorContext
 from moldau.streams.operators.versions.spans import ACTUAL, BACKDATED, VersionsOperator, cells, decoded
-from moldau.streams.state.row_history import Version
+from moldau.streams.state.replaced_rows import Version
 from moldau.streams.state.row_timelines import BEGINNING, FOREVER, RowTimelines, differences
 
 # Optional columns. Such a row is older than its record, so as its key's first it counts from the beginning.

@@ -40,9 +40,9 @@ import polars as pl
 
 from moldau.serialization.changes.column_values import load_json
 from moldau.serialization.changes.payloads import UNREADABLE
-from moldau.streams.aggregation.dynamic.dynamic_windows import DynamicWindows
 from moldau.streams.aggregation.partial.partial_aggregates import ignore_failure
 from moldau.streams.aggregation.partial.table_partition import TablePartition
+from moldau.streams.aggregation.session_sliding.base import DynamicWindows
 from moldau.streams.columnar.keys import group_key, plain_key
 from moldau.streams.columnar.serde import key_of, to_json
 from moldau.streams.dsl.captured_tables import CapturedRowsNode

@@ -14,10 +14,10 @@ from moldau.connect.cdc.incremental import IncrementalSnapshot
 from moldau.connect.cdc.names import TableId
 from moldau.connect.cdc.postgresql.changes import ChangeDecoder
 from moldau.connect.cdc.postgresql.connections import Connections
-from moldau.connect.cdc.postgresql.history import Evidence, History
 from moldau.connect.cdc.postgresql.migrations.layouts import Layout
 from moldau.connect.cdc.postgresql.migrations.table_state import ColumnState, Shape, Storage, TableState
 from moldau.connect.cdc.postgresql.migrations.table_watch import TableWatch
+from moldau.connect.cdc.postgresql.offset_check import Evidence, History
 from moldau.connect.cdc.postgresql.position import Cursor, PendingTable, StreamPlace, from_position
 from moldau.connect.cdc.postgresql.source import PostgresSource
 from moldau.connect.cdc.postgresql.takeover import take_over

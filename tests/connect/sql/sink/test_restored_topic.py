@@ -16,7 +16,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.connect.runtime.config import validate_config
 from moldau.connect.runtime.offsets import offset_admin
-from moldau.connect.runtime.sink.history_check import SinkHistoryLost
+from moldau.connect.runtime.sink.offset_check import SinkHistoryLost
 from moldau.connect.runtime.sink.sink_task import SinkTask
 from moldau.connect.runtime.worker_settings import WorkerSettings
 from tests.connect.sql.conftest import Target

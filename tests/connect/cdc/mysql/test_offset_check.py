@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from moldau.connect.cdc.mysql import capture
+from moldau.connect.cdc.mysql.offset_check import ServerHistory
 from moldau.connect.cdc.mysql.offsets import GtidSet, stored_place
 from moldau.connect.cdc.mysql.server import Server
-from moldau.connect.cdc.mysql.server_history import ServerHistory
 from moldau.connect.cdc.mysql.source import MariaDbSource
 from moldau.connect.connector import StoredStop
 from moldau.core.base.errors import ConfigError

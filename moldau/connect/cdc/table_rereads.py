@@ -35,8 +35,8 @@ from collections.abc import Callable, Iterable
 import msgspec
 from msgspec import structs
 
-from moldau.connect.cdc.history_ports import Connector, Events, Headers, Source
 from moldau.connect.cdc.names import TableId, adjusted
+from moldau.connect.cdc.reread_protocols import Connector, Events, Headers, Source
 from moldau.connect.cdc.stored_state import pack, unpack
 from moldau.connect.records import Position, SourceRecord
 from moldau.serialization.changes.snapshot_marks import (

@@ -21,10 +21,10 @@ from functools import partial
 import numpy as np
 
 from moldau.streams.aggregation.bisection import bisected
-from moldau.streams.aggregation.dynamic.dynamic_windows import ENTRY_BYTES, DynamicWindows, SortedRecords, WindowResult
-from moldau.streams.aggregation.dynamic.timelines import NEVER, Entry, Timeline, entry_time
 from moldau.streams.aggregation.partial.result_headers import EARLY, revision_headers
 from moldau.streams.aggregation.partial.window_assignment import Mask
+from moldau.streams.aggregation.session_sliding.base import ENTRY_BYTES, DynamicWindows, SortedRecords, WindowResult
+from moldau.streams.aggregation.session_sliding.timelines import NEVER, Entry, Timeline, entry_time
 from moldau.streams.columnar.batch import STREAM_TIME, ChangeKind
 from moldau.streams.dsl.windowing import DynamicWindowNode
 from moldau.streams.dsl.windows import Sliding

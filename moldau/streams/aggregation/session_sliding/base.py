@@ -17,9 +17,11 @@ import polars as pl
 
 from moldau.streams.aggregation.bisection import bisected
 from moldau.streams.aggregation.columns import with_added_fields
-from moldau.streams.aggregation.dynamic.fragments import LAST, KeyOrder, key_order
-from moldau.streams.aggregation.dynamic.numbered_parts import NumberedParts, StoredRows
-from moldau.streams.aggregation.dynamic.timelines import (
+from moldau.streams.aggregation.partial.partial_aggregates import RECORDS
+from moldau.streams.aggregation.partial.window_assignment import Mask, late_records
+from moldau.streams.aggregation.session_sliding.fragments import LAST, KeyOrder, key_order
+from moldau.streams.aggregation.session_sliding.numbered_parts import NumberedParts, StoredRows
+from moldau.streams.aggregation.session_sliding.timelines import (
     CLOSE_TIMERS,
     DELETE_TIMERS,
     EARLY_TIMERS,
@@ -29,8 +31,6 @@ from moldau.streams.aggregation.dynamic.timelines import (
     Timeline,
     Timelines,
 )
-from moldau.streams.aggregation.partial.partial_aggregates import RECORDS
-from moldau.streams.aggregation.partial.window_assignment import Mask, late_records
 from moldau.streams.aggregation.summaries import stored_values
 from moldau.streams.columnar.batch import (
     CHANGE,

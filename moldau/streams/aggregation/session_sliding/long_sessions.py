@@ -26,9 +26,9 @@ import msgspec
 import polars as pl
 
 from moldau.streams.aggregation.column_layout import ColumnLayout
-from moldau.streams.aggregation.dynamic.numbered_parts import NumberedParts
-from moldau.streams.aggregation.dynamic.timelines import CLOSED, Entry, StoredValues
 from moldau.streams.aggregation.elements import Counts, Elements
+from moldau.streams.aggregation.session_sliding.numbered_parts import NumberedParts
+from moldau.streams.aggregation.session_sliding.timelines import CLOSED, Entry, StoredValues
 from moldau.streams.aggregation.summaries import decode_counts, encode_counts
 from moldau.streams.aggregation.tallies import CollectTally, DistinctTally, Multiset, QuantileTally, Tally
 from moldau.streams.dsl.aggregates import Aggregate

@@ -14,9 +14,9 @@ import numpy as np
 import polars as pl
 
 from moldau.streams.aggregation.column_layout import ColumnLayout
-from moldau.streams.aggregation.dynamic.numbered_parts import ID, NumberedParts, Numbers
 from moldau.streams.aggregation.partial.partial_aggregates import RECORDS
 from moldau.streams.aggregation.partial.window_assignment import Mask, late_records
+from moldau.streams.aggregation.session_sliding.numbered_parts import ID, NumberedParts, Numbers
 from moldau.streams.columnar.batch import KEY, STREAM_TIME, TIME, ColumnBatch
 from moldau.streams.columnar.column_reader import ColumnReader
 from moldau.streams.columnar.frames import take_rows

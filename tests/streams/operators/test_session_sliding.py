@@ -22,7 +22,7 @@ from moldau.streams import (
     sliding,
     sum,
 )
-from moldau.streams.aggregation.dynamic import fragments, numbered_parts, timelines
+from moldau.streams.aggregation.session_sliding import fragments, numbered_parts, timelines
 from tests.support.scale import seed_range
 
 NOW = 1_700_000_000_000

@@ -31,10 +31,12 @@ from typing import Any
 import numpy as np
 import polars as pl
 
-from moldau.streams.aggregation.dynamic.dynamic_windows import ENTRY_BYTES, DynamicWindows, SortedRecords, WindowResult
-from moldau.streams.aggregation.dynamic.fragments import LAST
-from moldau.streams.aggregation.dynamic.long_sessions import LongSessions
-from moldau.streams.aggregation.dynamic.timelines import (
+from moldau.streams.aggregation.partial.result_headers import EARLY, revision_headers
+from moldau.streams.aggregation.partial.window_assignment import Mask
+from moldau.streams.aggregation.session_sliding.base import ENTRY_BYTES, DynamicWindows, SortedRecords, WindowResult
+from moldau.streams.aggregation.session_sliding.fragments import LAST
+from moldau.streams.aggregation.session_sliding.long_sessions import LongSessions
+from moldau.streams.aggregation.session_sliding.timelines import (
     CLOSED,
     EMITTED_EARLY,
     NEVER,
@@ -43,8 +45,6 @@ from moldau.streams.aggregation.dynamic.timelines import (
     Timeline,
     entry_time,
 )
-from moldau.streams.aggregation.partial.result_headers import EARLY, revision_headers
-from moldau.streams.aggregation.partial.window_assignment import Mask
 from moldau.streams.columnar.batch import ChangeKind
 from moldau.streams.columnar.grouping import sort_order
 from moldau.streams.columnar.records import Numbers
