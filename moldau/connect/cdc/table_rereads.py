@@ -39,6 +39,7 @@ from moldau.connect.cdc.names import TableId, adjusted
 from moldau.connect.cdc.reread_protocols import Connector, Events, Headers, Source
 from moldau.connect.cdc.stored_state import pack, unpack
 from moldau.connect.records import Position, SourceRecord
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.serialization.changes.snapshot_marks import (
     AWAITS_SNAPSHOT,
     READS_CASCADES,
@@ -96,7 +97,7 @@ class TableHistory:
         self._ended: list[tuple[_Entry, list[SourceRecord]]] = []  # in this batch, with the carrier of an empty table
         self._lacking: dict[TableId, None] = {}  # in order
         self._restored: list[_Entry] = []  # whose `reads` change after this batch
-        self._warned: set[tuple[TableId, str]] = set()
+        self._warnings = LogLimiter(logger)
         self._position: Position | None = {}
         self._latest_id = 0
         self._is_taken_over = False  # from Debezium or an earlier release, which kept no history
@@ -464,10 +465,9 @@ class TableHistory:
 
     def _warn_of_kept_rows(self, table: TableId, why: str) -> None:
         self._connector.counts["unreported_removals"] += 1
-        if (table, why) not in self._warned:
-            self._warned.add((table, why))
-            logger.warning(
-                "%s: copies of %s keep the rows that are gone: %s. For an equal copy, delete those that "
-                "`moldau connect verify` lists",
-                *(self._connector.name, table, why),
-            )
+        self._warnings.warn(
+            "%s: copies of %s keep the rows that are gone: %s. For an equal copy, delete those that "
+            "`moldau connect verify` lists",
+            *(self._connector.name, table, why),
+            key=(table, why),
+        )

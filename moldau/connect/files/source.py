@@ -47,6 +47,7 @@ from moldau.connect.patterns import PatternTimeout
 from moldau.connect.records import Positions, SameKeyRecords, SourceBatch, SourceRecord
 from moldau.connect.settings import BadSettings
 from moldau.core.base.file_descriptors import soft_limit
+from moldau.core.base.log_limiter import LogLimiter
 
 logger = logging.getLogger("moldau.connect")
 
@@ -138,7 +139,7 @@ class FileSource(FileSettings, SourceConnector):
         self._skips_all = self.read_from == "end" and not len(positions)
         self._skipping_since_ms = now_ms if self._skips_all else stored.skipping_since_ms
         self._left_out: set[str] = set()
-        self._warned: set[tuple[str, str]] = set()  # each message with its file
+        self._warnings = LogLimiter(logger)
         self._gap: str | None = None  # that was warned about
         self._look_s = self._scan_all_s = 0.0  # the earliest times for the next scan, and for the next full one
         self._scan_s = 0.0  # the CPU time of the last full scan
@@ -415,9 +416,7 @@ class FileSource(FileSettings, SourceConnector):
         return problems
 
     def _warn_once(self, message: str, path: str, *details: object) -> None:
-        if (message, path) not in self._warned:
-            self._warned.add((message, path))
-            logger.warning(message, self.name, printable(path), *details)
+        self._warnings.warn(message, self.name, printable(path), *details, key=(message, path))
 
     def _note_too_long(self, path: str, is_line: bool) -> None:
         self.counts["long_lines" if is_line else "long_records"] += 1

@@ -23,6 +23,7 @@ from moldau.connect.parsing.json_lines import json_object
 from moldau.connect.parsing.parsed_line import LineParser, ParsedLine, value_of
 from moldau.connect.parsing.repeated_hours import RepeatedHours
 from moldau.connect.patterns import PatternTimeout
+from moldau.core.base.log_limiter import LogLimiter
 
 logger = logging.getLogger("moldau.connect")
 
@@ -56,7 +57,7 @@ class ValueParser:
         self._takes_record = takes_record
         self._batches = batches
         self._batches_to_skip = 0
-        self._has_warned = False
+        self._warnings = LogLimiter(logger)
 
     def without_blanks(self, texts: Sequence[str]) -> Sequence[str]:
         """The texts of a file that become records. In a log, a blank line is a line like any other."""
@@ -78,9 +79,7 @@ class ValueParser:
         except PatternTimeout as error:
             found = None
             self._counts["pattern_timeouts"] += 1
-            if not self._has_warned:
-                self._has_warned = True
-                logger.warning("A line is not parsed: %s. The counter pattern_timeouts has further ones.", error)
+            self._warnings.warn("A line is not parsed: %s. The counter pattern_timeouts has further ones.", error)
         if found is None:
             self._counts["unparsed_lines"] += 1
         return found

@@ -17,6 +17,7 @@ from typing import Literal
 import msgspec
 
 from moldau.core.base.documents import load_struct
+from moldau.core.base.log_limiter import LogLimiter
 
 logger = logging.getLogger("moldau.connect")
 
@@ -31,7 +32,7 @@ class ActiveTopicsFile:
 
     def __init__(self, connector_file: Path) -> None:
         self._path = Path(f"{connector_file}.topics")
-        self._has_warned = False
+        self._warnings = LogLimiter(logger)
         try:
             self._stored = load_struct(self._path.read_bytes(), _Content).topics
         except (OSError, ValueError):
@@ -53,6 +54,6 @@ class ActiveTopicsFile:
             temporary.write_bytes(msgspec.json.encode(_Content(1, merged)))
             temporary.replace(self._path)
         except OSError as error:
-            if not self._has_warned:
-                self._has_warned = True
-                logger.info("the connectors' active topics will not survive a restart: %s", error)
+            self._warnings.warn(
+                "the connectors' active topics will not survive a restart: %s", error, level=logging.INFO
+            )

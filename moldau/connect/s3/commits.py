@@ -44,6 +44,7 @@ from moldau.connect.s3.errors import Conflict, StoreRejected, StoreUnavailable
 from moldau.connect.s3.workers import Workers
 from moldau.core.base.decoding import prepared
 from moldau.core.base.errors import MoldauError
+from moldau.core.base.log_limiter import LogLimiter
 
 if TYPE_CHECKING:
     from moldau.connect.s3.bucket import Bucket
@@ -105,7 +106,7 @@ class PartitionCommits:
         self._staging = f"{directory}/staged"
         self._workers = workers
         self._conditional = conditional
-        self._has_warned = False
+        self._warnings = LogLimiter(logger)
         self.record = CommitRecord(_VERSION)
 
     def claim(self, topic_id: str | None, check_restart: Callable[[int], None] = lambda _: None) -> None:
@@ -226,9 +227,7 @@ class PartitionCommits:
         try:
             self._workers.map(self._bucket.delete, [f"{self._staging}/{name}" for name in names])
         except (StoreRejected, Conflict) as error:  # some stores respond with 409 for a locked object
-            if not self._has_warned:
-                self._has_warned = True
-                logger.warning("%s. Staged files stay, and each start of the task tries to delete them", error)
+            self._warnings.warn("%s. Staged files stay, and each start of the task tries to delete them", error)
 
     def _discard(self, objects: Sequence[StagedObject]) -> None:
         """Delete a fenced task's files, unless its commit did succeed and the successor still has to copy them."""

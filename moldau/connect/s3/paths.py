@@ -19,6 +19,7 @@
 from __future__ import annotations
 
 import hashlib
+import logging
 import re
 from collections.abc import Callable, Sequence
 from datetime import UTC, date, datetime, time, timedelta
@@ -27,11 +28,11 @@ from typing import Any
 from urllib.parse import quote
 
 from moldau.connect.records import SinkRecord, TopicPartition
-from moldau.connect.reminders import Reminders
 from moldau.connect.s3.settings import S3Settings
 from moldau.connect.settings import BadSettings, checking
 from moldau.connect.time_zones import parse_zone
 from moldau.connect.transforms.java.date_format import DAY_MS, MONTHS, WEEKDAYS, means_week_year
+from moldau.core.base.log_limiter import LogLimiter
 
 NULL = "__HIVE_DEFAULT_PARTITION__"  # query engines read it as NULL
 
@@ -86,7 +87,7 @@ class Paths:
     def __init__(self, settings: S3Settings) -> None:
         """Raises BadSettings."""
         self._settings = settings
-        self._reminders = Reminders()
+        self._reminders = LogLimiter(logging.getLogger("moldau.connect"), interval_ms=60_000)
         self._kind = settings.partitioner.removesuffix("Partitioner")
         self._delimiter = settings.directory_delimiter
         self._fields = [(name, escaped(name)) for name in settings.partition_fields]

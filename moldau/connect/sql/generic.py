@@ -36,6 +36,7 @@ from moldau.connect.sql.fields import field, is_read_as_text
 from moldau.connect.sql.precision import require_type_keeps
 from moldau.connect.sql.sqlite import require_sqlite_keeps
 from moldau.connect.sql.values import ColumnKind, kind_of, text_of
+from moldau.core.base.log_limiter import LogLimiter
 
 logger = logging.getLogger("moldau.connect")
 
@@ -54,7 +55,7 @@ class GenericDatabase(Database):
         engine = sa.create_engine(address.url, poolclass=sa.NullPool, hide_parameters=True)
         if engine.dialect.name == "sqlite":  # its driver begins no transaction for a savepoint or a query
             event.listen(engine, "begin", lambda connection: connection.exec_driver_sql("BEGIN"))
-        self._has_warned = False
+        self._warnings = LogLimiter(logger)
         try:
             super().__init__(engine)
         except sa.exc.DBAPIError as error:
@@ -125,12 +126,10 @@ class GenericDatabase(Database):
 
     def writers(self, name: TableName, counting: str | None = None) -> frozenset[str]:
         del name
-        if not self._has_warned:
-            self._has_warned = True
-            logger.warning(
-                "polling %s can miss rows that commit late; set %s to the longest transaction",
-                *(self._engine.dialect.name, "incrementing.gap.ms" if counting else "timestamp.delay.interval.ms"),
-            )
+        self._warnings.warn(
+            "polling %s can miss rows that commit late; set %s to the longest transaction",
+            *(self._engine.dialect.name, "incrementing.gap.ms" if counting else "timestamp.delay.interval.ms"),
+        )
         return unseen_writers() if counting else frozenset()
 
     def time_column(self, table: SqlTable, names: Sequence[str]) -> Column:

@@ -13,6 +13,7 @@ from collections.abc import Callable, Hashable
 from typing import TypeVar
 
 from moldau.connect.transforms.base import Outcome, Record
+from moldau.core.base.log_limiter import LogLimiter
 
 logger = logging.getLogger("moldau.connect")
 
@@ -32,7 +33,7 @@ class LineDecisions:
     def __init__(self) -> None:
         self._topics: dict[Hashable, list[str]] = {}  # by line, step and the topic before that step
         self._matches: dict[Hashable, bool] = {}  # by the same: whether the step's predicate has matched
-        self._warned_steps: set[str] = set()
+        self._warnings = LogLimiter(logger)
 
     def once(self, line: Hashable, step_name: str, apply: Apply) -> Apply:
         """Wrap a filter's `apply` for a piece of `line`. It is called only for the first piece."""
@@ -60,9 +61,8 @@ class LineDecisions:
                 return [outcome.replace(topic=topic) for topic in dict.fromkeys(topics)]
             if not outcome:
                 counts["dropped_pieces"] += 1
-                if step_name not in self._warned_steps:
-                    self._warned_steps.add(step_name)
-                    logger.warning(_DROPPED_PIECE, step_name)
+                if step_name not in self._warnings.logged:
+                    self._warnings.warn(_DROPPED_PIECE, step_name, key=step_name)
             return outcome
 
         return decide

@@ -10,6 +10,7 @@ import msgspec
 
 from moldau.connect.transforms.base import Record, TransformFailed
 from moldau.connect.transforms.step import Step
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.serialization.changes.snapshot_marks import RENAMES_HEADER
 
 logger = logging.getLogger("moldau.connect")
@@ -23,7 +24,7 @@ class RenamedFields:
     def __init__(self, step: Step) -> None:
         self._step = step
         self._names = frozenset(step.transform.named_columns or (field.name for field in step.transform.named_fields))
-        self._warned: set[tuple[str, str]] = set()
+        self._warnings = LogLimiter(logger)
 
     def check(self, record: Record) -> None:
         """Call it before the step gets a record. Raises TransformFailed."""
@@ -41,9 +42,12 @@ class RenamedFields:
             )
             if step.transform.removes_data:
                 raise TransformFailed(f"{problem}; add {new} there")
-            if (record.topic, new) not in self._warned:
-                self._warned.add((record.topic, new))
-                logger.warning("%s; add %s there, and send the source a snapshot signal for the table", problem, new)
+            self._warnings.warn(
+                "%s; add %s there, and send the source a snapshot signal for the table",
+                problem,
+                new,
+                key=(record.topic, new),
+            )
 
 
 @lru_cache(_CACHED_HEADERS)

@@ -27,6 +27,7 @@ meanwhile and is never blocked by a silent server. A record leaves the queue onl
 
 from __future__ import annotations
 
+import logging
 import math
 import re
 import threading
@@ -45,12 +46,12 @@ from moldau.connect.batching import BatchingSink, Reject, TargetUnavailable, Top
 from moldau.connect.converters.base import ConversionFailed
 from moldau.connect.converters.json_payloads import to_json
 from moldau.connect.records import Offsets, Schema, SinkRecord, TopicPartition
-from moldau.connect.reminders import Reminders
 from moldau.connect.retries import RetryPolicy
 from moldau.connect.runtime.tasks import ConnectorTaskFailed
 from moldau.connect.settings import Setting
 from moldau.connect.web.endpoint import Endpoint, NoResponse, retry_after_s
 from moldau.connect.web.settings import ConnectionSettings
+from moldau.core.base.log_limiter import LogLimiter
 
 _TICK_S = 3.0  # the longest that a slow server delays a pause
 _SLICE_S = 0.1  # between checks for an interrupt
@@ -181,7 +182,7 @@ class WebSink(ConnectionSettings, BatchingSink, ABC):
         return status // 100 == 4 and not (status in WebSink.retryable or status in _ADVICE or _is_deferral(response))
 
     def start(self) -> None:
-        self.reminders = Reminders()
+        self.reminders = LogLimiter(logging.getLogger("moldau.connect"), interval_ms=60_000)
         self.endpoint, self._limits = self.connect()
         self._interrupted = threading.Event()
         self._reset()

@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any
 
 from moldau.core.base.errors import CorruptData, ErrorCode
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.core.base.peer_contact import LONG_AGO_MS
 from moldau.core.net.node_client import NodeAddress, RequestFailure
 from moldau.core.protocol.batch import read_batches
@@ -63,7 +64,7 @@ class QuorumFetcher:
         self._introduced = False  # a static voter sends UpdateRaftVoter to each leader, for a later upgrade
         self._join_warning_due_ms: int | None = None  # None unless this controller is asking to become a voter
         self._join_problem = ""  # the leader's last reason for rejecting that
-        self._new_directory_logged = False
+        self._warnings = LogLimiter(log)
         self._verified = False  # the leader's log has this replica's committed records
         self._anchor: CommittedBatch | None = None  # the batch that the current request fetches, to compare it
         self._sent_ms = LONG_AGO_MS  # of the last request
@@ -182,12 +183,10 @@ class QuorumFetcher:
         return AddRaftVoterRequest(name, quorum.config.request_timeout_ms, *mine.key, listeners, False)
 
     def _warn_about_new_directory(self) -> None:
-        if not self._new_directory_logged:
-            self._new_directory_logged = True
-            log.warning(
-                "this controller does not vote, because the voter with its id had another disk: restart it with "
-                "controller.quorum.auto.join.enable=true to take that voter's place"
-            )
+        self._warnings.warn(
+            "this controller does not vote, because the voter with its id had another disk: restart it with "
+            "controller.quorum.auto.join.enable=true to take that voter's place"
+        )
 
     def _warn_if_join_is_late(self) -> None:
         """The first rejections are normal: the node is catching up, or the leader is adding another voter."""

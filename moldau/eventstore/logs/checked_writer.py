@@ -37,6 +37,7 @@ from moldau.client.events.event_batches import encode_append
 from moldau.client.events.producer_pool import PRODUCERS_MAX, ProducerPool
 from moldau.client.events.transactional import Admit, ProducerFenced, TransactionalProducer
 from moldau.core.base.errors import KafkaError, MoldauError
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.core.protocol.event_records import DELETED_VERSION, receipt_name
 from moldau.eventstore.errors import Conflict, StoreError
 from moldau.eventstore.logs.broker_checks import BrokerChecks, BrokerTooOld
@@ -76,7 +77,7 @@ class CheckedWriter:
     def __post_init__(self) -> None:
         self._broker = BrokerChecks(self.topic)
         self._producers: ProducerPool | None = None
-        self._warned = False
+        self._warnings = LogLimiter(logger)
 
     async def append(self, stream: str, events: Sequence[EncodedEvent], expected: int, id: str, trace: str = "") -> int:
         partition, begun, failure = self.log.partition_of(stream), time.monotonic(), None
@@ -125,9 +126,7 @@ class CheckedWriter:
             if len(writes) > 1 or plan.receipt == receipt_name(partition, id):
                 raise
         # The receipt of a command without events. Such brokers never stored one.
-        if not self._warned:
-            self._warned = True
-            logger.warning("Until the brokers are upgraded, the ids of commands without events are not remembered")
+        self._warnings.warn("Until the brokers are upgraded, the ids of commands without events are not remembered")
         return {partition: await self.log.end(partition)}
 
     async def _commit_batch(self, plan: CommitPlan) -> Mapping[int, int]:

@@ -33,6 +33,7 @@ from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
 from typing import NamedTuple, Protocol
 
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.streams.aggregation.partial.result_headers import EARLY, revision_headers
 from moldau.streams.dsl.topology import AggregationNode
 from moldau.streams.dsl.windows import Hopping
@@ -45,7 +46,6 @@ logger = logging.getLogger("moldau.streams")
 _WINDOW_BYTES, _ROW_BYTES = 1024, 24
 _WINDOWS_AT_ONCE = 100  # each takes about a millisecond
 _ROWS_AT_ONCE = 1 << 14
-_WARN_AGAIN_MS = 60_000
 
 InPieces = Callable[[Callable[[int], int]], bool]  # see `OperatorContext.in_pieces`
 
@@ -100,7 +100,7 @@ class WindowRules:
         self._open_since = UNKNOWN  # earlier windows have their results; goes back when an idle partition resumes
         self._early_tick: int | None = None
         self._has_emitted_early = False
-        self._warned_ms = UNKNOWN
+        self._warnings = LogLimiter(logger, interval_ms=60_000)
         self.closed_before = max([closings.final_before, *(window + 1 for window in closings.revisable)])
 
     def input_time(self, progress: TimeProgress, now_ms: int, *, has_records: bool) -> TimeProgress:
@@ -122,13 +122,12 @@ class WindowRules:
         return window >= self._closings.final_before and self._closings.is_kept(window)
 
     def warn_expired(self, records: int, first_window: int, now_ms: int) -> None:
-        if now_ms - self._warned_ms >= _WARN_AGAIN_MS:
-            self._warned_ms = now_ms
-            logger.warning(
-                "table %s: %d records expired: their windows (the first begins at %d) can no longer be corrected. "
-                "window(revise_for=, revise_bytes=) keeps the state of windows that idleness closed for longer",
-                *(self._name, records, first_window),
-            )
+        self._warnings.warn(
+            "table %s: %d records expired: their windows (the first begins at %d) can no longer be corrected. "
+            "window(revise_for=, revise_bytes=) keeps the state of windows that idleness closed for longer",
+            *(self._name, records, first_window),
+            now_ms=now_ms,
+        )
 
     def admit(self, first_window: int, now_ms: int) -> None:
         """Prepare for records in this window and later ones."""

@@ -6,6 +6,7 @@ changes and input offsets of one commit must be written atomically.
 
 from __future__ import annotations
 
+import logging
 from collections import Counter
 from collections.abc import Collection, Mapping
 from functools import partial
@@ -13,6 +14,7 @@ from functools import partial
 import numpy as np
 import polars as pl
 
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.core.protocol.partitioner import partition_of
 from moldau.serialization.copy_origin import OriginMarker
 from moldau.streams.aggregation.partial.partial_aggregates import Aggregator
@@ -76,7 +78,7 @@ class StreamEngine:
         self.formats = formats or TopicFormats(plan)
         self.clock = clock or EngineClock()
         self.topic_ids = topic_ids or {}
-        self._warned: set[str] = set()
+        self._warnings = LogLimiter(logging.getLogger("moldau.streams"))
         self.plan = plan
         self.write = write
         self.write_many: BulkWriter | None = None  # a worker sets it
@@ -314,7 +316,7 @@ class StreamEngine:
         for index, root in enumerate(self.plan.sources.get(topic, [])):
             time = StreamTime(self.plan.stream_of(root), self.clock, known[index] if index < len(known) else "")
             flow = self._flow(root, topic, partition, time.shown, logs)
-            streams.append(StreamReader((topic, partition), flow, time, self._warned))
+            streams.append(StreamReader((topic, partition), flow, time, self._warnings))
         copies = [
             TableCopier(join, partition, self.partitions[join.table], self.join_tables.context)
             for join in self.plan.table_sources.get(topic, [])

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
 
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.serialization.wire_format import schema_in
 from moldau.streams.columnar.keys import partitions_of
 from moldau.streams.columnar.records import RecordColumns
@@ -78,7 +79,7 @@ class JoinTable:
         self.rows = RowHistory(self._store)
         self._added = 0  # since the last commit
         self._watermark: int | None = None  # the lowest that a join has reported since the last commit
-        self._has_warned = False
+        self._warnings = LogLimiter(logger)
         self.shape = table_shape(joins[0])
 
     def restore(self, log: Changelog) -> None:
@@ -158,9 +159,8 @@ class JoinTable:
     def _prune(self, watermark: int = UNKNOWN) -> list[tuple[bytes, int, int]]:
         most, self._added = self._added + _PRUNED_AT_ONCE, 0
         pruned = self.rows.prune(watermark - self._history_ms, self._history_rows, most)
-        if pruned and pruned[-1][2] > watermark and self._history_rows and not self._has_warned:
-            self._has_warned = True
-            logger.warning(
+        if pruned and pruned[-1][2] > watermark and self._history_rows and not self._warnings.logged:
+            self._warnings.warn(
                 "%s has more than history_rows=%d earlier versions: old records may be joined with later rows",
                 self._place[0],
                 self._history_rows,

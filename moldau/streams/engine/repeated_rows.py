@@ -7,6 +7,7 @@ from collections.abc import Mapping
 
 import numpy as np
 
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.serialization.repeated_records import CARRIER, REPEATED_HEADER, REPEATED_TABLE
 from moldau.streams.columnar.headers import unpack_headers
 from moldau.streams.columnar.records import RecordColumns
@@ -37,13 +38,12 @@ class TableRows:
 
     def __init__(self, topic: str, partition: int) -> None:
         self._place = topic, partition
-        self._has_warned = False
+        self._warnings = LogLimiter(logger)
 
     def taken(self, records: RecordColumns, kinds: Mapping[int, tuple[str, bytes | None]]) -> RecordColumns:
         """Return the records without carriers. `kinds` is the result of `repeated_kinds`."""
-        if not self._has_warned and not {CARRIER, REPEATED_TABLE}.isdisjoint(kinds.values()):
-            self._has_warned = True
-            logger.warning(
+        if not self._warnings.logged and not {CARRIER, REPEATED_TABLE}.isdisjoint(kinds.values()):
+            self._warnings.warn(
                 "the source table of %s-%d was emptied or read again, and this program keeps the rows that it has "
                 'lost. To remove them, read the topic as a table with changes="debezium"',
                 *self._place,

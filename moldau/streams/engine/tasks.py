@@ -19,6 +19,7 @@ import msgspec
 import numpy as np
 import polars as pl
 
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.serialization.repeated_records import REPEATED_TABLE
 from moldau.streams.aggregation.partial.partial_aggregates import (
     OFFSET,
@@ -214,7 +215,7 @@ class Subtopology:
 class StreamReader:
     """One stream in one source partition: decodes its records, finds their time and runs its steps."""
 
-    def __init__(self, place: tuple[str, int], flow: Subtopology, time: StreamTime, warned: set[str]) -> None:
+    def __init__(self, place: tuple[str, int], flow: Subtopology, time: StreamTime, warnings: LogLimiter) -> None:
         self.flow = flow
         self.time = time
         self._place = place
@@ -228,7 +229,7 @@ class StreamReader:
         self._tombstone_sinks = [each for each in ends if isinstance(each, SinkNode) and each.tombstones]
         self._table_rows = TableRows(*place)
         self._needs_source_columns = reads_source_columns(flow.root)
-        self._warned = warned  # topics whose timestamps look like seconds
+        self._warnings = warnings  # shared by all readers
         self._samples = sampling(17)  # of batches
 
     def feed(self, records: RecordColumns) -> None:
@@ -338,9 +339,10 @@ class StreamReader:
     def _frame(self, keys: pl.Series, timestamps: Timestamps) -> pl.DataFrame:
         """The columns that every batch has."""
         topic = self._place[0]
-        if int(timestamps[0]) in _SECONDS and topic not in self._warned:
-            self._warned.add(topic)
-            logger.warning("%s: timestamp %d looks like seconds, but is read as milliseconds", topic, timestamps[0])
+        if int(timestamps[0]) in _SECONDS:
+            self._warnings.warn(
+                "%s: timestamp %d looks like seconds, but is read as milliseconds", topic, timestamps[0], key=topic
+            )
         numbers = row_numbers(ROW, len(keys))
         times = pl.Series(TIME, timestamps), pl.Series(STREAM_TIME, self.time.observe(timestamps))
         return frame_of([keys.alias(KEY), *times, numbers, numbers.alias(ORIGIN)])

@@ -7,6 +7,7 @@ from typing import Any
 
 import polars as pl
 
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.streams.columnar.batch import CHANGE, HEADERS, KEY, ROW_TIME, SAME_VALUE, TIME, ChangeKind
 from moldau.streams.dsl.row_metadata import stored_metadata
 from moldau.streams.operators.operator import OperatorContext
@@ -27,7 +28,7 @@ class RowMetadata:
         self._name = context.plan.what.name
         self._stored: list[bytes] = []
         self._is_same: list[bool] = []
-        self._has_warned = False
+        self._warnings = LogLimiter(logger)
 
     def add(self, old: bytes | None, new: bytes | None) -> None:
         """Take the stored values of the next change."""
@@ -41,9 +42,8 @@ class RowMetadata:
             return frame
         stored, is_same, self._stored, self._is_same = self._stored, self._is_same, [], []
         frame = frame.with_columns(metadata_columns(stored))
-        if frame[ROW_TIME].null_count() and not self._has_warned:
-            self._has_warned = True
-            logger.warning(
+        if frame[ROW_TIME].null_count() and not self._warnings.logged:
+            self._warnings.warn(
                 "table %s has rows that were stored without their timestamps and headers. If later results depend on "
                 "those, such a row may not be retracted from them; a rebuild of the table corrects that",
                 self._name,

@@ -13,6 +13,7 @@ from typing import Any
 
 import polars as pl
 
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.streams.columnar.batch import CHANGE, HEADERS, ROW_KEY, STREAM_TIME, TIME, ChangeKind
 from moldau.streams.dsl.keyed_rows import KeyedRowsNode
 from moldau.streams.dsl.sinks import TOPIC_END, OutputKeysNode
@@ -81,7 +82,7 @@ class KeyedRows(_ClaimedKeys):
         super().__init__(context)
         self._node = node
         self._results = RowChanges(context, ChangeKind.RETRACT if node.is_windowed else ChangeKind.DELETE)
-        self._has_warned = False
+        self._warnings = LogLimiter(logger)
 
     def add(self, _sender: Sender, frame: pl.DataFrame) -> None:
         keys = frame[GROUP_KEY].to_list()
@@ -115,15 +116,13 @@ class KeyedRows(_ClaimedKeys):
 
     def _report(self, keys: Sequence[bytes]) -> None:
         self._context.drop(DUPLICATE_KEY, pl.DataFrame({GROUP_KEY: keys}))
-        if not self._has_warned:
-            self._has_warned = True
-            logger.warning(
-                "several rows of table %s have the key %.200r, and joins and queries see only one of them. "
-                "Choose a unique key, or combine the rows with group_by. Further cases are counted as %s",
-                self._node.name,
-                keys[0],
-                DUPLICATE_KEY,
-            )
+        self._warnings.warn(
+            "several rows of table %s have the key %.200r, and joins and queries see only one of them. "
+            "Choose a unique key, or combine the rows with group_by. Further cases are counted as %s",
+            self._node.name,
+            keys[0],
+            DUPLICATE_KEY,
+        )
 
 
 class OutputKeys(_ClaimedKeys):

@@ -47,6 +47,7 @@ from zoneinfo import ZoneInfo
 import msgspec
 from msgspec.structs import astuple, force_setattr
 
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.streams.columnar.model_hooks import write_internal
 from moldau.streams.dsl.values.value_classes import is_model, restored_model
 
@@ -90,7 +91,7 @@ class ExactTypes:
         self._is_for_migration = is_for_migration
         self._owner = owner
         self._classes = dict(_BUILT_IN)
-        self._warned: set[str] = set()
+        self._warnings = LogLimiter(logger)
         for annotation in declared:
             self._declare(annotation)
         self.declared_fields = {name for cls in self._classes.values() for name in _field_names(cls) or ()}
@@ -186,12 +187,12 @@ class ExactTypes:
         with suppress(TypeError):
             if self._class(name) is cls:
                 return name
-        if name not in self._warned:
-            self._warned.add(name)
-            logger.warning(
+        if name not in self._warnings.logged:
+            self._warnings.warn(
                 "processor %s: its state uses %s, which cannot be restored, so it is read back as plain data. Declare "
                 "its type in state=, or use a built-in type or a record class that is defined at the top of a module",
                 *(self._owner, name),
+                key=name,
             )
         return None
 

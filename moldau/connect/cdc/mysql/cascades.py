@@ -37,6 +37,7 @@ from moldau.connect.cdc.mysql.values.cells import Reader
 from moldau.connect.cdc.names import TableId
 from moldau.connect.cdc.paced_rereads import PacedRereads
 from moldau.connect.records import Position
+from moldau.core.base.log_limiter import LogLimiter
 
 logger = logging.getLogger("moldau.connect")
 
@@ -95,8 +96,7 @@ class Cascades:
         self._incremental = incremental
         self._keys: ForeignKeys | None = None
         self._captured: list[TableId] | None = None
-        self._has_warned_of_statements = False
-        self._warned: set[TableId] = set()
+        self._warnings = LogLimiter(logger)
         self._paced = PacedRereads(_WAITING, position, settings.cascade_interval_ms, incremental.is_queued)
         self._paced.waiting = set(filter(settings.captures, self._paced.waiting))
 
@@ -134,14 +134,12 @@ class Cascades:
         settings = self._settings
         if settings.is_builtin(table.namespace):  # managed services write their heartbeats there
             return
-        if not self._has_warned_of_statements:
-            self._has_warned_of_statements = True
-            logger.warning(
-                "%s: a change in the database %s was logged as a statement, which hides what views, triggers and"
-                " functions do. Captured tables of that database may have changed, and changes in other databases are"
-                " missed. Let all sessions use binlog_format=ROW",
-                *(settings.name, table.namespace),
-            )
+        self._warnings.warn(
+            "%s: a change in the database %s was logged as a statement, which hides what views, triggers and"
+            " functions do. Captured tables of that database may have changed, and changes in other databases are"
+            " missed. Let all sessions use binlog_format=ROW",
+            *(settings.name, table.namespace),
+        )
         if self._captured is None:
             self._captured = list(self._catalog.selected())
         self.changed(other for other in self._captured if other.namespace == table.namespace)
@@ -159,10 +157,9 @@ class Cascades:
             self._incremental.reread(table, "a foreign key or a statement may have changed it without row events")
             return
         settings.counts["skipped_cascades"] += 1
-        if table not in self._warned:
-            self._warned.add(table)
-            logger.warning(
-                "%s: a foreign key or a statement may have changed rows of %s without row events. Send an"
-                " execute-snapshot signal, or set cascade.handling.mode=reread",
-                *(settings.name, table),
-            )
+        self._warnings.warn(
+            "%s: a foreign key or a statement may have changed rows of %s without row events. Send an"
+            " execute-snapshot signal, or set cascade.handling.mode=reread",
+            *(settings.name, table),
+            key=table,
+        )

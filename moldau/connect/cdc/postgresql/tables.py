@@ -35,6 +35,7 @@ from moldau.connect.converters.bit_strings import bits_headers
 from moldau.connect.records import EncodedRecords, Position, Schema, SourceRecord
 from moldau.connect.source_texts import InexactRow
 from moldau.core.base.errors import ConfigError
+from moldau.core.base.log_limiter import LogLimiter
 
 logger = logging.getLogger("moldau.connect")
 
@@ -56,7 +57,7 @@ class TableContext:
         self.transactions = TransactionMetadata(settings) if settings.transaction_metadata else None
         self.converters = json_converters(settings)
         self.sources = SourceEncoder(settings)
-        self._warned: set[str] = set()
+        self._warnings = LogLimiter(logger)
         self._with_placeholders: set[TableId] = set()
         self._outdated: set[str] = set()
         self._built_in: dict[tuple[int, int], Type | None] = {}
@@ -113,9 +114,7 @@ class TableContext:
                 )
 
     def warn_once(self, text: str) -> None:
-        if text not in self._warned:
-            self._warned.add(text)
-            logger.warning("%s: %s", self.settings.name, text)
+        self._warnings.warn("%s: %s", self.settings.name, text, key=text)
 
 
 class CapturedTable:

@@ -27,6 +27,7 @@ from moldau.connect.files.positions import FilePosition, LineBlock
 from moldau.connect.parsing.csv_header import CsvHeader, are_names, header_marks, is_other_header
 from moldau.connect.parsing.csv_lines import CsvTable
 from moldau.connect.parsing.values import CsvValueParser
+from moldau.core.base.log_limiter import LogLimiter
 
 logger = logging.getLogger("moldau.connect")
 
@@ -59,7 +60,7 @@ class CsvHeaders:
         self._newest = {positions[generation].key: generation for generation in oldest_first}
         self.are_in_files = parser.needs_header
         self._parser = parser
-        self._has_warned_of_skipped = False
+        self._warnings = LogLimiter(logger)
         self._choose = lru_cache(_CACHED_HEADERS)(self._chosen)
         self._parser_of = lru_cache(_CACHED_HEADERS)(lambda text: parser.with_header(*text.split("\n")))
 
@@ -107,9 +108,8 @@ class CsvHeaders:
         header = self._choose(block.header, block.encoding, block.newline, known)
         if header.parser.table.header.cells:
             self.by_generation[block.generation] = stored = _stored(header.parser.table.header)
-            if not known and not self._has_warned_of_skipped and block.start > max(header.line_starts, default=0):
-                self._has_warned_of_skipped = True
-                logger.warning(
+            if not known and block.start > max(header.line_starts, default=0):
+                self._warnings.warn(
                     "%s is read from byte %d, with the columns of its first header. Further headers before that byte "
                     "are not looked for. This is logged for one file only.",
                     *(printable(block.key), block.start),

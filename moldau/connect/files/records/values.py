@@ -23,6 +23,7 @@ from moldau.connect.files.records.joiner import Joined
 from moldau.connect.log_records import UNPARSED
 from moldau.connect.parsing.parsed_line import COMMON
 from moldau.connect.parsing.values import DataParser, ValueParser
+from moldau.core.base.log_limiter import LogLimiter
 
 logger = logging.getLogger("moldau.connect")
 
@@ -54,7 +55,7 @@ class FileValues:
         self._too_large = too_large
         self._counts = counts
         self._as_data = as_data
-        self._has_warned = False
+        self._warnings = LogLimiter(logger)
         self.are_encoded = as_json and parser is not None and not as_data
         self._container_fields = lru_cache(_CACHED_FILES)(container_fields)
 
@@ -134,9 +135,8 @@ class FileValues:
             return [fields]
         if fields is not None or oversized.size_of({UNPARSED: text}) > most:
             self._too_large(file)
-        elif not self._has_warned:
-            self._has_warned = True
-            logger.warning(
+        else:
+            self._warnings.warn(
                 "A line of %s does not have the parser's format, so it is sent in the field %s. "
                 "The counter unparsed_lines has further ones.",
                 *(file, UNPARSED),

@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from confluent_kafka import Message
 
 from moldau.client.consumer.headers import Headers
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.serialization.repeated_records import CARRIER, REPEATED_HEADER, REPEATED_TABLE
 
 logger = logging.getLogger("moldau.connect")
@@ -21,7 +22,7 @@ class RepeatedRows:
         self._connector = connector
         self._is_taken = is_taken
         self._counts = counts
-        self._warned: set[str] = set()
+        self._warnings = LogLimiter(logger)
 
     def skipped(self, messages: Sequence[Message], headers: Sequence[Headers]) -> dict[int, str]:
         """Return the messages to skip by their index, with the topic of those that are rows of a whole table."""
@@ -38,11 +39,10 @@ class RepeatedRows:
         """Count the skipped rows of a batch that will not come again."""
         for topic, count in Counter(filter(None, skipped.values())).items():
             self._counts["skipped_repeated_rows"] += count
-            if topic not in self._warned:
-                self._warned.add(topic)
-                logger.warning(
-                    "%s skips the rows that capture has read again into %s, because it would store them twice. If "
-                    "its target keeps one row for each key, set moldau.write.repeated.rows=true, and send the source "
-                    "a snapshot signal for the table",
-                    *(self._connector, topic),
-                )
+            self._warnings.warn(
+                "%s skips the rows that capture has read again into %s, because it would store them twice. If "
+                "its target keeps one row for each key, set moldau.write.repeated.rows=true, and send the source "
+                "a snapshot signal for the table",
+                *(self._connector, topic),
+                key=topic,
+            )

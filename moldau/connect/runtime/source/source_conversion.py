@@ -24,6 +24,7 @@ from moldau.connect.runtime.source.type_headers import TypeHeaders
 from moldau.connect.runtime.tasks import WorkerTask
 from moldau.connect.transforms.base import Record
 from moldau.connect.transforms.schemas import SchemaFitter
+from moldau.core.base.log_limiter import LogLimiter
 
 logger = logging.getLogger("moldau.connect")
 
@@ -83,7 +84,7 @@ class SourceConversion:
         self._config = config
         self._counts = task.counts
         self.chain = config.make_chain(task.counts)
-        self._has_warned_of_key = False
+        self._warnings = LogLimiter(logger)
         self._fitter = SchemaFitter()
         self._pending: tuple[Sequence[SourceRecord], _Transformed] | None = None  # transformed, but not yet converted
         self._types: TypeHeaders | None = None
@@ -182,9 +183,8 @@ class SourceConversion:
         """A key that a transform took from the line may be its id, with which the pieces would replace each other."""
         if self.chain.parses or long_values.is_from_line(key):
             return None
-        if not self._has_warned_of_key:
-            self._has_warned_of_key = True
-            logger.warning(_SAME_KEY)
+        if not self._warnings.logged:
+            self._warnings.warn(_SAME_KEY)
         return key
 
     def _chained(self, given: Sequence[SourceRecord], long_lines: Mapping[int, Hashable] | None = None) -> _Transformed:

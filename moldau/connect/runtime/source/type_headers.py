@@ -39,6 +39,7 @@ from moldau.connect.converters.json_payloads import to_payload
 from moldau.connect.converters.types_header import RecordTypes, pack_types
 from moldau.connect.records import Schema, SourceRecord
 from moldau.connect.transforms.schemas import SchemaCache
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.serialization.changes.headers import TYPES_HEADER, VALUES_HEADER
 
 logger = logging.getLogger("moldau.connect")
@@ -68,7 +69,7 @@ class TypeHeaders:
         self._converters = {"key": key_converter, "value": value_converter}
         self._is_enabled = is_enabled
         self._plans = SchemaCache(lambda value_schema: SchemaCache(partial(self._plan, value_schema)))
-        self._warned: set[tuple[str, str | int]] = set()
+        self._warnings = LogLimiter(logger)
 
     def add_to_encoded(self, records: Sequence[SourceRecord]) -> None:
         """Add the types to records that their source has encoded. They are changed in place, which is faster."""
@@ -132,10 +133,10 @@ class TypeHeaders:
         return _Plan(((TYPES_HEADER, pack_types(types)),) if lost else (), parts)
 
     def _warn(self, topic: str, path: Path) -> None:
-        if (topic, path[-1]) not in self._warned:
-            self._warned.add((topic, path[-1]))
-            logger.warning(
+        if (topic, path[-1]) not in self._warnings.logged:
+            self._warnings.warn(
                 "%s cannot hold a value of %s in topic %s. The SQL sinks read it from the header %s; other readers get "
                 "null for NaN, and a list or map without its nulls",
                 *(type(self._converters["value"]).__name__, path[-1], topic, VALUES_HEADER),
+                key=(topic, path[-1]),
             )

@@ -35,6 +35,7 @@ from moldau.connect.sql.postgresql.precision import BaseType, require_unchanged
 from moldau.connect.sql.precision import changed_value
 from moldau.connect.sql.sink.statement_groups import without_repeats
 from moldau.connect.sql.values import ColumnKind, convert, kind_of
+from moldau.core.base.log_limiter import LogLimiter
 
 logger = logging.getLogger("moldau.connect")
 
@@ -106,7 +107,7 @@ class PostgreSQL(Database):
 
         self._writes = writes
         self._lock_timeout_ms = 5000 if once else 0
-        self._warned_of_hidden_sessions = False
+        self._warnings = LogLimiter(logger)
         self._copying: _PendingCopy | None = None
         self._statements: list[str] = []  # not sent yet; never at the same time as `_copying`
         self._written: dict[TableName, SqlTable] = {}  # the tables of the pending COPY or statements
@@ -297,9 +298,8 @@ class PostgreSQL(Database):
             found = catalog.starts(
                 self.driver, 6 if precision is None else precision, getattr(column, "timezone", False)
             )
-        if None in found and not self._warned_of_hidden_sessions:
-            self._warned_of_hidden_sessions = True
-            logger.warning(
+        if None in found:
+            self._warnings.warn(
                 "polling by time can miss rows, because %s cannot see when other users' transactions began; "
                 "run GRANT pg_read_all_stats TO %s, or set timestamp.delay.interval.ms to the longest transaction",
                 *[self.quote(self._driver.info.user)] * 2,

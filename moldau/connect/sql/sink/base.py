@@ -34,7 +34,6 @@ from moldau.connect.connector import BadRecords
 from moldau.connect.fingerprinting import FingerprintingSink
 from moldau.connect.log_records import OmissionWarnings
 from moldau.connect.records import Offsets, RowRecords, SinkRecord, TopicPartition
-from moldau.connect.reminders import Reminders
 from moldau.connect.retries import RetryPolicy
 from moldau.connect.settings import Setting
 from moldau.connect.sql.database import OFFSETS_TABLE, Database, TableChanged, TableName
@@ -46,6 +45,7 @@ from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.row_changes import KAFKA_COLUMNS
 from moldau.connect.sql.sink.tables import NeedsDdl, NeedsMigration, UnusableTable, format_problem
 from moldau.connect.sql.sink.unfit_values import UNFIT
+from moldau.core.base.log_limiter import LogLimiter
 
 logger = logging.getLogger("moldau.connect")
 
@@ -240,7 +240,7 @@ class BaseSqlSink(FingerprintingSink):
             "has a column with a default or a constraint in place of",
         )
         self._moved = OmissionWarnings(f"they are in its column {UNFIT}", "cannot store some values of", effect="")
-        self._reminders = Reminders()
+        self._reminders = LogLimiter(logger, interval_ms=60_000)
         self._lock_wait_ms = 0  # the limit that the connection has
         self._rejections = 0  # since the last commit
         self._rounded_columns: set[tuple[TableName, str]] = set()

@@ -12,10 +12,11 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
-from moldau.connect.sql.database import Database, Rows, SqlTable, TableName
+from moldau.connect.sql.database import Database, Rows, SqlTable
 from moldau.connect.sql.sink.statement_groups import RowChange
 from moldau.connect.sql.sink.tables import READ_AGAIN
 from moldau.connect.sql.values import ColumnKind
+from moldau.core.base.log_limiter import LogLimiter
 
 logger = logging.getLogger("moldau.connect")
 
@@ -39,7 +40,7 @@ class GeneratedColumns:
 
     def __init__(self, database: Database) -> None:
         self._db = database
-        self._warned: set[tuple[TableName, str]] = set()
+        self._warnings = LogLimiter(logger)
 
     def compare(self, table: SqlTable, changes: Sequence[RowChange], key_columns: Sequence[str], keys: Rows) -> None:
         """Compare captured changes that were just written, which have `keys`, with what the target has computed."""
@@ -49,16 +50,16 @@ class GeneratedColumns:
             if (
                 column not in table.generated
                 or table.kinds[column] not in _COMPARABLE
-                or (table.name, column) in self._warned
+                or (table.name, column) in self._warnings.logged
             ):
                 continue
             their_keys, values = zip(*((key, row[field]) for key, row in latest if field in row), strict=True)
             stored = [value for (value,) in self._db.lookup_all(table, [column], key_columns, their_keys)]
             with suppress(ValueError):  # the column's type cannot hold the source's value
                 if Counter(self._db.fitted(table, column, stored)) - Counter(self._db.fitted(table, column, values)):
-                    self._warned.add((table.name, column))
-                    logger.warning(
+                    self._warnings.warn(
                         "the generated column %s of %s differs from its source: unless you have done so, give it the "
                         "source's expression, or make it an ordinary column and %s",
                         *(column, table.name, READ_AGAIN),
+                        key=(table.name, column),
                     )

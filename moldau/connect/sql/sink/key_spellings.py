@@ -5,8 +5,9 @@ from __future__ import annotations
 import logging
 from collections.abc import Sequence
 
-from moldau.connect.sql.database import Database, Rows, SqlTable, TableName
+from moldau.connect.sql.database import Database, Rows, SqlTable
 from moldau.connect.sql.sink.tables import READ_AGAIN
+from moldau.core.base.log_limiter import LogLimiter
 
 logger = logging.getLogger("moldau.connect")
 
@@ -16,11 +17,11 @@ class KeySpellings:
 
     def __init__(self, database: Database) -> None:
         self._db = database
-        self._warned: set[TableName] = set()
+        self._warnings = LogLimiter(logger)
 
     def is_needed(self, table: SqlTable, key_columns: Sequence[str]) -> bool:
         """Return whether `check` could report anything."""
-        return table.name not in self._warned and not {*key_columns}.isdisjoint(self._db.loose_columns(table))
+        return table.name not in self._warnings.logged and not {*key_columns}.isdisjoint(self._db.loose_columns(table))
 
     def check(self, table: SqlTable, key_columns: Sequence[str], keys: Rows, *, is_captured: bool) -> None:
         """Call it with the keys of rows that are about to be upserted."""
@@ -35,11 +36,11 @@ class KeySpellings:
         earlier = [key for key in keys if key != latest[str(key).lower()]]
         stored = self._db.lookup_all(table, key_columns, key_columns, keys)
         if replaced := spellings(earlier) or spellings(stored) - spellings(keys):
-            self._warned.add(table.name)
-            logger.warning(
+            self._warnings.warn(
                 "a row of %s replaces the one whose key has %s, because the collation of %s takes both spellings for "
                 "one. That is right if the key has only changed its case. If the source has both rows, give the key "
                 "an exact or _bin collation, and %s",
                 *(table.name, ", ".join(map(repr, min(replaced))), ", ".join(key_columns[at] for at in places)),
                 READ_AGAIN if is_captured else "reset the connector's offsets",
+                key=table.name,
             )

@@ -35,10 +35,11 @@ from itertools import groupby
 import sqlalchemy as sa
 
 from moldau.connect.records import SinkRecord
-from moldau.connect.sql.database import Database, SqlTable, TableName
+from moldau.connect.sql.database import Database, SqlTable
 from moldau.connect.sql.sink.child_tables import ChildTables
 from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.tables import UnusableTable
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.serialization.changes.snapshot_marks import READS_CASCADES
 
 logger = logging.getLogger("moldau.connect")
@@ -67,7 +68,7 @@ class ReplicaMode:
         self._children = ChildTables(database, removes_older_rows=options.removes_older_rows)
         self._is_on: bool | None = False
         self._has_switched = False
-        self._warned: set[tuple[TableName, str]] = set()
+        self._warnings = LogLimiter(logger)
 
     def begin(self) -> None:
         """Call it in each transaction and after each rollback to a savepoint, which may have undone a switch."""
@@ -156,9 +157,7 @@ class ReplicaMode:
         return self._has_switched
 
     def _warn(self, table: SqlTable, message: str) -> None:
-        if (table.name, message) not in self._warned:
-            self._warned.add((table.name, message))
-            logger.warning("the table %s %s", table.name, message)
+        self._warnings.warn("the table %s %s", table.name, message, key=(table.name, message))
 
 
 def _is_key_change(record: SinkRecord) -> bool:

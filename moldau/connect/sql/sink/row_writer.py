@@ -18,7 +18,6 @@ import sqlalchemy as sa
 from moldau.connect.converters.types_header import BINARY_HEADER, CAPTURE_HEADER
 from moldau.connect.log_records import is_log_record, may_hold_line
 from moldau.connect.records import RowRecords, Schema, SinkRecord, TypedTuples
-from moldau.connect.reminders import Reminders
 from moldau.connect.settings import BadSettings
 from moldau.connect.sql.database import Database, SqlTable, TableName
 from moldau.connect.sql.sink import debezium_types, statement_groups
@@ -52,6 +51,7 @@ from moldau.connect.sql.sink.text_keys import TextKeys
 from moldau.connect.sql.sink.untyped_values import UntypedValues
 from moldau.connect.sql.sink.wrong_copies import WrongCopies
 from moldau.connect.sql.values import ColumnKind, ValueChanged, column_type, in_zone
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.serialization.changes.headers import TEXTS_HEADER, TYPES_HEADER
 from moldau.serialization.changes.snapshot_marks import find_mark
 from moldau.serialization.json_strings import JSON_STRINGS_HEADER
@@ -77,14 +77,14 @@ class RowWriter:
         self.wrong = wrong
         self.has_met_captured_rows = False
         self._may_round = may_round
-        self._zero_date_columns: set[tuple[TableName, str]] = set()  # those that were warned of
+        self._warnings = LogLimiter(logger)
         self._is_flattened = False  # whether the current records are captured rows with the types of a header
         self._is_from_mysql = False
         self._partial_keys: dict[TableName, list[str]] = {}  # the omitted fields that were warned of
         self.logs = LogColumns(database, options, tables, may_round=may_round)
         self._db = database
         self._options = options
-        self._reminders = Reminders()
+        self._reminders = LogLimiter(logger, interval_ms=60_000)
         self._tables = tables
         self._added = AddedColumns()
         self._generated = GeneratedColumns(database)
@@ -422,10 +422,14 @@ class RowWriter:
         stored = "null" if substitute is None else "the source column's default or 1970-01-01"
         means_same = substitute is None and not text.strip("0-:. ")  # both say that there is no date
         if means_same or not self._options.is_new:  # an upgraded sink has always stored it
-            if (table.name, column) not in self._zero_date_columns:
-                self._zero_date_columns.add((table.name, column))
-                logger.warning(
-                    "the column %s of %s cannot hold the date %s, and gets %s", column, table.name, text, stored
+            if (table.name, column) not in self._warnings.logged:
+                self._warnings.warn(
+                    "the column %s of %s cannot hold the date %s, and gets %s",
+                    column,
+                    table.name,
+                    text,
+                    stored,
+                    key=(table.name, column),
                 )
         elif self._may_round:
             self.rounded[table.name, column] += 1

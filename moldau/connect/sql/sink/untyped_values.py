@@ -41,6 +41,7 @@ from moldau.connect.sql.database import SqlTable, TableName
 from moldau.connect.sql.sink.envelopes import event_kind
 from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.values import ColumnKind, abbreviate_value, kind_of
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.serialization.changes.headers import TYPES_HEADER
 
 logger = logging.getLogger("moldau.connect")
@@ -64,7 +65,7 @@ class UntypedValues:
 
     def __init__(self, options: SinkOptions) -> None:
         self._options = options
-        self._warned: set[TableName] = set()
+        self._warnings = LogLimiter(logger)
 
     def checked(
         self, name: TableName, table: SqlTable | None, records: Sequence[SinkRecord], *, captured: bool
@@ -130,13 +131,12 @@ class UntypedValues:
         return row | decoded if decoded else row
 
     def _warn(self, name: TableName) -> None:
-        if name not in self._warned:
-            self._warned.add(name)
-            logger.warning(
-                "the columns of %s are inferred from a change event, so a time may be stored as a number and bytes as "
-                "text. %s",
-                *(name, _ADVICE),
-            )
+        self._warnings.warn(
+            "the columns of %s are inferred from a change event, so a time may be stored as a number and bytes as "
+            "text. %s",
+            *(name, _ADVICE),
+            key=name,
+        )
 
 
 def _is_flattened(record: SinkRecord) -> bool:

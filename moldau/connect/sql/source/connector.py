@@ -18,6 +18,7 @@ from moldau.connect.sql.source.pollers import TablePoller, poller
 from moldau.connect.sql.source.relations import QUERY_PARTITION, describe
 from moldau.connect.sql.source.settings import SqlSourceSettings
 from moldau.connect.sql.source.time_fields import MICROSECONDS, MICROSECONDS_TEXT
+from moldau.core.base.log_limiter import LogLimiter
 
 logger = logging.getLogger("moldau.connect")
 
@@ -58,7 +59,7 @@ class SqlSource(SqlSourceSettings, SourceConnector):
             logger.warning("%s: %s has no effect with mode=%s", self.name, name, self.mode)
         self._positions = positions
         self._reached: dict[TableName, Position] = {}  # the positions of the batches that were returned
-        self._warned: set[tuple[TableName, str, str]] = set()
+        self._warnings = LogLimiter(logger)
         self._unusable: dict[TableName, tuple[object, ValueError]] = {}  # with their shape: they may be altered
         self._failures = 0
         self._due_s = time.monotonic()
@@ -154,10 +155,8 @@ class SqlSource(SqlSourceSettings, SourceConnector):
     def _report_inexact(self, name: TableName, poller: TablePoller) -> None:
         for (counter, column), count in poller.inexact.items():
             self.counts[counter] += count
-            if (name, counter, column) not in self._warned:
-                self._warned.add((name, counter, column))
-                problem = _INEXACT_TIMES[counter].format(MICROSECONDS if self.fixed_schemas else MICROSECONDS_TEXT)
-                logger.warning("%s: %s.%s %s", self.name, name, column, problem)
+            problem = _INEXACT_TIMES[counter].format(MICROSECONDS if self.fixed_schemas else MICROSECONDS_TEXT)
+            self._warnings.warn("%s: %s.%s %s", self.name, name, column, problem, key=(name, counter, column))
         poller.inexact.clear()
 
     def _current(self) -> dict[TableName, TablePoller]:

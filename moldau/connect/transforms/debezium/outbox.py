@@ -16,6 +16,7 @@ from moldau.connect.transforms.debezium.json_payload import PayloadExpander
 from moldau.connect.transforms.java.regex import Rewriter
 from moldau.connect.transforms.java.values import header_value, millis_of, truncated_division
 from moldau.connect.transforms.schemas import SchemaFitter
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.serialization.changes.snapshot_marks import AWAITS_SNAPSHOT, RENAMES_HEADER, SNAPSHOT_HEADER, Deletes
 
 logger = logging.getLogger("moldau.connect")
@@ -138,7 +139,7 @@ class EventRouter(Transform):
         self._expander = PayloadExpander(self.nulls != "ignore", self.empty_arrays != "ignore")
         self._read = StructReader(replaces_nulls=True).read
         self._schemas = SchemaFitter()
-        self._warned: set[str] = set()
+        self._warnings = LogLimiter(logger)
 
     def deletes_after(self, forms: Deletes) -> Deletes:
         del forms
@@ -209,9 +210,8 @@ class EventRouter(Transform):
 
     def _note(self, counter: str, level: int, what: str) -> None:
         self.counts[counter] += 1
-        if counter not in self._warned:
-            self._warned.add(counter)
-            logger.log(level, "%s; the counter %s shows further ones", what, counter)
+        if counter not in self._warnings.logged:
+            self._warnings.warn("%s; the counter %s shows further ones", what, counter, level=level, key=counter)
 
 
 def _placement(entry: str) -> _Placement:

@@ -47,6 +47,7 @@ from moldau.connect.transforms.removal.occurrences import replaced
 from moldau.connect.transforms.removal.origin_key import mask_origin_key
 from moldau.connect.transforms.removal.pieces import SplitLines
 from moldau.connect.transforms.schemas import SchemaFitter
+from moldau.core.base.log_limiter import LogLimiter
 
 logger = logging.getLogger(__name__)
 
@@ -129,7 +130,7 @@ class Redact(MasksCopies, LogTransform):
         # A mask would give different entities one key, and compaction or an upsert would then keep only one of them.
         self._redacts_keys = self.mode == "hash" if self.keys is None else self.keys
         self._checks_keys = self.keys is None
-        self._has_warned = self._has_warned_of_binary = False
+        self._warnings = LogLimiter(logger)
         self._copies = self.copies
         self.named_fields += [NamedField(glob, True, True, True) for glob in (*self.fields, *self.exceptions)]
         # Lines are split between words, so only a pattern of several words can be in two pieces.
@@ -168,9 +169,8 @@ class Redact(MasksCopies, LogTransform):
         counts.clear()
         yield counts
         if counts:
-            if counts["binary_values"] and not self._has_warned_of_binary:
-                self._has_warned_of_binary = True
-                logger.warning(
+            if counts["binary_values"]:
+                self._warnings.warn(
                     "Redact changed the length of binary data, which may no longer be decodable. Use a converter that "
                     "decodes it, or leave its field out of `fields`. This is logged once, and counted as binary_values."
                 )
@@ -326,9 +326,10 @@ class Redact(MasksCopies, LogTransform):
         counts.clear()
         counts.update(before)
         counts["keys_redacted" if self._redacts_keys else "keys_not_redacted"] += records
-        if not self._redacts_keys and not self._has_warned:
-            logger.warning("Redact left a match in a record's key; set mode=hash, or keys to true or false")
-            self._has_warned = True
+        if not self._redacts_keys and "key" not in self._warnings.logged:
+            self._warnings.warn(
+                "Redact left a match in a record's key; set mode=hash, or keys to true or false", key="key"
+            )
         if self._redacts_keys and type(key) is str:
             self.redacted_keys[key] = clean
         return clean if self._redacts_keys else key

@@ -35,6 +35,7 @@ from moldau.connect.transforms.logs.fields import complete_fields
 from moldau.connect.transforms.logs.operations import as_number, as_text
 from moldau.connect.transforms.logs.paths import readable
 from moldau.connect.transforms.schemas import SchemaFitter
+from moldau.core.base.log_limiter import LogLimiter
 
 logger = logging.getLogger(__name__)
 
@@ -95,7 +96,7 @@ class Sample(LogTransform):
         self._rate, self._field = self.rate, self.rate_field
         self._most_keys = self.most_keys
         self._repetitions: dict[bytes, int] = {}
-        self._has_warned = False
+        self._warnings = LogLimiter(logger)
         self._generation = 0  # how often `_repetitions` was full
         self._fitter = SchemaFitter()
 
@@ -152,9 +153,8 @@ class Sample(LogTransform):
         if (before := fields.get(self._field)) is not None:
             if not _is_rate(before):
                 set_aside(fields, self._field)
-            elif not self._has_warned:
-                self._has_warned = True
-                logger.warning(
+            elif not self._warnings.logged:
+                self._warnings.warn(
                     "Sample multiplies the field %s of its input; if that is data, set rate.field", self._field
                 )
         fields[self._field] = rate
@@ -284,7 +284,7 @@ class Throttle(_Windowed):
             raise BadSettings({"overflow.topic": "use up to 249 letters, digits, '.', '_' and '-'"})
         self._limit = self.limit
         self._offsets: dict[tuple[str, int | None], int] = {}
-        self._has_warned = False
+        self._warnings = LogLimiter(logger)
 
     def apply_same_key(self, records: SameKeyRecords) -> SameKeyRecords | None:
         return super().apply_same_key(records) if self.overflow_topic is None else None
@@ -297,9 +297,8 @@ class Throttle(_Windowed):
     def _admits(self, identity: bytes, time_ms: float | None, record: Record) -> bool:
         if time_ms is None:  # by the present time, a backlog would look like a flood
             self.counts["without_time"] += 1
-            if not self._has_warned:
-                logger.warning("Throttle passes records that have no time; set a parser, or clock=worker")
-                self._has_warned = True
+            if not self._warnings.logged:
+                self._warnings.warn("Throttle passes records that have no time; set a parser, or clock=worker")
             return True
         if record.offset is not None:
             if record.offset < self._offsets.get((record.topic, record.partition), 0):

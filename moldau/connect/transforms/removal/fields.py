@@ -44,6 +44,7 @@ from moldau.connect.transforms.removal.occurrences import replaced, with_query_f
 from moldau.connect.transforms.removal.origin_key import mask_origin_key
 from moldau.connect.transforms.removal.pieces import SHORTEST_PIECE, SplitLines
 from moldau.connect.transforms.removal.suspects import searched_texts, suspect_rows
+from moldau.core.base.log_limiter import LogLimiter
 
 logger = logging.getLogger(__name__)
 
@@ -116,9 +117,9 @@ class FieldRemoval:
         self._counts = transform.counts
         self._is_masking = mask is not None
         self._replacement = mask or MASK
-        self._warned: set[str] = set()
+        self._warnings = LogLimiter(logger)
         self._warns_of_copies = copies == "auto"
-        self._changed_fields: set[str] = set()  # those that it has warned of
+        self._field_warnings = LogLimiter(logger)
 
     @cached_property
     def named(self) -> NamedValues:
@@ -184,7 +185,7 @@ class FieldRemoval:
         names = _names_in_line(self._with_former(name for name, _ in removed), after)
         if self._is_masking:
             mask_origin_key(self._transform, record, before, after)
-        if record.key is not None and texts and "the key" not in self._warned:
+        if record.key is not None and texts and "the key" not in self._warnings.logged:
             key_texts = set(map(scalar_text, scalars(record.key)))
             if not key_texts.isdisjoint(texts):
                 self._warn("the key", _IS_EQUAL, "MaskField$Value masks the key of a log source along with its field")
@@ -291,20 +292,21 @@ class FieldRemoval:
         """Some drop a field only because another repeats it, and would then have it nowhere."""
         expected = self._transform.line_field(before) if self._is_masking else None
         for name, value in before.items():
-            if after.get(name) is value or name == expected or name in self._changed_fields:
+            if after.get(name) is value or name == expected or name in self._field_warnings.logged:
                 continue
-            if len(self._changed_fields) < _MOST_WARNINGS:
-                self._changed_fields.add(name)
-                logger.warning(
+            if len(self._field_warnings.logged) < _MOST_WARNINGS:
+                self._field_warnings.warn(
                     "A transform removes fields of log records, and masks their values in %s too. "
                     "Set its copies=keep to leave them there, or copies=mask to end this warning.",
                     name if name in after else "the name of a field",
+                    key=name,
                 )
 
     def _warn(self, place: str, problem: str, remedy: str) -> None:
-        if place not in self._warned and len(self._warned) < _MOST_WARNINGS:
-            self._warned.add(place)
-            logger.warning("A transform removed a field from a log record, but %s %s; %s", place, problem, remedy)
+        if len(self._warnings.logged) < _MOST_WARNINGS:
+            self._warnings.warn(
+                "A transform removed a field from a log record, but %s %s; %s", place, problem, remedy, key=place
+            )
 
 
 def may_contain(fields: dict[str, Any], texts: Iterable[str], names: Collection[str] = ()) -> bool:

@@ -154,7 +154,7 @@ class ElasticsearchSink(ElasticsearchSettings, WebSink):
 
     def _warn_of_replacements(self, items: Sequence[Item], results: Sequence[Result]) -> None:
         """Once. Another program's key may be only a file's name, and all its lines would become one document."""
-        if self.ignores_keys is not None or _REPLACES in self.reminders:
+        if self.ignores_keys is not None or _REPLACES in self.reminders.logged:
             return
         for item, result in zip(items, results, strict=True):
             if result.result == "updated" and item.route.is_keyed and item.route.kind == "index":

@@ -16,6 +16,7 @@ alias.
 
 from __future__ import annotations
 
+import logging
 import re
 import time
 from collections import Counter
@@ -27,9 +28,9 @@ from moldau.connect.log_records import OmissionWarnings
 from moldau.connect.parsing.common_fields import REPEATED_FIELDS, SOURCE_OF
 from moldau.connect.parsing.precise_times import PreciseTimes
 from moldau.connect.parsing.severity import severity_of_level
-from moldau.connect.reminders import Reminders
 from moldau.connect.web.elasticsearch.documents import Action
 from moldau.connect.web.elasticsearch.responses import Result
+from moldau.core.base.log_limiter import LogLimiter
 
 _UNKNOWN_FIELD = re.compile(r"dynamic introduction of \[(.+)\] within \[(.+)\] is not allowed")
 # Only the first name counts: the rest of a reason may quote the document.
@@ -57,7 +58,7 @@ class StrictMappings:
         self._counts = counts
         self._clock = clock
         self._times = PreciseTimes()
-        self._reminders = Reminders()
+        self._reminders = LogLimiter(logging.getLogger("moldau.connect"), interval_ms=60_000)
         self._size = 0
         self._expires_s = 0.0
         self._warnings = OmissionWarnings("add it to the mapping, which is strict")

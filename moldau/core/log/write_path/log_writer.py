@@ -17,6 +17,7 @@ from moldau.core.base.clock import Clock
 from moldau.core.base.errors import ErrorCode, InvariantBroken, Refusal
 from moldau.core.base.executors import Executor, do_nothing
 from moldau.core.base.files import Files, OpenFile
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.core.base.options import MIB
 from moldau.core.log.config import DirectoryConfig
 from moldau.core.log.file_fencing import is_disk_failure
@@ -69,13 +70,12 @@ class LogWriter:
         self._unsynced_max = config.unsynced_bytes_max
         self._tight = config.scan_bytes_max // 2  # above this, every write checks the scan limit
         self._batch_bytes = config.checkpoint_batch_bytes
-        self._complained_ms: int | None = None
+        self._warnings = LogLimiter(logger, interval_ms=_WARN_INTERVAL_MS)
         self.offline = False
         self.uncheckpointed = UncheckpointedBytes()
         self.reserve = DiskReserve(files, "", 0)
         self.preallocation_policy = PreallocationPolicy(files)
         self._full = False
-        self._full_logged_ms: int | None = None
         self.durable_rounds: SyncRounds
         self.background_rounds: SyncRounds
         self.on_checkpoint_due: Callable[[], None] = do_nothing
@@ -268,12 +268,12 @@ class LogWriter:
         now = self._clock.monotonic_ms()
         if not self._full:
             logger.info("%s: there is free space again, records are accepted", self.reserve.root)
-        elif self._full_logged_ms is None or now - self._full_logged_ms >= _WARN_INTERVAL_MS:
-            self._full_logged_ms = now
-            logger.warning(
+        else:
+            self._warnings.warn(
                 "%s: the disk is full. Records are rejected until %d MiB more are free: delete topics or other files",
                 self.reserve.root,
                 -(-self.reserve.missing() // MIB),
+                now_ms=now,
             )
 
     def _after_writes(self) -> None:
@@ -397,10 +397,8 @@ class LogWriter:
         if error.errno in DISK_FULL:
             self.reserve.check_if_full()
         now = self._clock.monotonic_ms()
-        if self._complained_ms is None or now - self._complained_ms >= _WARN_INTERVAL_MS:
-            self._complained_ms = now
-            name = errno.errorcode.get(error.errno or 0, str(error))
-            logger.warning("%s: %d bytes could not be written: %s", log.directory, run.size, name)
+        name = errno.errorcode.get(error.errno or 0, str(error))
+        self._warnings.warn("%s: %d bytes could not be written: %s", log.directory, run.size, name, now_ms=now)
         log.write_failed(run)
         if log.listener is not None:
             log.listener.on_failed(ErrorCode.KAFKA_STORAGE_ERROR)

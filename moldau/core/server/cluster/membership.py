@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from moldau.core.base.errors import ConfigError
 from moldau.core.base.executors import do_nothing
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.core.metadata.brokers.broker_records import LocalRegistration
 from moldau.core.metadata.brokers.liveness_probe import LivenessProbe
 from moldau.core.metadata.configs.remote_topics import broker_problem
@@ -88,7 +89,7 @@ class ClusterMembership:
         self.lifecycle.predecessor = self._predecessor
         self._incarnation_id = b""  # set with the broker's registration request
         self._directories: frozenset[bytes] = frozenset()  # likewise
-        self._vote_warning_logged = False  # the warning about not becoming a voter was logged
+        self._warnings = LogLimiter(log)
         controller.quorum.may_join = self._may_vote
         _, self._directory = log_dir_paths(configs.broker)
         self._is_id_proposed = join_state.is_pending(env.files, self._directory)
@@ -141,9 +142,7 @@ class ClusterMembership:
             return False
         levels = self._controller.image.features
         if unsupported_features(levels):
-            if not self._vote_warning_logged:
-                log.warning("this controller cannot become a voter%s", downgrade_hint(self._controller.image))
-            self._vote_warning_logged = True
+            self._warnings.warn("this controller cannot become a voter%s", downgrade_hint(self._controller.image))
             return False
         registered = self.lifecycle.epoch >= 0 or BROKER not in self._configs.broker.process_roles
         return registered and METADATA_VERSION in levels

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from moldau.core.base.batching import batched
 from moldau.core.base.errors import CorruptData, ErrorCode
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.core.base.pending import Pending
 from moldau.core.coordinators.pending_results import gather_pending, when_complete
 from moldau.core.metadata.image.metadata_image import NO_LEADER
@@ -73,7 +74,7 @@ class LeaderOffsets:
         self._clock = clock
         self._image = image
         self._ends: dict[MetricsPartition, int] = {}
-        self._refusal_logged = False
+        self._warnings = LogLimiter(log)
 
     def ends(self, places: Iterable[MetricsPartition]) -> Pending[dict[MetricsPartition, int]]:
         """The high watermarks, except those that were never known."""
@@ -170,9 +171,8 @@ class LeaderOffsets:
 
     def _failed(self, leader: int, code: int) -> None:
         """Log an authorization failure once. Other errors resolve as metadata propagates."""
-        if code in _AUTHORIZATION_ERRORS and not self._refusal_logged:
-            self._refusal_logged = True
-            log.warning(
+        if code in _AUTHORIZATION_ERRORS:
+            self._warnings.warn(
                 "consumer lag metrics are missing for partitions led by broker %d, which responded with %s. Add this "
                 "broker's principal to super.users, or allow it to DESCRIBE and READ all topics",
                 *(leader, ErrorCode(code).name),

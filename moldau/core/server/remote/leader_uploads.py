@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from moldau.core.base.errors import CorruptData
 from moldau.core.base.ids import uuid_text
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.core.log.file_names import LOG_SUFFIX
 from moldau.core.log.partition_log import PartitionLog
 from moldau.core.log.producer_state.late_transaction import TransactionWatch
@@ -68,7 +69,7 @@ class LeaderUploads:
         self.sweep_ms = 0  # when the manifest is written even without a change
         self._transaction = TransactionWatch()
         self._needed = 0, 0
-        self._has_logged_delay = False
+        self._warnings = LogLimiter(logger)
 
     def has_work(self, manifest: Manifest, now_ms: int) -> bool:
         log, wall_ms = self._log, self._context.clock.wall_ms()
@@ -93,11 +94,13 @@ class LeaderUploads:
         has_copied_index, deletes = False, may_delete(claim, self._context.writer())
         while True:
             if not deletes and stored.segments and log.earliest_offset > stored.start_offset:
-                if not self._has_logged_delay:
-                    logger.info(
-                        "%s-%d: trimmed records stay in the store until %s", log.topic, log.partition, STAMP_WAIT
-                    )
-                self._has_logged_delay = True
+                self._warnings.warn(
+                    "%s-%d: trimmed records stay in the store until %s",
+                    log.topic,
+                    log.partition,
+                    STAMP_WAIT,
+                    level=logging.INFO,
+                )
                 return True
             if deletes and not isinstance(log.writes.in_flight, PausedWrite):
                 expired = planning.expired_offset(log, manifest, clock.wall_ms())

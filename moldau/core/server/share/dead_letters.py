@@ -19,6 +19,7 @@ from typing import NamedTuple
 from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError
 from moldau.core.base.executors import Executor
 from moldau.core.base.ids import uuid_text
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.core.base.options import KIB, MIB
 from moldau.core.coordinators.share.in_flight import FailedRecords, InFlightRecords
 from moldau.core.coordinators.share.state import SharePartitionKey
@@ -80,7 +81,7 @@ class DeadLetterQueue:
         self.reader = BatchReader(partition, pool, on_progress)
         self._on_progress = on_progress
         self._is_writing = False
-        self._warned_of: set[str] = set()
+        self._warnings = LogLimiter(log)
         self._retry_at_ms = 0
         self._failing_since_ms: int | None = None
 
@@ -178,12 +179,11 @@ class DeadLetterQueue:
                     yield make(f"{reason} {why}", None)
 
     def _warn_of_missing_copy(self, offset: int, why: str) -> None:
-        if why not in self._warned_of:
-            self._warned_of.add(why)
-            log.warning(
-                "share group %r, %s-%d: the dead letter of offset %d has no copy. %s",
-                *(self._key.group_id, self._partition.topic, self._key.partition, offset, why),
-            )
+        self._warnings.warn(
+            "share group %r, %s-%d: the dead letter of offset %d has no copy. %s",
+            *(self._key.group_id, self._partition.topic, self._key.partition, offset, why),
+            key=why,
+        )
 
     def _letter(
         self, to: Destination, offset: int, deliveries: int, original: _Original, reason: str, copy: Record | None

@@ -18,6 +18,7 @@ from moldau.core.base.clock import Clock
 from moldau.core.base.durations import reset_duration_ms
 from moldau.core.base.errors import CorruptData, ErrorCode, KafkaError, Refusal
 from moldau.core.base.executors import Executor
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.core.base.options import INT_MAX
 from moldau.core.base.pending import Pending, completed
 from moldau.core.coordinators.share.in_flight import TYPE_NAMES, Acknowledgement, Demand, InFlightRecords, by_type
@@ -106,8 +107,8 @@ class SharePartition:
         self._request: Pending[Any] | None = None
         self._contacted_ms = env.clock.monotonic_ms()
         self._is_scheduled = False
-        self._has_warned_of_exhausted = False
-        self._expiry_warning_due_ms = self._contacted_ms
+        self._warnings = LogLimiter(log)
+        self._reminders = LogLimiter(log, EXPIRY_WARNING_INTERVAL_MS)
         # Acknowledgements that wait for their dead letters (with their offsets), the next write, and the current one.
         self._archiving: list[tuple[int, int, Pending[Refusal]]] = []
         self._unwritten: list[Pending[Refusal]] = []
@@ -224,8 +225,7 @@ class SharePartition:
         count = self.records.expire(now_ms)
         self._env.counters["expired"] += count
         self._schedule()  # the end of a backoff changes nothing that is stored, but fetches wait for it
-        if count and now_ms >= self._expiry_warning_due_ms:
-            self._expiry_warning_due_ms = now_ms + EXPIRY_WARNING_INTERVAL_MS
+        if count and self._reminders.allow("expired", now_ms):
             lock_ms = self.records.settings.share_record_lock_duration_ms
             self._warn(f"the locks of {count} records expired after {lock_ms} ms. {EXPIRED_LOCKS_HINT}")
 
@@ -436,8 +436,7 @@ class SharePartition:
         if self.records.settings.dead_letter_topic:
             return
         self._env.counters["dropped"] += count
-        if not self._has_warned_of_exhausted:
-            self._has_warned_of_exhausted = True
+        if self._warnings.allow("exhausted"):
             self._warn("records that run out of deliveries are skipped; errors.deadletterqueue.topic.name keeps them")
 
     def _skip_deleted(self) -> None:

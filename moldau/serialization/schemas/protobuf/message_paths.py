@@ -35,6 +35,7 @@ from typing import Any, Final
 from google.protobuf import message_factory
 from google.protobuf.message import DecodeError
 
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.serialization.schemas.errors import SchemaError, excerpt
 
 logger = logging.getLogger("moldau.registry")
@@ -71,7 +72,7 @@ class MessagePaths:
         self._pool = pool
         self._counting = counting
         self._is_certain = is_certain
-        self._warned: set[str] = set()
+        self._warnings = LogLimiter(logger)
 
     def path_of(self, name: str) -> list[int] | None:
         """The path to write for the message with this full name."""
@@ -99,18 +100,17 @@ class MessagePaths:
         if len(candidates) == 1:
             return likelier
         fits = _fits(likelier, data)
-        if fits and likelier.full_name in self._warned:
+        if fits and likelier.full_name in self._warnings.logged:
             return likelier
         if fits != _fits(other, data):
             return likelier if fits else other
-        if likelier.full_name not in self._warned:
-            self._warned.add(likelier.full_name)
-            logger.warning(
-                "Protobuf records are read as %s, but may be %s: serializers differ in whether a map field has a "
-                "message index. Set %s=%s to confirm it, or %s to read the other message",
-                *(likelier.full_name, other.full_name, COUNTING_VARIABLE, self._counting),
-                *(counting for counting in Counting if counting is not self._counting),
-            )
+        self._warnings.warn(
+            "Protobuf records are read as %s, but may be %s: serializers differ in whether a map field has a "
+            "message index. Set %s=%s to confirm it, or %s to read the other message",
+            *(likelier.full_name, other.full_name, COUNTING_VARIABLE, self._counting),
+            *(counting for counting in Counting if counting is not self._counting),
+            key=likelier.full_name,
+        )
         return likelier
 
     def _name_at(self, path: Sequence[int], counting: Counting) -> str:

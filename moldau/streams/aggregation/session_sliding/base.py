@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 import numpy as np
 import polars as pl
 
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.streams.aggregation.bisection import bisected
 from moldau.streams.aggregation.columns import with_added_fields
 from moldau.streams.aggregation.partial.partial_aggregates import RECORDS
@@ -67,7 +68,6 @@ from moldau.streams.state.row_queue import RowQueue
 logger = logging.getLogger("moldau.streams")
 
 ENTRY_BYTES = 100  # what an entry costs besides its key and parts
-_WARN_AGAIN_MS = 60_000
 _BUFFERED_ROWS = 1 << 18
 _BUFFERED_VALUES = 1 << 15  # rows, if each becomes a Python object in an aggregate
 _ROUNDS_AT_ONCE = 32  # with emit="record"; each takes milliseconds
@@ -125,7 +125,7 @@ class DynamicWindows(ABC):
         self._waiting = RowQueue(context.store, b"")
         self._has_changed = False  # windows were closed or deleted since the retention was stored
         self._results: list[WindowResult] = []
-        self._warned_ms = UNKNOWN
+        self._warnings = LogLimiter(logger, interval_ms=60_000)
         self._added_ms = UNKNOWN  # the processing time of the last record
 
     @abstractmethod
@@ -331,13 +331,12 @@ class DynamicWindows(ABC):
         if not frame.height:
             return
         self._context.drop(EXPIRED, frame)
-        if self._context.clock.now_ms - self._warned_ms >= _WARN_AGAIN_MS:
-            self._warned_ms = self._context.clock.now_ms
-            logger.warning(
-                "table %s: %d records expired: the windows that end up to %d can no longer be corrected. "
-                "window(revise_for=, revise_bytes=) keeps the state of windows that idleness closed for longer",
-                *(self._what.name, frame.height, self._retention.horizon),
-            )
+        self._warnings.warn(
+            "table %s: %d records expired: the windows that end up to %d can no longer be corrected. "
+            "window(revise_for=, revise_bytes=) keeps the state of windows that idleness closed for longer",
+            *(self._what.name, frame.height, self._retention.horizon),
+            now_ms=self._context.clock.now_ms,
+        )
 
     def _aggregate(self, batch: ColumnBatch) -> None:
         def prepare(frame: pl.DataFrame) -> Callable[[], None]:

@@ -32,6 +32,7 @@ from typing import NamedTuple
 import numpy as np
 import polars as pl
 
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.serialization.changes.events import ChangeEvent, ChangeEventReader, RowHeaders
 from moldau.serialization.changes.headers import WRITER_HEADER
 from moldau.serialization.changes.payloads import CACHED_SCHEMAS, UNREADABLE
@@ -202,8 +203,7 @@ class TableChanges:
         self._decoder = _EventDecoder(source, row, formats, is_table=True)
         self._serde = ValueSerde(row, is_external=True)
         self._reported: dict[int, SnapshotMark] = {}  # the latest that has ended, by writer
-        self._has_warned = False
-        self._has_warned_of_kept = False
+        self._warnings = LogLimiter(logger)
 
     def convert(self, records: RecordColumns, reject: Reject) -> ConvertedRecords:
         messages = []
@@ -224,22 +224,19 @@ class TableChanges:
 
     def _snapshot_of(self, record: _Record) -> tuple[int, SnapshotMark | None]:
         writer, mark, *_ = _capture_headers(record.cell)
-        if mark is not None and mark.state is SnapshotState.KEPT and not self._has_warned_of_kept:
-            self._has_warned_of_kept = True
-            logger.warning(
+        if mark is not None and mark.state is SnapshotState.KEPT:
+            self._warnings.warn(
                 "%s: its source table was emptied or read again, but the connector's transforms drop or rewrite "
                 "deletes, so the table keeps the rows that are gone. Set delete.tombstone.handling.mode=tombstone",
                 self._topic,
             )
         if mark is None or f".{self._topic}".endswith(f".{mark.topic}"):  # a mirror adds a prefix
             return writer, mark
-        if not self._has_warned:
-            self._has_warned = True
-            logger.warning(
-                "%s has copies of records of %s, whose source table was emptied or read again. The copies may be "
-                "incomplete, so the table keeps the rows that are gone. To remove them, read that topic instead",
-                *(self._topic, mark.topic),
-            )
+        self._warnings.warn(
+            "%s has copies of records of %s, whose source table was emptied or read again. The copies may be "
+            "incomplete, so the table keeps the rows that are gone. To remove them, read that topic instead",
+            *(self._topic, mark.topic),
+        )
         return writer, None
 
     def _progress(self, record: _Record, writer: int, mark: SnapshotMark, counted: int) -> _Record:

@@ -20,6 +20,7 @@ from moldau.client.admin.admin_client import Admin
 from moldau.client.config import Connection
 from moldau.client.errors import NotFound
 from moldau.core.base.errors import ErrorCode, KafkaError
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.streams.editing.errors import ProgramIsRunning, RebuildInterrupted
 from moldau.streams.runtime.assignors import STRATEGY
 from moldau.worker.shutdown import ShutdownFlag
@@ -75,13 +76,11 @@ class GroupLock:
             return {}
 
     def _await_empty_group(self, is_needed: Callable[[], bool]) -> bool:
-        began_s, has_logged = time.monotonic(), False
+        began_s, warnings = time.monotonic(), LogLimiter(logger)
         while (members := self._members()) and not self._stopping.is_requested:
-            if not has_logged:
-                has_logged = True
-                logger.warning(
-                    "the rebuild waits until the other processes of %s have stopped, and then takes over", self._app
-                )
+            warnings.warn(
+                "the rebuild waits until the other processes of %s have stopped, and then takes over", self._app
+            )
             if not is_needed():
                 return False
             if _CLIENT_ID in members.values():

@@ -23,6 +23,7 @@ from moldau.client.diagnostics.permission_check import TOPIC, RequiredAcl, is_au
 from moldau.client.errors import error_text
 from moldau.core.base.decoding import prepared
 from moldau.core.base.errors import ConfigError, ErrorCode, MoldauError
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.streams.editing.manifest import Manifest, manifest_topic
 from moldau.streams.errors import WriteFailed
 
@@ -45,7 +46,7 @@ class ManifestTopic:
         self._own_ids = re.compile(rf"{re.escape(app)}-(rebuild|[0-9a-f-]{{36}})")
         self._connection = connection
         self._cluster = cluster
-        self._has_warned = False
+        self._warnings = LogLimiter(logger)
 
     def read(self) -> Manifest | None:
         """Raises ConfigError if the topic holds an invalid manifest."""
@@ -100,10 +101,8 @@ class ManifestTopic:
         except KafkaException as error:
             if is_vital or not (is_authorization_error(error) or error.args[0].code() == ErrorCode.POLICY_VIOLATION):
                 raise
-            if not self._has_warned:
-                self._has_warned = True
-                text = "edits of this program are not detected, because it cannot write topic %s: %s"
-                logger.warning(text, self.name, error_text(error))
+            text = "edits of this program are not detected, because it cannot write topic %s: %s"
+            self._warnings.warn(text, self.name, error_text(error))
 
 
 def append_records(

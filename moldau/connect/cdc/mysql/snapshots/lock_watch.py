@@ -18,6 +18,7 @@ from moldau.connect.cdc.mysql.connection import LOCK_WAIT_TIMEOUT, Connection, q
 from moldau.connect.cdc.mysql.settings import BinlogSettings
 from moldau.connect.cdc.names import TableId
 from moldau.core.base.errors import ConfigError
+from moldau.core.base.log_limiter import LogLimiter
 
 logger = logging.getLogger("moldau.connect")
 
@@ -41,15 +42,14 @@ class LockWatch:
         self._closed.set()
 
     def _run(self) -> None:
-        has_warned = False
+        warnings = LogLimiter(logger)
         while self.yielded is None and not self._closed.wait(_INTERVAL_S):
             try:
                 with closing(Connection(self._settings)) as connection:
                     self._watch(connection)
             except (pymysql.MySQLError, OSError, ConfigError) as error:
-                if not (has_warned or self._closed.is_set()):
-                    has_warned = True
-                    logger.warning("%s cannot see whether its snapshot blocks others: %s", self._settings.name, error)
+                if not self._closed.is_set():
+                    warnings.warn("%s cannot see whether its snapshot blocks others: %s", self._settings.name, error)
 
     def _watch(self, connection: Connection) -> None:
         connection.rows(f"SET lock_wait_timeout = {math.ceil(self._settings.yield_timeout_ms / 1000)}")

@@ -54,6 +54,7 @@ from moldau.connect.sql.sink.snapshots.snapshot_progress import Phase, SnapshotP
 from moldau.connect.sql.sink.snapshots.snapshot_tables import CannotCreate, SnapshotTables
 from moldau.connect.sql.sink.snapshots.table_writers import Copy, TableWriters, Tracking, source_of
 from moldau.connect.sql.sink.tables import TargetTables, UnusableTable
+from moldau.core.base.log_limiter import LogLimiter
 from moldau.serialization.changes.snapshot_marks import AWAITS_SNAPSHOT, SnapshotMark, SnapshotState, find_mark
 from moldau.serialization.repeated_records import REPEATED_ROW, REPEATED_TABLE
 
@@ -104,7 +105,7 @@ class GoneRows:
         self._copies: set[Copy] = set()  # those that get captured records
         self._sources: dict[Copy, set[object]] = defaultdict(set)  # as far as this task has seen them
         self._dropped: set[Copy] = set()  # until the commit, because MySQL repeats a batch after creating a table
-        self._shared: set[TableName] = set()  # those that were warned of
+        self._warnings = LogLimiter(logger)
         self._partitions: dict[str, int] = defaultdict(int)  # how many a topic has at least
         self._followed: dict[Copy, _Followed] = {}
         self._committed: dict[Copy, SnapshotProgress | None] = {}  # as this task last saw it; only a hint
@@ -187,10 +188,9 @@ class GoneRows:
             self._sources[copy].update(of_copy)
             with self._db.transaction():
                 reason = self._writers.sharing(copy, lambda _: False)
-            if reason and copy.table not in self._shared:
-                self._shared.add(copy.table)
+            if reason:
                 message = "%s: rows of %s replace each other if their sources use the same keys, because %s"
-                logger.warning(message, self._connector, copy.table, reason)
+                self._warnings.warn(message, self._connector, copy.table, reason, key=copy.table)
 
     def lock(self, groups: Iterable[tuple[TableName, Sequence[SinkRecord]]]) -> None:
         """Lock the copies of a batch, all in one order, read their progress, and report those that were dropped."""
