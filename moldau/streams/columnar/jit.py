@@ -19,8 +19,6 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
-from contextlib import suppress
-from importlib import import_module
 from typing import Any, TypeVar, cast
 
 from llvmlite import ir  # type: ignore[import-untyped]
@@ -42,25 +40,7 @@ def kernel(function: _Function) -> _Function:
 
 def scanner(function: _Function) -> _Function:
     """A kernel that allocates and returns no array. It counts no references, which would cost more than its work."""
-    compiled = _compiled(function, _nrt=False, forceinline=True)
-    with suppress(ImportError, AttributeError):  # another version of Numba loads it in the usual way
-        _load_without_compiler(compiled)
-    return compiled
-
-
-def _load_without_compiler(dispatcher: Any) -> None:
-    """Numba imports its whole compiler before it reads its cache, in 0.3 s. A scanner needs only its runtime."""
-    cache, initialize = dispatcher._cache, import_module("numba.core.runtime").rtsys.initialize
-    load_usually, load_code = cache.load_overload, cache._load_overload
-
-    def load(signature: Any, context: Any) -> Any:
-        with suppress(OSError, TypeError):
-            initialize(context)
-            if (code := load_code(signature, context)) is not None:
-                return code
-        return load_usually(signature, context)
-
-    cache.load_overload = load
+    return _compiled(function, _nrt=False, forceinline=True)
 
 
 def _compiled(function: _Function, **options: Any) -> _Function:

@@ -2,6 +2,9 @@
 
 DuckDB gets the text of our trees, so a tree must say what the user wrote. Function calls therefore stay anonymous, and
 JSON paths stay strings.
+
+sqlglot has no public way to change a grammar rule. Like its own dialects, this one overrides private methods of the
+parser, so `pyproject.toml` pins sqlglot to one minor version.
 """
 
 from __future__ import annotations
@@ -11,13 +14,11 @@ from collections.abc import Callable, Sequence
 from functools import reduce
 from typing import Any, ClassVar, NoReturn, TypeVar
 
-from sqlglot import ErrorLevel, exp
+from sqlglot import ErrorLevel, Generator, Token, TokenType, exp
 from sqlglot.dialects.duckdb import DuckDB
 from sqlglot.errors import ParseError, TokenError, UnsupportedError
-from sqlglot.generator import Generator
 from sqlglot.generators.duckdb import DuckDBGenerator
 from sqlglot.parsers.duckdb import DuckDBParser
-from sqlglot.tokenizer_core import Token, TokenType
 
 from moldau.streams.sql.syntax.errors import SqlError
 

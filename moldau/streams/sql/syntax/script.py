@@ -7,8 +7,7 @@ from functools import partial
 from itertools import groupby
 from typing import Any
 
-from sqlglot import exp
-from sqlglot.tokenizer_core import Token, TokenType
+from sqlglot import Token, TokenType, exp
 
 from moldau.streams.sql.syntax.dialect import DIALECT, VerbatimParser, parse, reporting, tokens_of
 from moldau.streams.sql.syntax.errors import SqlError
