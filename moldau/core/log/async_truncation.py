@@ -53,7 +53,7 @@ class TruncationContext(NamedTuple):
 
 
 class AsyncTruncation:
-    """One background truncation. `slices` counts its loop turns."""
+    """Truncates one log in the background. `slices` counts the loop turns that the scan has taken."""
 
     def __init__(self, log: PartitionLog, offset: int, around: TruncationContext) -> None:
         self.slices = 0
@@ -66,13 +66,13 @@ class AsyncTruncation:
         self._lock = Lock()  # held while the worker shortens a file
 
     def begin(self) -> None:
-        """Start. `log.truncation` is set until it is finished."""
+        """Start the truncation. `log.truncation` stays set until the truncation is finished."""
         self._log.trim_preallocation()
         self._log.track_truncation(self)
         self._scan_step(self._rebuild_producer_state())
 
     def finish(self) -> None:
-        """Cancel it, or complete it now (blocking) if files may already be truncated."""
+        """End the truncation now: cancel it if no file was touched yet, otherwise complete it, which blocks."""
         with self._lock:
             over, self._over = self._over, True
         if over:
@@ -92,14 +92,17 @@ class AsyncTruncation:
 
     @property
     def _is_outdated(self) -> bool:
-        """Whether the log has changed or is moving. The requester must then decide again."""
+        """Whether the truncation must stop, because it is over or the log has changed, failed or begun to move."""
         log = self._log
         return (
             self._over or log.offline or log.fencing.generation != self._generation or log.writes.in_flight is not None
         )
 
     def _scan_step(self, learning: Iterator[ProducerStateManager | None]) -> None:
-        """Scan the next batches. The last item of `learning` is the producer state."""
+        """Scan the next few batches, and write a producer snapshot when the scan is complete.
+
+        `learning` yields None after each step, and finally the rebuilt producer state.
+        """
         log = self._log
         if self._is_outdated:
             self.finish()
@@ -119,6 +122,7 @@ class AsyncTruncation:
         self._around.worker.submit(work, self._snapshot_written)
 
     def _snapshot_written(self, _: object, failure: BaseException | None) -> None:
+        """Register the new producer snapshot, if writing it succeeded, and go on to truncate the segments."""
         log = self._log
         if self._is_outdated:
             self.finish()
@@ -128,14 +132,19 @@ class AsyncTruncation:
         self._truncate_segments()
 
     def _rebuild_producer_state(self) -> Iterator[ProducerStateManager | None]:
-        """Rebuild the producer state as of the new end offset. Raises OSError, CorruptData."""
+        """Rebuild the producer state as of the new end offset. Yield None at each pause, and finally the state.
+
+        Raise OSError or CorruptData if the log cannot be read.
+        """
         log, end = self._log, self._offset
         producers = ProducerStateManager()
         known = _newest_snapshot(log, end)
         if known is not None:
             producers.load_snapshot(log.files.read_file(snapshot_path(log.directory, known)))
         start = log.segments[0].base_offset if known is None else known
-        for segment in [each for each in log.segments if log.segment_of(start).base_offset <= each.base_offset < end]:
+        for segment in [
+            candidate for candidate in log.segments if log.segment_of(start).base_offset <= candidate.base_offset < end
+        ]:
             if not segment.size:
                 continue
             file = segment.borrow_file()
@@ -144,13 +153,13 @@ class AsyncTruncation:
                 if begin is None:
                     continue
                 # A throwaway segment: the real one has already indexed these aborted transactions.
-                beside = LogSegment(log.files, log.directory, segment.base_offset)
+                scratch = LogSegment(log.files, log.directory, segment.base_offset)
                 scan = BatchScan(log.files, file.handle, begin, segment.size, check=False, below=end)
                 seen, seen_to = 0, begin
                 for position, size, header in scan:
                     if header[PRODUCER_ID] >= 0:
                         content = partial(transactions.content_at, log.files, file.handle, position, size)
-                        transactions.replay_batch(producers, beside, header, content)
+                        transactions.replay_batch(producers, scratch, header, content)
                     seen += 1
                     if seen >= SLICE_BATCHES or position - seen_to >= SLICE_BYTES:
                         seen, seen_to = 0, position
@@ -160,11 +169,14 @@ class AsyncTruncation:
         yield producers
 
     def _truncate_segments(self) -> None:
+        """Lower the checkpoints to the new end offset, then start shortening the segment files on a thread."""
         log = self._log
         held: list[OpenFile] = []
         try:
             last, position = log.position_of(self._offset)
-            sizes = {each: 0 for each in reversed(log.segments) if each.size and each.base_offset > last.base_offset}
+            sizes = {
+                later: 0 for later in reversed(log.segments) if later.size and later.base_offset > last.base_offset
+            }
             sizes[last] = position
             for segment in sizes:
                 held.append(log.opened(segment))
@@ -182,7 +194,7 @@ class AsyncTruncation:
         self._around.worker.submit(partial(self._shorten_files, pieces), partial(self._shortened, held))
 
     def _shorten_files(self, pieces: list[tuple[OpenFile, int]]) -> None:
-        """Runs on a thread."""
+        """Truncate each file to its new size and sync the last file. This runs on a thread."""
         files = self._log.files
         for file, size in pieces:
             with self._lock:
@@ -192,6 +204,7 @@ class AsyncTruncation:
         files.sync_data(file.handle)
 
     def _shortened(self, held: list[OpenFile], _: object, failure: BaseException | None) -> None:
+        """Release the files that the thread has shortened, report a failure, and finish the truncation."""
         release_all(held)
         if failure is not None:
             self._around.on_failure(f"{self._log.directory} cannot be truncated: {failure}")
@@ -199,7 +212,7 @@ class AsyncTruncation:
 
 
 def truncate_log(log: PartitionLog, offset: int, around: TruncationContext) -> None:
-    """Truncate `log` at `offset`: now if that is fast, otherwise in the background. Raises OSError."""
+    """Truncate `log` at `offset`: now if that is fast, otherwise in the background. May raise OSError."""
     offset = log.batch_start(max(offset, log.start_offset))
     if _is_slow(log, offset):
         AsyncTruncation(log, offset, around).begin()
@@ -208,6 +221,7 @@ def truncate_log(log: PartitionLog, offset: int, around: TruncationContext) -> N
 
 
 def _is_slow(log: PartitionLog, offset: int) -> bool:
+    """Return whether truncating at `offset` would free, sync or scan too many bytes to do it on the loop."""
     segment, position = log.position_of(offset)
     synced, synced_to = log.synced_at
     if _bytes_from(log, *min((segment.base_offset, position), (synced.base_offset, synced_to))) > LONG_BYTES:
@@ -218,11 +232,11 @@ def _is_slow(log: PartitionLog, offset: int) -> bool:
 
 
 def _bytes_from(log: PartitionLog, base_offset: int, position: int) -> int:
-    """The bytes of the log after `position` in the segment `base_offset`."""
+    """Return how many bytes the log has after `position` in the segment that starts at `base_offset`."""
     return sum(segment.size for segment in log.segments if segment.base_offset >= base_offset) - position
 
 
 def _newest_snapshot(log: PartitionLog, offset: int) -> int | None:
-    """The offset of the latest producer snapshot at or before `offset`."""
+    """Return the offset of the latest producer snapshot at or before `offset`, or None."""
     first = log.segments[0].base_offset
-    return max((each for each in log.checkpoint.snapshot_offsets if first <= each <= offset), default=None)
+    return max((snapshot for snapshot in log.checkpoint.snapshot_offsets if first <= snapshot <= offset), default=None)

@@ -27,10 +27,12 @@ def _same(text: str) -> str:
 
 
 def _minutes(text: str) -> str:
+    """Convert a setting from minutes to milliseconds. A negative value means "no limit" and is kept."""
     return str(int(text) * 60_000) if int(text) >= 0 else text
 
 
 def _hours(text: str) -> str:
+    """Convert a setting from hours to milliseconds. A negative value means "no limit" and is kept."""
     return str(int(text) * MS_PER_HOUR) if int(text) >= 0 else text
 
 
@@ -75,13 +77,13 @@ TOPIC_CONFIG_SYNONYMS: dict[str, tuple[tuple[str, Callable[[str], str]], ...]] =
 
 def topic_defaults(settings: Mapping[str, str]) -> dict[str, str]:
     """Translate broker settings into topic config defaults."""
-    found: dict[str, str] = {}
+    defaults: dict[str, str] = {}
     for key, names in TOPIC_CONFIG_SYNONYMS.items():
         for broker_key, to_topic in names:
             if broker_key in settings:
-                found[key] = to_topic(settings[broker_key])
+                defaults[key] = to_topic(settings[broker_key])
                 break
-    return found
+    return defaults
 
 
 # Broker keys whose unit or default differs from the topic config's.
@@ -132,6 +134,7 @@ _BROKER_ONLY_OPTIONS = (
 
 
 def topic_default_options() -> dict[str, Option]:
+    """Return the broker options that set the defaults of topic configs, by broker key."""
     topic_rows = table(LogConfig)
     rows: dict[str, Option] = {row.key: row for row in _BROKER_ONLY_OPTIONS}
     for topic_key, ((broker_key, _), *others) in TOPIC_CONFIG_SYNONYMS.items():

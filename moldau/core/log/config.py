@@ -1,4 +1,4 @@
-"""Topic configs (those of Kafka 4.3 and `moldau.*`) and the options of a log directory."""
+"""Defines the topic configs, both Kafka 4.3's and `moldau.*`, and the options of a log directory."""
 
 from __future__ import annotations
 
@@ -40,6 +40,7 @@ def _gzip_level(level: int) -> str | None:
 
 
 def _throttled(key: str) -> Callable[[tuple[str, ...]], str | None]:
+    """Return a validator for the config `key`, which lists throttled replicas."""
     problem = (
         f"{key} must be the literal '*' or a list of replicas in the following format: "
         "[partitionId]:[brokerId],[partitionId]:[brokerId],..."
@@ -287,7 +288,7 @@ class LogConfig:
 
     @property
     def compacted(self) -> bool:
-        """A tiered topic is not, even if that becomes the brokers' default."""
+        """Whether the topic is compacted. A tiered topic is never compacted, whatever its `cleanup.policy` is."""
         return "compact" in self.cleanup_policy and not self.remote_storage_enable
 
     @property

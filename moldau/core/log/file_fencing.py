@@ -1,4 +1,4 @@
-"""Fences background file operations off a partition that was deleted, moved or truncated.
+"""Stops background jobs from touching the files of a partition that was deleted, moved or truncated.
 
 Background jobs name files by path. While one is queued or running, the loop may rename the partition's directory, reuse
 its name or truncate its files. So each job gets the partition's current `FencedFiles`, and the loop calls `fence`
@@ -34,7 +34,7 @@ ignore_files_gone = suppress(FilesGone)
 
 
 def is_disk_failure(error: BaseException) -> bool:
-    """Whether `error` must take the log directory offline."""
+    """Return whether `error` must take the log directory offline."""
     if isinstance(error, FilesGone):
         return False
     return not isinstance(error, OSError) or error.errno not in TRANSIENT_ERRNOS
@@ -55,13 +55,14 @@ class FencedFiles:
         self.gone = False
 
     def fence(self) -> None:
-        """Once this returns, no path operation succeeds."""
+        """Make all later operations on paths raise FilesGone."""
         with self._lock:
             self.gone = True
 
     def _reach(
         self, call: Callable[Arguments, Result], *arguments: Arguments.args, **options: Arguments.kwargs
     ) -> Result:
+        """Run a file operation under the lock. Raise FilesGone if the files have been fenced."""
         with self._lock:
             self._check()
             return call(*arguments, **options)
@@ -129,7 +130,7 @@ class FencedFiles:
             self._check()  # fenced during the call
             raise
 
-    # Calls on open handles, and those about the machine.
+    # Calls that name no path.
 
     def close(self, handle: int) -> None:
         self._files.close(handle)
@@ -175,7 +176,7 @@ class FencedFiles:
 
 
 class LogFencing:
-    """Hands out the `files` of one log's background jobs. A job of an older `generation` is void."""
+    """Provides the `files` that a log's background jobs use. Jobs from an older `generation` are obsolete."""
 
     __slots__ = ("_exclusive", "_unfenced", "files", "generation")
 
@@ -186,20 +187,20 @@ class LogFencing:
         self.generation = 0
 
     def fence(self) -> None:
-        """Fence off all jobs, also later ones."""
+        """Cut off file access for all background jobs, including jobs that are submitted later."""
         self.files.fence()
         if self._exclusive is not None:
             self._exclusive.fence()
             self._exclusive = None
 
     def renew(self) -> None:
-        """Fence off the jobs that were submitted so far."""
+        """Cut off file access for the jobs that were submitted so far, and allow it for new jobs."""
         self.generation += 1
         self.fence()
         self.files = FencedFiles(self._unfenced)
 
     def exclusive(self) -> FencedFiles:
-        """Fence off all jobs but the caller's, until the next `renew`."""
+        """Return file access for the caller alone, and cut off all other jobs until the next `renew`."""
         self.fence()
         self._exclusive = FencedFiles(self._unfenced)
         return self._exclusive

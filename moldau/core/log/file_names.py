@@ -42,7 +42,7 @@ START_OFFSETS_FILE = "log-start-offset-checkpoint"
 HIGH_WATERMARKS_FILE = "replication-offset-checkpoint"
 WRITTEN_POINTS_FILE = "moldau-written-point-checkpoint"
 CLEANER_OFFSETS_FILE = "cleaner-offset-checkpoint"
-REMOVAL_OFFSETS_FILE = "moldau-removal-offset-checkpoint"  # the same for event topics, where it explains no gaps
+REMOVAL_OFFSETS_FILE = "moldau-removal-offset-checkpoint"  # like the previous file, for event topics
 SEGMENTS_FILE = "moldau-segments-checkpoint"
 CLEAN_SHUTDOWN_FILE = ".kafka_cleanshutdown"
 LOCK_FILE = ".lock"
@@ -70,7 +70,7 @@ def partition_directory(topic: str, partition: int) -> str:
 
 
 def parse_partition_directory(name: str) -> tuple[str, int] | None:
-    """The topic and partition of a directory name, or None for other names."""
+    """Return the topic and partition in a directory name, or None if it is not a partition's directory."""
     match = _PARTITION.fullmatch(name)
     if match is None or name.endswith((DELETE_SUFFIX, FUTURE_SUFFIX, STRAY_SUFFIX)):
         return None
@@ -78,13 +78,13 @@ def parse_partition_directory(name: str) -> tuple[str, int] | None:
 
 
 def deleted_directory(topic: str, partition: int, unique: bytes) -> str:
-    """The name a partition's directory gets when it is deleted; `unique` is 16 random bytes."""
+    """Return the name that a partition's directory gets when it is deleted. `unique` is 16 random bytes."""
     suffix = f"-{partition}.{unique.hex()}{DELETE_SUFFIX}"
     return topic[: NAME_MAX - len(suffix)] + suffix
 
 
 def deleted_stem(topic: str, partition: int) -> str:
-    """The part before the last dot, which all `deleted_directory` names of a partition share."""
+    """Return the prefix, up to the last dot, that the names of a partition's deleted directories share."""
     return deleted_directory(topic, partition, bytes(16)).rpartition(".")[0]
 
 
@@ -93,58 +93,61 @@ def is_deleted_directory(name: str) -> bool:
 
 
 def moving_directory(topic: str, partition: int, unique: bytes, suffix: str) -> str:
-    """The name of a move's copy (FUTURE_SUFFIX) or old directory (MOVED_SUFFIX). It may exceed NAME_MAX."""
+    """Return the directory name of a moving partition. The name may exceed NAME_MAX.
+
+    `suffix` is FUTURE_SUFFIX for the new copy, and MOVED_SUFFIX for the old directory.
+    """
     return f"{topic}-{partition}.{unique.hex()}{suffix}"
 
 
 def parse_moving_directory(name: str) -> tuple[str, int, str] | None:
-    """The topic, partition and suffix of a `moving_directory` name."""
+    """Return the topic, partition and suffix in the directory name of a moving partition, or None."""
     match = _MOVING.fullmatch(name)
     return None if match is None else (match[1], int(match[2]), match[3])
 
 
 def stray_directory(topic: str, partition: int, unique: bytes) -> str:
-    """The name a partition's directory gets when the metadata does not know it; `unique` is 16 random bytes."""
+    """Return the directory name for a partition that is not in the metadata. `unique` is 16 random bytes."""
     suffix = f"-{partition}.{unique.hex()}{STRAY_SUFFIX}"
     return topic[: NAME_MAX - len(suffix)] + suffix
 
 
 def damaged_directory(topic: str, partition: int, topic_id: bytes) -> str:
-    """The name of a damaged replica's directory while the replica is copied again."""
+    """Return the name under which a damaged replica's directory is kept while the replica is copied again."""
     suffix = f"-{partition}.{topic_id.hex()}{DAMAGED_SUFFIX}"
     return topic[: NAME_MAX - len(suffix)] + suffix
 
 
 def parse_damaged_directory(name: str) -> tuple[bytes, int] | None:
-    """Topic id and partition of a name from `damaged_directory`."""
+    """Return the topic id and partition in the directory name of a damaged replica, or None."""
     match = _DAMAGED.fullmatch(name)
     return None if match is None else (bytes.fromhex(match[2]), int(match[1]))
 
 
 def segment_file(base_offset: int, suffix: str) -> str:
-    """The name of a segment's file: twenty digits and the suffix."""
+    """Return the name of a segment's file: the base offset in twenty digits, and the suffix."""
     return f"{base_offset:020d}{suffix}"
 
 
 def parse_segment_file(name: str) -> tuple[int, str] | None:
-    """The base offset and suffix of a segment file's name, or None for other names."""
+    """Return the base offset and suffix in a segment file's name, or None for other names."""
     match = _SEGMENT_FILE.fullmatch(name)
     return None if match is None else (int(match[1]), match[2])
 
 
 def stream_run_file(begin: int, end: int) -> str:
-    """The name of the stream index's run for the offsets from `begin` to before `end`."""
+    """Return the name of the stream index file that covers the offsets [begin, end)."""
     return f"{STREAM_RUN_PREFIX}{begin}-{end}"
 
 
 def parse_stream_run_file(name: str) -> tuple[int, int] | None:
-    """The offsets in a `stream_run_file` name, or None for other names."""
+    """Return the begin and end offsets in the name of a stream index file, or None for other names."""
     match = _STREAM_RUN.fullmatch(name)
     return None if match is None else (int(match[1]), int(match[2]))
 
 
 def segment_paths(directory: str, base_offset: int) -> list[str]:
-    """Every file a segment may have."""
+    """Return the paths of all files that a segment may have."""
     return [f"{directory}/{segment_file(base_offset, suffix)}" for suffix in SEGMENT_SUFFIXES]
 
 

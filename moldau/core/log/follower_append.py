@@ -16,10 +16,10 @@ from moldau.core.protocol.batch import CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FRO
 
 
 def append_replicated(log: PartitionLog, records: Buffer, leader_epoch: int) -> Refusal | None:
-    """Append the complete batches in `records`, ignoring a partial last one.
+    """Append the complete batches in `records` to a follower's log. Return a Refusal at an invalid batch.
 
-    `leader_epoch` is the epoch of the Fetch request. Batches of a later epoch may conflict with this log, so they are
-    skipped and fetched again. After a rejection, the batches before the invalid one stay.
+    Batches before the invalid batch stay appended, and a partial last batch is ignored. `leader_epoch` is the epoch of
+    the Fetch request. Batches of a later epoch may conflict with this log, so they are skipped and fetched again.
     """
     position, end = 0, len(records)
     while end - position >= HEADER_SIZE:
@@ -43,7 +43,7 @@ def append_replicated(log: PartitionLog, records: Buffer, leader_epoch: int) -> 
 
 
 def first_offsets(records: Buffer) -> tuple[int, int] | None:
-    """First and last offset of the first batch; None when there is none."""
+    """Return the first and last offset of the first batch in `records`, or None if there is no batch."""
     if len(records) < HEADER_SIZE:
         return None
     header = HEADER.unpack_from(records)
@@ -51,7 +51,7 @@ def first_offsets(records: Buffer) -> tuple[int, int] | None:
 
 
 def lacks_offsets(records: Buffer, next_offset: int) -> bool:
-    """Whether an offset from `next_offset` to the end of the last batch has no record, as after compaction."""
+    """Return whether `records` skip any offset from `next_offset` on, as compacted batches do."""
     position = 0
     while len(records) - position >= HEADER_SIZE:
         base, length, _, _, _, _, delta, _, _, _, _, _, count = HEADER.unpack_from(records, position)

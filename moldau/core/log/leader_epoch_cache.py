@@ -31,7 +31,7 @@ class LeaderEpochCache:
         return self.entries[-1][0] if self.entries else UNDEFINED
 
     def mark_saved(self, version: int) -> None:
-        """The file has, or is about to get, the entries of `version`."""
+        """Record that the checkpoint file has the entries of `version`, or is about to get them."""
         self.saved_version = version
 
     def assign(self, epoch: int, start_offset: int) -> None:
@@ -45,11 +45,11 @@ class LeaderEpochCache:
         self.version += 1
 
     def end_offset_for(self, epoch: int, log_end: int, current: int = UNDEFINED) -> tuple[int, int]:
-        """The largest known epoch that is <= `epoch`, and its end offset.
+        """Return the largest known epoch that is not above `epoch`, and the offset at which it ends.
 
-        `current` is the leader's epoch; before its first append it starts at `log_end`. Returns (-1, -1) without
-        entries or for an epoch above the latest. An epoch below the oldest entry is returned unchanged, ending where
-        that entry starts.
+        `current` is the leader's epoch, which starts at `log_end` if it has no records yet. Return (-1, -1) if the
+        cache is empty or `epoch` is above the latest epoch. If `epoch` is below the oldest entry, return `epoch` itself
+        and the start offset of the oldest entry.
         """
         entries = self.entries if current <= self.latest else [*self.entries, (current, log_end)]
         if epoch == UNDEFINED or not entries or epoch > entries[-1][0]:
@@ -62,12 +62,12 @@ class LeaderEpochCache:
         return entries[following - 1][0], entries[following][1]
 
     def epoch_at(self, offset: int) -> int:
-        """The epoch of the batch that holds `offset`, or -1."""
+        """Return the epoch of the batch that holds `offset`, or -1."""
         entry = self.entry_at(offset)
         return UNDEFINED if entry is None else entry[0]
 
     def entry_at(self, offset: int) -> tuple[int, int] | None:
-        """The epoch of the batch that holds `offset`, and that epoch's start offset."""
+        """Return the epoch of the batch that holds `offset` and the epoch's start offset, or None."""
         following = bisect_right(self.entries, offset, key=_start)
         return self.entries[following - 1] if following else None
 
@@ -78,7 +78,7 @@ class LeaderEpochCache:
             self.version += 1
 
     def advance_start(self, start_offset: int) -> None:
-        """Remove the epochs that end before the new log start offset; the one that contains it now starts there."""
+        """Remove the epochs that end before `start_offset`, and let the first remaining epoch start there."""
         entries = self.entries
         following = bisect_right(entries, start_offset, key=_start)
         if following == 0 or entries[0][1] >= start_offset:

@@ -1,4 +1,4 @@
-"""Compacts one batch: decides which records are retained and rebuilds the header. No I/O.
+"""Compacts one batch in memory: decides which records are retained and rebuilds the header.
 
 Retained records are copied, not re-encoded. Offsets, the last offset delta, the sequence and the producer are
 preserved, so consumers and producers notice nothing. The delete horizon (KIP-534) is the time after which the batch's
@@ -84,7 +84,7 @@ class CleanedBatch(NamedTuple):
 
 
 def decompressed_records(batch: bytes, header: BatchHeader, max_bytes: int) -> bytes:
-    """The decompressed records of a batch. Raises CorruptData if its checksum is wrong."""
+    """Return the decompressed records of a batch. Raise CorruptData if its checksum is wrong."""
     if google_crc32c.value(batch[CRC_FROM:]) != header[CHECKSUM]:
         raise DamagedSegment(f"the batch at offset {header[BASE_OFFSET]} does not match its checksum")
     packed = batch[HEADER_SIZE:]
@@ -96,31 +96,31 @@ def decompressed_records(batch: bytes, header: BatchHeader, max_bytes: int) -> b
 def index_batch(
     batch: bytes,
     header: BatchHeader,
-    found: OffsetMap,
+    offset_map: OffsetMap,
     transactions: CleanedTransactionMetadata,
     start: int,
     max_bytes: int,
 ) -> bool:
-    """Add the batch's keys from the offset `start` on to the map, skipping aborted transactions.
+    """Add the keys of the batch to the offset map, from offset `start` on. Return False if the map is full.
 
-    Returns False if the map is full. Raises CorruptData.
+    Markers and aborted transactions are skipped. Raise CorruptData if the batch is damaged.
     """
     last = header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]
     if not track_transactions(batch, header, transactions, max_bytes):
         for records in scan_records(decompressed_records(batch, header, max_bytes), header[RECORD_COUNT]):
-            if not found.put(records.keys, records.deltas, header[BASE_OFFSET], start):
+            if not offset_map.put(records.keys, records.deltas, header[BASE_OFFSET], start):
                 return False
     if last >= start:
-        found.latest = max(found.latest, last)
+        offset_map.latest = max(offset_map.latest, last)
     return True
 
 
 def track_transactions(
     batch: bytes, header: BatchHeader, transactions: CleanedTransactionMetadata, max_bytes: int
 ) -> bool:
-    """Update `transactions`. Returns True for a marker or an aborted batch, whose keys do not count.
+    """Record the batch in `transactions`. Return True if it is a marker or was aborted.
 
-    Raises CorruptData.
+    Compaction ignores the keys of such batches. Raise CorruptData if a marker is damaged.
     """
     attributes, last = header[ATTRIBUTES], header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]
     if attributes & CONTROL:
@@ -130,39 +130,48 @@ def track_transactions(
 
 
 def clean_batch(
-    batch: bytes, header: BatchHeader, found: OffsetMap, transactions: CleanedTransactionMetadata, rules: CleaningParams
+    batch: bytes,
+    header: BatchHeader,
+    offset_map: OffsetMap,
+    transactions: CleanedTransactionMetadata,
+    rules: CleaningParams,
 ) -> CleanedBatch:
-    """Compact one batch. Raises CorruptData."""
+    """Return the batch without the records that compaction removes. Raise CorruptData if it is damaged."""
     _, _, _, _, _, attributes, _, base_timestamp, _, producer_id, _, _, count = header
     last = header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]
     content = decompressed_records(batch, header, rules.max_bytes)
     horizon = base_timestamp if attributes & DELETE_HORIZON else None
-    over = horizon is not None and horizon <= rules.now_ms and not rules.keeps_deletions
-    marker_goes = False
+    expired = horizon is not None and horizon <= rules.now_ms and not rules.keeps_deletions
+    marker_unused = False
     if attributes & CONTROL:
-        marker_goes = transactions.marker(producer_id, last, marker_type(content))
-        discard = marker_goes and over
+        marker_unused = transactions.marker(producer_id, last, marker_type(content))
+        discard = marker_unused and expired
     else:
         discard = bool(attributes & TRANSACTIONAL) and transactions.batch(producer_id, header[BASE_OFFSET], last)
-    stays = last + 1 == rules.upto or _is_last_of_producer(header, rules.producers.get(producer_id))
-    if discard and not stays:
+    keep_header = last + 1 == rules.upto or _is_last_of_producer(header, rules.producers.get(producer_id))
+    if discard and not keep_header:
         return CleanedBatch(b"", NO_TIMESTAMP, 0, count)
     if discard:
         return CleanedBatch(empty_batch(header), header[MAX_TIMESTAMP], 0, count)
-    left = (
-        _RetainedRecords(content, count, 0) if attributes & CONTROL else _retained_records(content, header, found, over)
+    retained = (
+        _RetainedRecords(content, count, 0)
+        if attributes & CONTROL
+        else _retained_records(content, header, offset_map, expired)
     )
-    if not left.kept:
-        return CleanedBatch(empty_batch(header) if stays else b"", header[MAX_TIMESTAMP], 0, count)
-    sets_horizon = horizon is None and (marker_goes or left.tombstones > 0)
-    if left.kept == count and not sets_horizon:
+    if not retained.kept:
+        return CleanedBatch(empty_batch(header) if keep_header else b"", header[MAX_TIMESTAMP], 0, count)
+    sets_horizon = horizon is None and (marker_unused or retained.tombstones > 0)
+    if retained.kept == count and not sets_horizon:
         return CleanedBatch(batch, header[MAX_TIMESTAMP], count, count)
     new_horizon = min(rules.now_ms + rules.delete_retention_ms, LONG_MAX) if sets_horizon else None
-    return _rebuilt(header, left, new_horizon)
+    return _rebuilt(header, retained, new_horizon)
 
 
 def without_records(batch: bytes, header: BatchHeader, below: Mapping[bytes, int], max_bytes: int) -> CleanedBatch:
-    """Remove the records that precede their key's offset in `below`. The header always stays. Raises CorruptData."""
+    """Remove each record whose offset is lower than `below[key]`. The batch header is always kept.
+
+    Raise CorruptData if the batch is damaged.
+    """
     content, count = decompressed_records(batch, header, max_bytes), header[RECORD_COUNT]
     pieces: list[bytes] = []
     kept = count
@@ -176,19 +185,19 @@ def without_records(batch: bytes, header: BatchHeader, below: Mapping[bytes, int
         _keep(content, records, gone, pieces)
     if kept == count:
         return CleanedBatch(batch, header[MAX_TIMESTAMP], count, count)
-    if not kept:  # the base timestamp is part of the stream index's anchors
+    if not kept:  # the stream index identifies a batch partly by its base timestamp
         return CleanedBatch(empty_batch(header, header[BASE_TIMESTAMP]), header[MAX_TIMESTAMP], 0, count)
     return _rebuilt(header, _RetainedRecords(b"".join(pieces), kept, 0), None)
 
 
 def empty_batch(header: BatchHeader, base_timestamp: int = NO_TIMESTAMP) -> bytes:
-    """The batch without its records, kept for its offsets, producer and sequence."""
+    """Return a batch without records that preserves the offsets, producer and sequence of `header`."""
     attributes = header[ATTRIBUTES] & (APPEND_TIME | TRANSACTIONAL | CONTROL)
     return _build_batch(header, b"", attributes, base_timestamp, header[MAX_TIMESTAMP], 0)
 
 
 def _is_last_of_producer(header: BatchHeader, newest: LastRecord | None) -> bool:
-    """Whether the producer's next batch is validated against this one."""
+    """Return whether this is its producer's latest batch, which is needed to validate the next batch."""
     if newest is None or header[PRODUCER_ID] < 0:
         return False
     if newest.offset >= 0:
@@ -196,14 +205,16 @@ def _is_last_of_producer(header: BatchHeader, newest: LastRecord | None) -> bool
     return bool(header[ATTRIBUTES] & CONTROL) and header[PRODUCER_EPOCH] == newest.epoch
 
 
-def _retained_records(content: bytes, header: BatchHeader, found: OffsetMap, tombstones_go: bool) -> _RetainedRecords:
-    """The records of a batch that are still needed."""
+def _retained_records(
+    content: bytes, header: BatchHeader, offset_map: OffsetMap, tombstones_go: bool
+) -> _RetainedRecords:
+    """Return the records of a batch that are still needed. `tombstones_go` also removes the tombstones."""
     pieces: list[bytes] = []
     kept = tombstones = 0
     for records in scan_records(content, header[RECORD_COUNT]):
-        gone = found.obsolete(records.keys, records.deltas, header[BASE_OFFSET])
+        gone = offset_map.obsolete(records.keys, records.deltas, header[BASE_OFFSET])
         if tombstones_go and records.tombstones:
-            gone = sorted({*gone, *_in_map(records, header[BASE_OFFSET], found.latest)})
+            gone = sorted({*gone, *_in_map(records, header[BASE_OFFSET], offset_map.latest)})
         kept += len(records.keys) - len(gone)
         tombstones += len(set(records.tombstones).difference(gone)) if records.tombstones else 0
         _keep(content, records, gone, pieces)
@@ -211,7 +222,7 @@ def _retained_records(content: bytes, header: BatchHeader, found: OffsetMap, tom
 
 
 def _in_map(records: RecordSpans, base_offset: int, latest: int) -> list[int]:
-    """The tombstones that the map covers."""
+    """Return the indexes of the tombstones at or below `latest`, the last offset in the offset map."""
     return [number for number in records.tombstones if base_offset + records.deltas[number] <= latest]
 
 
@@ -245,7 +256,7 @@ def _rebuilt(header: BatchHeader, left: _RetainedRecords, horizon: int | None) -
 
 
 def _timestamps(content: bytes) -> Iterator[tuple[int, int, int, int]]:
-    """For each record: its start, the start and end of its timestamp delta, and the delta."""
+    """Yield for each record its position, the start and end of its timestamp delta, and the delta itself."""
     start = 0
     while start < len(content):
         delta, begin, stop = timestamp_delta(content, start)
@@ -255,32 +266,32 @@ def _timestamps(content: bytes) -> Iterator[tuple[int, int, int, int]]:
 
 
 def _with_base(content: bytes, header: BatchHeader, base: int) -> tuple[bytes, int]:
-    """Rebase the records' timestamps on `base`. Also returns the largest timestamp."""
+    """Return the records with their timestamp deltas relative to `base`, and the largest timestamp."""
     append_time, old_base, newest = header[ATTRIBUTES] & APPEND_TIME, header[BASE_TIMESTAMP], header[MAX_TIMESTAMP]
-    fresh = bytearray()
+    rebased = bytearray()
     latest = NO_TIMESTAMP
     for start, begin, stop, delta in _timestamps(content):
         timestamp = newest if append_time else _as_long(old_base + delta)
         latest = max(latest, timestamp)
         length, position = read_zigzag(content, start)
         end = position + length
-        between = zigzag(_as_long(timestamp - base))
-        fresh += zigzag(begin - position + len(between) + end - stop)
-        fresh += content[position:begin]
-        fresh += between
-        fresh += content[stop:end]
-    return bytes(fresh), newest if append_time else latest
+        new_delta = zigzag(_as_long(timestamp - base))
+        rebased += zigzag(begin - position + len(new_delta) + end - stop)
+        rebased += content[position:begin]
+        rebased += new_delta
+        rebased += content[stop:end]
+    return bytes(rebased), newest if append_time else latest
 
 
 def _as_long(number: int) -> int:
-    """Wrap around like a Java long: producers may send any timestamp."""
+    """Wrap `number` around like a Java long, because producers may send any timestamp."""
     return (number + (1 << 63)) % (1 << 64) - (1 << 63)
 
 
 def _build_batch(
     header: BatchHeader, packed: bytes, attributes: int, base_timestamp: int, max_timestamp: int, count: int
 ) -> bytes:
-    """A batch with the offsets, the producer and the leader epoch of `header`."""
+    """Return a batch of the `packed` records with the offsets, producer and leader epoch of `header`."""
     head = HEADER.pack(
         header[BASE_OFFSET],
         HEADER_SIZE - LENGTH_FROM + len(packed),

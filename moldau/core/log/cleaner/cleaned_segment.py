@@ -1,7 +1,7 @@
 """Writes a compacted segment and its indexes as `.cleaned` files next to the originals.
 
-Nothing reads these files before `SegmentSwap` renames them, and a start deletes them. Files and directory entries are
-synced when `finish` returns.
+Nothing reads these files before `SegmentSwap` renames them, and a starting broker deletes any that are left. The files
+and their directory entries are synced when `finish` returns.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ SYNC_BYTES = MIB // 2
 
 
 class CleanedSegment:
-    """A compacted segment that is being written. All methods raise OSError."""
+    """A compacted segment that is being written. All methods may raise OSError."""
 
     def __init__(self, files: Files, directory: str, base_offset: int, index_interval_bytes: int, buffer: int) -> None:
         self._files = files
@@ -48,7 +48,7 @@ class CleanedSegment:
         self._handle = self._files.open_write(self._path(LOG_SUFFIX))
 
     def add(self, batch: bytes, last_offset: int, max_timestamp: int) -> int:
-        """Buffer one batch. Returns the bytes written if the buffer was flushed, otherwise 0."""
+        """Buffer and index one batch. Return the number of bytes written if the buffer was flushed, otherwise 0."""
         position = self.size
         if max_timestamp > self.max_timestamp:
             self.max_timestamp, self.max_timestamp_offset = max_timestamp, last_offset
@@ -87,11 +87,13 @@ class CleanedSegment:
                 self._files.unlink(path)
 
     def _add_time(self) -> None:
+        """Add an entry to the time index if the largest timestamp has grown since the last entry."""
         if self.max_timestamp > self._last_timestamp:
             self._last_timestamp = self.max_timestamp
             self._times += TimeIndex.layout.pack(self.max_timestamp, self.max_timestamp_offset - self._base_offset)
 
     def _write(self) -> int:
+        """Write the buffered batches to the file and return their size in bytes."""
         content, self._pieces, self._pending = b"".join(self._pieces), [], 0
         position = self.size - len(content)
         write_all(self._files, self._handle, content, position)

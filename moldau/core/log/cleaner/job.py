@@ -17,7 +17,7 @@ from moldau.core.log.cleaner.segment_groups import SourceSegment
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CleanerJob:
-    """Compact one log from `first_dirty` up to `upto`, which is a segment's base offset."""
+    """A request to compact one log from `first_dirty` up to `upto`, which is a segment's base offset."""
 
     directory: str
     segments: list[SourceSegment]  # all below `upto`
@@ -42,7 +42,10 @@ class CleanerJob:
 
 @dataclass(frozen=True, slots=True)
 class GroupDone:
-    """The segments `bases` were compacted into one `.cleaned` segment. If `replaces` is false, nothing changed."""
+    """Reports that the segments with the base offsets `bases` were compacted into one `.cleaned` segment.
+
+    If `replaces` is false, nothing changed and the old segment stays.
+    """
 
     bases: list[int]
     replaces: bool
@@ -50,7 +53,7 @@ class GroupDone:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RoundDone:
-    """Everything below `end_offset` is clean now."""
+    """Reports that a round of compaction has finished and the log is clean below `end_offset`."""
 
     end_offset: int
     records_read: int
@@ -62,7 +65,7 @@ class RoundDone:
 
 @dataclass(frozen=True, slots=True)
 class RoundFailed:
-    """The round failed. `corrupt`: the log's content is the cause, so a retry will not help."""
+    """Reports a failed round. `corrupt` means that the log's content is the cause, so a retry will not help."""
 
     reason: str
     corrupt: bool
@@ -80,11 +83,11 @@ def encode_job(job: CleanerJob) -> bytes:
 
 
 def decode_job(line: bytes) -> CleanerJob:
-    """Raises CorruptData."""
+    """Parse a line of JSON into a cleaner job. Raise CorruptData if it is malformed."""
     try:
         fields = json.loads(line)
-        fields["segments"] = [SourceSegment(*each) for each in fields["segments"]]
-        fields["producers"] = {int(each): LastRecord(*last) for each, last in fields["producers"].items()}
+        fields["segments"] = [SourceSegment(*segment) for segment in fields["segments"]]
+        fields["producers"] = {int(producer): LastRecord(*last) for producer, last in fields["producers"].items()}
         return CleanerJob(**fields)
     except (ValueError, TypeError, KeyError, AttributeError) as error:
         raise CorruptData(f"not a job: {error}") from error
@@ -95,7 +98,7 @@ def encode_report(report: CleanerReport) -> bytes:
 
 
 def decode_report(line: bytes) -> CleanerReport:
-    """Raises CorruptData."""
+    """Parse a line of JSON into a report of the cleaner. Raise CorruptData if it is malformed."""
     try:
         fields = json.loads(line)
         report: CleanerReport = _REPORTS[fields.pop("is")](**fields)

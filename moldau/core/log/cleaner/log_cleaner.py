@@ -47,25 +47,25 @@ NEVER_MS = 1 << 62
 
 
 class CleanerBackend(Protocol):
-    """The cleaner process; in tests, an in-process object."""
+    """Runs compaction jobs. This is the cleaner process, or an in-process object in tests."""
 
     def clean(self, job: CleanerJob, on_report: Callable[[CleanerReport], None]) -> None:
-        """Start a job; `on_report` is called on the loop with each report. One job at a time."""
+        """Start a job and call `on_report` on the loop with each report. Only one job may run at a time."""
 
     def stop(self) -> None:
         """Abort the current job immediately. No more reports follow."""
 
 
 class _CleanOffset(NamedTuple):
-    """The offset below which a log is clean, valid for one generation: a truncated log counts as dirty."""
+    """The offset below which a log is clean. A truncation changes the generation and so invalidates it."""
 
     offset: int
     generation: int
-    file_name: str  # of its checkpoint
+    file_name: str  # the checkpoint file that stores the offset
 
 
 class _Backoff(NamedTuple):
-    """Compaction of a log failed `times` times in a row and is not retried before `until_ms`."""
+    """Records that compacting a log failed `times` times in a row and must wait until `until_ms`."""
 
     times: int
     until_ms: int
@@ -73,6 +73,8 @@ class _Backoff(NamedTuple):
 
 @dataclass(slots=True)
 class _ActiveRound:
+    """The state of the round of compaction that is running."""
+
     directory: LogDirectory
     log: PartitionLog
     job: CleanerJob
@@ -87,7 +89,7 @@ class _ActiveRound:
 
 @dataclass(slots=True)
 class CleanerStats:
-    """Counters since the start, and figures of the last round; for metrics."""
+    """The cleaner's metrics: counters since the broker started, and figures of the last round."""
 
     rounds: int = 0
     failures: int = 0
@@ -116,14 +118,14 @@ class LogCleaner:
         self._marks: dict[LogDirectory, dict[PartitionLog, _CleanOffset]] = {}
         self._backoffs: dict[PartitionLog, _Backoff] = {}
         self._removals = RemovalSchedule()
-        self._removed_last = False  # the last round was of an event topic
+        self._removed_last = False  # whether the last round removed deleted streams
         self._round: _ActiveRound | None = None
         self._due_ms = 0
         self._stopped = False
         self.stats = CleanerStats()
 
     def tick(self, now_ms: int) -> None:
-        """Start a round if one is due, or abort one that is obsolete. Call it often, with monotonic time."""
+        """Start a round if one is due, or abort an obsolete round. Call this often, with monotonic time."""
         running = self._round
         if self._stopped:
             return
@@ -134,17 +136,18 @@ class LogCleaner:
             self._start_next(now_ms)
 
     def is_cleaning(self, log: PartitionLog) -> bool:
-        """Whether `log` is being cleaned, so that its files may change any moment."""
+        """Return whether `log` is being cleaned, in which case its files may change at any moment."""
         return self._round is not None and self._round.log is log
 
     def stop(self) -> None:
-        """Stop for shutdown. The next start deletes partly written segments."""
+        """Stop cleaning for shutdown. Partly written segments are deleted when the broker next starts."""
         self._stopped = True
         self._child.stop()
 
-    # Choosing.
+    # Choosing a log.
 
     def _start_next(self, now_ms: int) -> None:
+        """Start a round of compaction or a removal of deleted streams, if any log needs it."""
         config = self._config()
         self._due_ms = now_ms + config.backoff_ms
         self.stats.looked_ms = now_ms
@@ -156,11 +159,14 @@ class LogCleaner:
         for start in reversed(kinds) if self._removed_last else kinds:
             if start(config, now_ms, unstable):
                 break
-        for directory in unstable:  # only now, because no segment counts as stable during a checkpoint
+        for directory in unstable:  # last, because no segment counts as stable during a checkpoint
             _request_checkpoint(directory)
 
     def _start_removal(self, config: CleanerConfig, now_ms: int, unstable: list[LogDirectory]) -> bool:
-        """Returns whether a round has started. Adds the directories that need a checkpoint to `unstable`."""
+        """Start removing deleted streams from a log where that is due. Return whether a round has started.
+
+        Directories that first need a checkpoint are added to `unstable`.
+        """
         self._removals.forget_deleted_logs()
         for directory, log, cleaned_to in self._available(now_ms, lambda log: log.stream_index is not None):
             first_dirty = max(cleaned_to, log.start_offset)
@@ -169,18 +175,21 @@ class LogCleaner:
             self._due_ms = now_ms + min(UNSTABLE_RETRY_MS, config.backoff_ms)
             if (dirt := prepare_removal(log, first_dirty, marker)) is None:
                 continue
-            found = LogToClean(directory, log, dirt)
-            if _stable_range(found).upto == dirt.upto:
-                self._start(found, config, now_ms)
+            candidate = LogToClean(directory, log, dirt)
+            if _stable_range(candidate).upto == dirt.upto:
+                self._start(candidate, config, now_ms)
                 return True
             unstable.append(directory)
         return False
 
     def _start_compaction(self, config: CleanerConfig, now_ms: int, unstable: list[LogDirectory]) -> bool:
-        """As `_start_removal`."""
+        """Start compacting the dirtiest log that is ready. Return whether a round has started.
+
+        A directory that first needs a checkpoint is added to `unstable`.
+        """
         due = dirtiest_first(self._candidates(now_ms))
-        for each in due:
-            settled = each._replace(dirt=_stable_range(each))
+        for candidate in due:
+            settled = candidate._replace(dirt=_stable_range(candidate))
             if needs_cleaning(settled.log, settled.dirt):
                 self._start(settled, config, now_ms)
                 return True
@@ -190,24 +199,24 @@ class LogCleaner:
         return False
 
     def _candidates(self, now_ms: int) -> list[LogToClean]:
-        """All compacted logs that are not in backoff, with their dirty ranges."""
+        """Return the compacted logs that are not in backoff, with their dirty ranges."""
         wall_ms = self._clock.wall_ms()
-        found: list[LogToClean] = []
+        candidates: list[LogToClean] = []
         compacted = self._available(now_ms, lambda log: len(log.segments) > 1 and log.config.compacted)
         for directory, log, cleaned_to in compacted:
             try:
-                found.append(LogToClean(directory, log, dirty_range(log, cleaned_to, wall_ms)))
+                candidates.append(LogToClean(directory, log, dirty_range(log, cleaned_to, wall_ms)))
             except OSError as error:
                 logger.warning("%s: cannot compute its dirty ratio: %s", log.directory, error)
-        self.stats.dirtiest = max((each.dirt.ratio for each in found), default=0.0)
-        return found
+        self.stats.dirtiest = max((candidate.dirt.ratio for candidate in candidates), default=0.0)
+        return candidates
 
     def _available(
         self, now_ms: int, wanted: Callable[[PartitionLog], bool]
     ) -> Iterator[tuple[LogDirectory, PartitionLog, int]]:
-        """The wanted logs that may be cleaned now, each with the offset below which it is clean."""
-        self._backoffs = {log: trouble for log, trouble in self._backoffs.items() if not log.deleted}
-        waiting = {log for log, trouble in self._backoffs.items() if trouble.until_ms > now_ms}
+        """Yield the directory, log and clean offset of each log that passes `wanted` and may be cleaned now."""
+        self._backoffs = {log: backoff for log, backoff in self._backoffs.items() if not log.deleted}
+        waiting = {log for log, backoff in self._backoffs.items() if backoff.until_ms > now_ms}
         self.stats.uncleanable = len(waiting)
         for directory in self._directories():
             if directory.offline:
@@ -225,7 +234,10 @@ class LogCleaner:
                 yield directory, log, log.start_offset if mark is None or cut else mark.offset
 
     def _clean_offsets_of(self, directory: LogDirectory) -> dict[PartitionLog, _CleanOffset]:
-        """The clean offsets of a directory's logs, after dropping deleted logs."""
+        """Return the offset up to which each log of `directory` is clean, and forget deleted logs.
+
+        The first call reads the offsets from the checkpoint files.
+        """
         marks = self._marks.get(directory)
         if marks is None:
             marks = {
@@ -241,10 +253,11 @@ class LogCleaner:
             self._save(directory, name)
         return marks
 
-    # A round.
+    # Running a round.
 
-    def _start(self, found: LogToClean, config: CleanerConfig, now_ms: int) -> None:
-        directory, log, dirt = found
+    def _start(self, candidate: LogToClean, config: CleanerConfig, now_ms: int) -> None:
+        """Build the job for one log and send it to the cleaner process."""
+        directory, log, dirt = candidate
         segments = [segment for segment in log.segments if segment.base_offset < dirt.upto]
         job = CleanerJob(
             directory=log.directory,
@@ -252,7 +265,7 @@ class LogCleaner:
             first_dirty=dirt.first_dirty,
             upto=dirt.upto,
             now_ms=self._clock.wall_ms(),
-            # A follower may truncate later batches, which makes these the latest again.
+            # Use each producer's last batch below `upto`, because a follower may truncate later batches.
             producers={
                 producer_id: LastRecord(offset, epoch) for producer_id, epoch, offset in log.producers.newest(dirt.upto)
             },
@@ -274,6 +287,7 @@ class LogCleaner:
         self._child.clean(job, partial(self._on_report, running))
 
     def _on_report(self, running: _ActiveRound, report: CleanerReport) -> None:
+        """Handle a report of the cleaner process: swap in a segment, finish the round, or record a failure."""
         if running is not self._round or running.given_up or self._stopped:
             return
         if isinstance(report, GroupDone):
@@ -290,6 +304,7 @@ class LogCleaner:
             self._failed(running, report)
 
     def _replaced(self, running: _ActiveRound, error: Exception | None) -> None:
+        """Continue the round after the swap of one compacted segment has succeeded or failed."""
         running.replacing -= 1
         if error is not None:
             running.problem = str(error)
@@ -336,21 +351,22 @@ class LogCleaner:
         stats.last_ms, stats.last_map_used = took_ms, done.map_used
         stats.last_recopy = done.bytes_after / done.bytes_before if done.bytes_before else 0.0
         self._round = None
-        self._due_ms = 0  # there may be more
+        self._due_ms = 0  # more logs may be waiting
 
     def _is_obsolete(self, running: _ActiveRound) -> bool:
-        """Whether the log was deleted or truncated, lost the segments being read, or must no longer be compacted."""
+        """Return whether the log has changed so much since the round began that its result must be discarded."""
         log = running.log
         if log.deleted or log.offline or log.fencing.generation != running.generation or _removes_too_much(running):
             return True
         return log.start_offset > running.job.first_dirty and log.segments[0].base_offset >= running.job.upto
 
     def _failed(self, running: _ActiveRound, failure: RoundFailed) -> None:
+        """Abort a failed round, report any damage that it found, and delay the next attempt for this log."""
         log = running.log
-        still = {segment.base_offset for segment in log.segments}
+        bases = {segment.base_offset for segment in log.segments}
         if (
             self._is_obsolete(running)
-            or running.job.segments[0].base_offset not in still
+            or running.job.segments[0].base_offset not in bases
             or _lost_runs(running, failure)
         ):
             self._abort(running)  # retention, a deletion or a merge of the index removed the input; not an error
@@ -384,12 +400,13 @@ class LogCleaner:
         self._abort(running)
 
     def _abort(self, running: _ActiveRound) -> None:
-        """Abort the round. The next one starts after its files are deleted."""
+        """Abort the round. The next round starts once the temporary files are deleted."""
         self._child.stop()
         running.given_up = True
         self._sweep_when_replaced(running)
 
     def _sweep_when_replaced(self, running: _ActiveRound) -> None:
+        """Delete the temporary files of an aborted round, unless a segment swap is still running."""
         if running.replacing:
             return
         self._due_ms = 0
@@ -397,16 +414,18 @@ class LogCleaner:
         if directory.offline:
             self._round = None
         else:
-            # Use the path: if the log was deleted, the process may have written into its successor's directory.
+            # Sweep by path: the process may have written into the directory of a new log with the same name.
             work = partial(_remove_leftovers, directory.files, running.job.directory)
             directory.in_background(work, self._swept)
 
     def _swept(self, _: object, failure: BaseException | None) -> None:
+        """End an aborted round after the attempt to delete its temporary files."""
         if failure is not None:
             logger.info("files of an aborted compaction remain until the next start: %s", failure)
         self._round = None
 
     def _save(self, directory: LogDirectory, name: str) -> None:
+        """Write the clean offsets of a directory's logs to the checkpoint file `name`, in the background."""
         offsets = {
             (log.topic, log.partition): mark.offset
             for log, mark in self._marks[directory].items()
@@ -418,7 +437,10 @@ class LogCleaner:
 
 
 def _removes_too_much(running: _ActiveRound) -> bool:
-    """Whether the topic is no longer compacted, or a replica fell out of sync, since the round began."""
+    """Return whether the running round may remove records that must now be kept.
+
+    This happens if compaction was turned off, or a replica fell out of sync, after the round began.
+    """
     log = running.log
     if running.job.index_runs:
         return False  # deletion markers are never removed
@@ -426,12 +448,13 @@ def _removes_too_much(running: _ActiveRound) -> bool:
 
 
 def _lost_runs(running: _ActiveRound, failure: RoundFailed) -> bool:
-    """Whether the round failed on an index file that has been replaced."""
+    """Return whether the round failed on a file of the stream index that has since been replaced."""
     index, path = running.log.stream_index, failure.damaged_run
     return bool(path) and (index is None or path not in index.committed_runs(running.job.upto))
 
 
 def _source(segment: LogSegment) -> SourceSegment:
+    """Describe a segment for the cleaner process by its base offset and the sizes of its files."""
     offsets, times = segment.offsets, segment.times
     return SourceSegment(
         segment.base_offset, segment.size, len(offsets) * offsets.layout.size, len(times) * times.layout.size
@@ -439,20 +462,21 @@ def _source(segment: LogSegment) -> SourceSegment:
 
 
 def _request_checkpoint(directory: LogDirectory) -> None:
-    """Request a checkpoint, which makes closed segments stable. Rolled segments are synced anyway.
+    """Request a checkpoint, so that closed segments become ready for compaction.
 
-    Not while one is running: it would be followed by another at once, and the checkpointer would never be idle.
+    This is cheap, because rolled segments are synced anyway. Nothing is requested while a checkpoint is running: the
+    next would start at once, and the checkpointer would never be idle.
     """
     if directory.checkpoints.idle:
         directory.checkpoints.take(recovery=True)
 
 
-def _stable_range(found: LogToClean) -> DirtyRange:
-    """Limit the dirty range to segments whose files are final and synced.
+def _stable_range(candidate: LogToClean) -> DirtyRange:
+    """Return the dirty range, limited to segments whose files are final and synced.
 
-    A busy log always has others. They wait for the next round and must not delay this one.
+    A busy log always has unfinished segments. They are left for the next round, so that they do not delay this round.
     """
-    log, dirt, checkpoints = found.log, found.dirt, found.directory.checkpoints
+    log, dirt, checkpoints = candidate.log, candidate.dirt, candidate.directory.checkpoints
     point = checkpoints.recovery_points.get((log.topic, log.partition), 0) if checkpoints.idle else 0
     upto, cleanable_bytes = dirt.first_dirty, 0
     for segment, following in pairwise(log.segments):
@@ -465,7 +489,7 @@ def _stable_range(found: LogToClean) -> DirtyRange:
 
 
 def _has_unflushed_data(log: PartitionLog, segment: LogSegment) -> bool:
-    """Whether something of a closed segment is still to be written or synced."""
+    """Return whether a closed segment has records or index entries that are not yet written or synced."""
     return (
         segment in log.unsynced
         or segment in log.checkpoint.unindexed
@@ -476,11 +500,12 @@ def _has_unflushed_data(log: PartitionLog, segment: LogSegment) -> bool:
 
 
 def _remove_leftovers(files: Files, directory: str) -> None:
-    """Delete the `.cleaned` files of an aborted round. Runs on a thread. Raises OSError."""
+    """Delete the `.cleaned` files of an aborted round. This runs on a thread and may raise OSError."""
     with suppress(FileNotFoundError):
         unlink_all(files, [f"{directory}/{name}" for name in files.list(directory) if name.endswith(CLEANED_SUFFIX)])
 
 
 def _saved(path: str, _: object, failure: BaseException | None) -> None:
+    """Log a warning if the cleaner's checkpoint file could not be written."""
     if failure is not None and not isinstance(failure, FilesGone):
         logger.warning("%s could not be written, compaction will be repeated after a restart: %s", path, failure)

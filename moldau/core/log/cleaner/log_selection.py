@@ -42,7 +42,10 @@ class LogToClean(NamedTuple):
 
 
 def dirty_range(log: PartitionLog, cleaned_to: int, now_ms: int) -> DirtyRange:
-    """The dirty range of a log that is clean below `cleaned_to`. `now_ms` is wall-clock time. Raises OSError."""
+    """Return the dirty range of a log that is clean below `cleaned_to`.
+
+    `now_ms` is wall-clock time. Raise OSError if a segment cannot be read.
+    """
     segments = log.segments
     first_dirty = cleaned_to if log.start_offset <= cleaned_to <= log.end_offset else log.start_offset
     dirty = [number for number in range(len(segments) - 1) if segments[number + 1].base_offset > first_dirty]
@@ -65,14 +68,14 @@ def needs_cleaning(log: PartitionLog, dirt: DirtyRange) -> bool:
     return dirt.overdue or dirt.ratio > log.config.min_cleanable_dirty_ratio
 
 
-def dirtiest_first(found: Iterable[LogToClean]) -> list[LogToClean]:
-    """The logs that need cleaning, highest dirty ratio first."""
-    due = [each for each in found if needs_cleaning(each.log, each.dirt)]
-    return sorted(due, key=lambda each: each.dirt.ratio, reverse=True)
+def dirtiest_first(candidates: Iterable[LogToClean]) -> list[LogToClean]:
+    """Return the logs that need cleaning, highest dirty ratio first."""
+    due = [candidate for candidate in candidates if needs_cleaning(candidate.log, candidate.dirt)]
+    return sorted(due, key=lambda candidate: candidate.dirt.ratio, reverse=True)
 
 
 def _first_uncleanable(log: PartitionLog, dirty: list[int], now_ms: int) -> int:
-    """The index of the first uncleanable segment; at most that of the active one."""
+    """Return the index of the first dirty segment that is uncommitted or too young, or else of the active segment."""
     segments = log.segments
     committed = log.committed_offset
     young_ms = now_ms - log.config.min_compaction_lag_ms
@@ -85,7 +88,7 @@ def _first_uncleanable(log: PartitionLog, dirty: list[int], now_ms: int) -> int:
 
 
 def _overdue(log: PartitionLog, segments: list[LogSegment], now_ms: int) -> bool:
-    """Whether some record has waited for `max.compaction.lag.ms`."""
+    """Return whether a record in `segments` has waited longer than `max.compaction.lag.ms`."""
     lag_ms = log.config.max_compaction_lag_ms
     if lag_ms == LONG_MAX:
         return False

@@ -17,12 +17,12 @@ _NO_HASH = 1  # stands in for a hash of 0, which means a free slot
 
 
 class OffsetMap:
-    """Holds up to `capacity` keys. `latest` is the last offset that was indexed, or -1."""
+    """Maps up to `capacity` keys to their latest offsets. `latest` is the last offset that was indexed, or -1."""
 
     __slots__ = ("_table", "capacity", "count", "latest", "slots")
 
     def __init__(self, max_bytes: int, load_factor: float, records: int) -> None:
-        """Allocate at most `max_bytes`, and no more than `records` keys need."""
+        """Allocate a table for `records` keys, limited to `max_bytes`."""
         self.slots = max(min(max_bytes // SLOT_BYTES, 2 * records), SLOTS_MIN)
         self.capacity = min(max(int(self.slots * load_factor), 1), self.slots - 1)
         # A slot's three numbers are adjacent: one CPU cache miss per key instead of three.
@@ -33,7 +33,7 @@ class OffsetMap:
     def put(self, keys: Sequence[bytes | None], deltas: Sequence[int], base_offset: int, start: int) -> bool:
         """Store each key's offset, skipping null keys and offsets below `start`.
 
-        Returns False if the map filled up; the remaining keys are then not stored.
+        Return False if the map filled up. The remaining keys are then not stored.
         """
         table, slots, end = self._table, self.slots, 3 * self.slots
         room = self.capacity - self.count
@@ -45,8 +45,8 @@ class OffsetMap:
                 continue
             first = hash(key) or no_hash
             slot = first % slots * 3
-            while (found := table[slot]) != first or table[slot + 1] != hash(key + salt):
-                if found == 0:
+            while (stored := table[slot]) != first or table[slot + 1] != hash(key + salt):
+                if stored == 0:
                     if added == room:
                         self.count += added
                         return False
@@ -62,7 +62,10 @@ class OffsetMap:
         return True
 
     def obsolete(self, keys: Sequence[bytes | None], deltas: Sequence[int], base_offset: int) -> list[int]:
-        """The indexes of records up to `latest` that have no key, or whose key has a later offset."""
+        """Return the indexes of the records that have no key or were superseded by a later record.
+
+        Records after the offset `latest` are never obsolete.
+        """
         table, slots, end = self._table, self.slots, 3 * self.slots
         salt, no_hash, latest = _SALT, _NO_HASH, self.latest
         gone: list[int] = []
@@ -75,8 +78,8 @@ class OffsetMap:
                 continue
             first = hash(key) or no_hash
             slot = first % slots * 3
-            while found := table[slot]:
-                if found == first and table[slot + 1] == hash(key + salt):
+            while stored := table[slot]:
+                if stored == first and table[slot + 1] == hash(key + salt):
                     if table[slot + 2] > offset:
                         gone.append(number)
                     break

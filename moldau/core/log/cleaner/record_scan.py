@@ -35,7 +35,7 @@ class RecordSpans(NamedTuple):
 
 
 def scan_records(data: bytes, count: int, most: int = CHUNK_RECORDS) -> Iterator[RecordSpans]:
-    """The records in `data`, up to `most` at a time. Raises CorruptData where one is broken."""
+    """Yield the records in `data` in chunks of up to `most`. Raise CorruptData at a malformed record."""
     end = 0
     for start in range(0, count, most):
         records = _scan_chunk(data, end, min(most, count - start))
@@ -46,6 +46,10 @@ def scan_records(data: bytes, count: int, most: int = CHUNK_RECORDS) -> Iterator
 
 
 def _scan_chunk(data: bytes, begin: int, count: int) -> RecordSpans:
+    """Return the keys, offset deltas and boundaries of `count` records, starting at position `begin`.
+
+    Short varints are decoded inline for speed. Raise CorruptData at a malformed record.
+    """
     keys: list[bytes | None] = []
     deltas: list[int] = []
     ends: list[int] = []
@@ -96,7 +100,10 @@ def _scan_chunk(data: bytes, begin: int, count: int) -> RecordSpans:
 
 
 def timestamp_delta(data: bytes, start: int) -> tuple[int, int, int]:
-    """The timestamp delta of the record at `start`, with the start and end of its encoding. Raises CorruptData."""
+    """Return the timestamp delta of the record at `start`, and the positions where the delta begins and ends.
+
+    Raise CorruptData if the record is cut off.
+    """
     try:
         _, position = read_zigzag(data, start)
         begin = position + 1

@@ -1,7 +1,7 @@
-"""One round that removes the events of deleted streams from an event topic. It runs in the cleaner process.
+"""Removes the events of deleted streams from an event topic. This code runs in the cleaner process.
 
-The stream index tells which segments have new markers, whether those are committed, and which segments have records of
-their streams. No other segment is read, apart from small neighbours that are merged.
+The stream index tells which segments have new deletion markers, whether the markers are committed, and which segments
+have records of the deleted streams. No other segment is read, apart from small neighbours that are merged.
 
 Every batch keeps its header, even with no record left. So offsets have no gaps between batches, and producers,
 transactions, leader epochs and the index's locations stay as they are.
@@ -30,7 +30,7 @@ from moldau.core.protocol.compression import MAX_DECOMPRESSED
 from moldau.core.protocol.event_records import DELETED_VERSION
 
 INDEX_MEMORY_BYTES = 32 * MIB
-KEY_MEMORY = 160  # of a deleted stream in a dict, without the bytes of its key
+KEY_MEMORY = 160  # bytes per deleted stream in a dict, not counting its key
 
 
 def round_for(files: Files, job: CleanerJob, spent: Callable[[int], None]) -> CleanerRound:
@@ -42,6 +42,7 @@ class RemovalRound(CleanerRound):
     """Removes the records of the streams whose markers are in the job's dirty range."""
 
     def run(self) -> Iterator[CleanerReport]:
+        """Rewrite the segments that have events of deleted streams, and yield the reports for the broker."""
         job = self._job
         try:
             with ExitStack() as opened:
@@ -60,7 +61,7 @@ class RemovalRound(CleanerRound):
         yield self._done(end_offset, min(1.0, len(deleted) * KEY_MEMORY / job.map_bytes))
 
     def _open_index(self, opened: ExitStack) -> VersionIndex:
-        """Raises DamagedIndex, also if a merge has just replaced a run."""
+        """Open the files of the stream index. Raise DamagedIndex if a file is damaged or was just merged away."""
         index, memory = VersionIndex(salt=bytes.fromhex(self._job.topic_id)), IndexMemory(INDEX_MEMORY_BYTES)
         for path in reversed(self._job.index_runs):
             try:
@@ -72,7 +73,10 @@ class RemovalRound(CleanerRound):
         return index
 
     def _deleted_streams(self, index: VersionIndex) -> tuple[dict[bytes, int], int]:
-        """Return the offsets of the committed markers by key, and the offset up to which they fit into memory."""
+        """Return the offsets of the committed deletion markers by stream key, and the offset where the search ended.
+
+        The search ends early if the markers do not fit into the job's memory limit.
+        """
         deleted: dict[bytes, int] = {}
         free_bytes = self._job.map_bytes
         for offset, key in self._markers(index):
@@ -85,7 +89,7 @@ class RemovalRound(CleanerRound):
         return deleted, self._job.upto
 
     def _markers(self, index: VersionIndex) -> Iterator[tuple[int, bytes]]:
-        """Yield the offset and key of each marker in the dirty range, aborted ones included."""
+        """Yield the offset and key of each deletion marker in the dirty range, including aborted markers."""
         job = self._job
         offsets = index.marker_offsets(job.first_dirty)
         wanted = next(offsets, job.upto)
@@ -104,11 +108,15 @@ class RemovalRound(CleanerRound):
                             wanted = next(offsets, job.upto)
 
     def _segment_numbers(self, offsets: Iterable[int]) -> set[int]:
+        """Return the indexes of the job's segments that contain any of `offsets`."""
         bases = [segment.base_offset for segment in self._job.segments]
         return {bisect_right(bases, offset) - 1 for offset in offsets if bases[0] <= offset < self._job.upto}
 
     def _groups(self, affected: set[int]) -> Iterator[list[SourceSegment]]:
-        """Each round may have rolled a small segment, so one is merged with its predecessor where both fit."""
+        """Yield the `affected` segments in groups, each of which is rewritten as one segment.
+
+        Every round may have rolled a small segment, so a segment is merged with its predecessor if both fit into one.
+        """
         job = self._job
         chosen = affected | {
             number - 1

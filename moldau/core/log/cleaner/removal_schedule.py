@@ -1,16 +1,13 @@
-"""The cleaner of each replica removes the records of deleted streams in rounds, including aborted records.
+"""Decides when the cleaner removes the records of deleted streams from a log, and prepares the log.
 
-- A partition gets at most one round per `max.compaction.lag.ms` or `segment.ms`, whichever is less, so that many
-  deletions share it. That is 7 days by default. `min.compaction.lag.ms` has no effect.
-- The first round after a broker's start is due at once. Otherwise frequent restarts could postpone it forever.
-- A round needs `log.cleaner.enable`. It waits for a running backup, and for transactions that are open in its segments.
-- A round closes the active segment if that has a marker, and rewrites only the segments with records of deleted
-  streams. Without `retention.ms`, it merges small neighbours up to 16 MiB. After a truncation, a move or a restore, one
-  round checks all markers again.
-- On a tiered topic, only local segments are rewritten. Remote ones keep the records until they expire. Uploads
-  wait for the deletions from before the topic was tiered.
-- The replaced files are deleted after `file.delete.delay.ms`.
-- Offsets do not change. The marker, receipts, the 61-byte header of each batch and the hashed index entries stay.
+A partition gets at most one round per `max.compaction.lag.ms` or `segment.ms`, whichever is less, so that many
+deletions share a round. There are two exceptions:
+
+- The first round after the broker starts is due at once. Otherwise frequent restarts could postpone it forever.
+- Deletions from before a topic was tiered are due at once. Uploads wait for them, because remote segments are never
+  rewritten.
+
+Only closed segments are rewritten, so the active segment is rolled if it has a deletion marker.
 """
 
 from __future__ import annotations
@@ -41,7 +38,7 @@ class RemovalSchedule:
         self._latest: dict[PartitionLog, _Removal] = {}
 
     def due_marker(self, log: PartitionLog, first_dirty: int, now_ms: int) -> int | None:
-        """Return the offset of the last marker whose events are to be removed now, if there is one."""
+        """Return the offset of the last deletion marker whose stream is due for removal, or None if nothing is due."""
         index, remote = log.stream_index, log.remote
         if remote is not None:
             remote.cleaned_offset = first_dirty
@@ -63,7 +60,10 @@ class RemovalSchedule:
 
 
 def prepare_removal(log: PartitionLog, first_dirty: int, marker: int) -> DirtyRange | None:
-    """Close the marker's segment and store its index entries. Returns the range to clean once both are done."""
+    """Start closing the segment of the deletion marker and storing its entries in the stream index.
+
+    Return the range to clean once both are done, and None until then.
+    """
     if log.written_at[0].base_offset <= marker:
         log.roll_soon()
         return None

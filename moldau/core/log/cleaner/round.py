@@ -1,7 +1,7 @@
-"""One round of compaction of one log: builds the offset map, then rewrites the segments group by group.
+"""Compacts one log: builds the offset map, then rewrites the segments group by group.
 
-It runs in the cleaner process, writes new files next to the segments, and never changes the log itself. Segments from
-the start of an open transaction on are excluded, since its outcome is unknown.
+This code runs in the cleaner process. It writes new files next to the segments and never changes the log itself.
+Compaction stops before the segment where an open transaction begins, because the outcome is not known yet.
 """
 
 from __future__ import annotations
@@ -45,7 +45,10 @@ IO_BYTES_MIN = 64 * KIB
 
 
 class CleanerRound:
-    """Call `run` once; it raises OSError and CorruptData. `spent` is called with the bytes read and written."""
+    """Performs one round of compaction of one log.
+
+    Call `run` once; it may raise OSError or CorruptData. `spent` is called with the size of each read and write.
+    """
 
     def __init__(self, files: Files, job: CleanerJob, spent: Callable[[int], None]) -> None:
         self._files = files
@@ -59,15 +62,15 @@ class CleanerRound:
         self._read = self._kept = self._before = self._after = 0
 
     def run(self) -> Iterator[CleanerReport]:
-        """Yield a report for each group once its files are synced, then one for the round."""
+        """Compact the log. Yield a report for each group of segments once it is synced, and a final report."""
         job = self._job
         self._aborted = self._aborted_transactions(job.segments)
-        upto, found = self._index()
+        upto, offset_map = self._index()
         if self._aborted or self._may_have_aborts:
             self._check_aborted_transactions()
-        end_offset = max(found.latest + 1, job.first_dirty)
-        if found.latest < 0 and upto > job.first_dirty and found.count:
-            raise CorruptData(f"a batch has more than {found.capacity} keys: raise log.cleaner.dedupe.buffer.size")
+        end_offset = max(offset_map.latest + 1, job.first_dirty)
+        if offset_map.latest < 0 and upto > job.first_dirty and offset_map.count:
+            raise CorruptData(f"a batch has more than {offset_map.capacity} keys: raise log.cleaner.dedupe.buffer.size")
         segments = [segment for segment in job.segments if segment.base_offset < end_offset]
         rules = CleaningParams(
             job.now_ms, job.delete_retention_ms, upto, job.producers, MAX_DECOMPRESSED, job.keeps_deletions
@@ -75,14 +78,14 @@ class CleanerRound:
         transactions = CleanedTransactionMetadata(self._aborted)
 
         def clean(batch: bytes, header: BatchHeader) -> CleanedBatch:
-            return clean_batch(batch, header, found, transactions, rules)
+            return clean_batch(batch, header, offset_map, transactions, rules)
 
-        if found.latest >= 0:
+        if offset_map.latest >= 0:
             for group in group_segments_by_size(segments, job.segment_bytes, job.segment_index_bytes, upto):
                 transactions.kept = []  # `clean` fills it
                 replaces = self._rewrite(group, clean, transactions.kept)
                 yield GroupDone([segment.base_offset for segment in group], replaces)
-        yield self._done(end_offset, found.count / found.capacity)
+        yield self._done(end_offset, offset_map.count / offset_map.capacity)
 
     def _done(self, end_offset: int, map_used: float) -> RoundDone:
         return RoundDone(
@@ -95,15 +98,19 @@ class CleanerRound:
         )
 
     def _aborted_transactions(self, segments: list[SourceSegment]) -> list[AbortedTransaction]:
-        found: list[AbortedTransaction] = []
+        """Read the aborted transactions from the transaction indexes of `segments`."""
+        aborted: list[AbortedTransaction] = []
         for segment in segments:
             path = self._path(segment, TRANSACTION_INDEX_SUFFIX)
             if self._files.exists(path):
-                found += decode_aborted(self._files.read_file(path))
-        return found
+                aborted += decode_aborted(self._files.read_file(path))
+        return aborted
 
     def _check_aborted_transactions(self) -> None:
-        """Compare the indexes with the markers: a wrong entry would remove committed records, or keep aborted ones."""
+        """Raise DamagedSegment if the transaction indexes disagree with the markers in the log.
+
+        With a wrong index entry, compaction would remove committed records or keep aborted records.
+        """
         start = min([self._job.first_dirty, *(entry.first_offset for entry in self._aborted)])
         markers, entries = AbortScan(start), AbortCheck(self._aborted)
         for segment in self._job.segments:
@@ -116,24 +123,24 @@ class CleanerRound:
                         raise DamagedSegment(f"{self._job.directory}: {problem}; `moldau log repair` rebuilds it")
 
     def _index(self) -> tuple[int, OffsetMap]:
-        """Build the offset map. Returns the end of the cleanable range and the map."""
+        """Build the offset map. Return the end of the cleanable range and the map."""
         job, upto = self._job, self._job.upto
-        found = OffsetMap(job.map_bytes, job.map_load, upto - job.first_dirty)
-        first_open = self._fill(found, upto)
+        offset_map = OffsetMap(job.map_bytes, job.map_load, upto - job.first_dirty)
+        first_open = self._fill(offset_map, upto)
         if first_open is None:
-            return upto, found
-        # Transactions older than the oldest open one end within the job, so a second pass is enough. Under load others
-        # are still open at that segment's start, but their outcome is known.
+            return upto, offset_map
+        # A transaction is still open, so build the map again and stop at the segment where the transaction began.
+        # Earlier transactions may reach past that point, but they end within the job, so their outcome is known.
         bases = [segment.base_offset for segment in job.segments]
         upto = max(bases[max(bisect_right(bases, first_open) - 1, 0)], job.first_dirty)
-        del found  # two maps do not fit into memory
-        found = OffsetMap(job.map_bytes, job.map_load, upto - job.first_dirty)
-        if upto > job.first_dirty:  # otherwise it began in the first dirty segment
-            self._fill(found, upto)
-        return upto, found
+        del offset_map  # two maps do not fit into memory
+        offset_map = OffsetMap(job.map_bytes, job.map_load, upto - job.first_dirty)
+        if upto > job.first_dirty:  # otherwise the transaction began in the first dirty segment
+            self._fill(offset_map, upto)
+        return upto, offset_map
 
-    def _fill(self, found: OffsetMap, upto: int) -> int | None:
-        """Add the dirty range's keys to `found`. Returns the first offset of the oldest open transaction, if any.
+    def _fill(self, offset_map: OffsetMap, upto: int) -> int | None:
+        """Add the keys of the dirty range to the map. Return where the oldest open transaction begins, or None.
 
         Once the map is full, later batches are read only to learn how the open transactions end.
         """
@@ -153,13 +160,15 @@ class CleanerRound:
                 if full:
                     track_transactions(batch, header, transactions, MAX_DECOMPRESSED)
                 else:
-                    full = not index_batch(batch, header, found, transactions, job.first_dirty, MAX_DECOMPRESSED)
+                    full = not index_batch(batch, header, offset_map, transactions, job.first_dirty, MAX_DECOMPRESSED)
                 self._may_have_aborts |= transactions.saw_abort
                 if full and transactions.first_open is None:
                     self._may_have_aborts = True  # the rest of this segment is rewritten too, with its markers
                     return None
             if not full:
-                found.latest = max(found.latest, following - 1)  # the segment's last offsets may be gone already
+                offset_map.latest = max(
+                    offset_map.latest, following - 1
+                )  # the segment's last offsets may be gone already
         return transactions.first_open
 
     def _rewrite(
@@ -168,7 +177,10 @@ class CleanerRound:
         clean: Callable[[bytes, BatchHeader], CleanedBatch],
         aborted: list[AbortedTransaction],
     ) -> bool:
-        """Write the cleaned segment of a group, and `aborted` for it. Returns False if it equals the original."""
+        """Write the cleaned batches of `group` to one new segment, with `aborted` as its transaction index.
+
+        Return False, and discard the new segment, if it equals the original.
+        """
         job = self._job
         changed = len(group) > 1
         target = CleanedSegment(
@@ -177,14 +189,14 @@ class CleanerRound:
         try:
             for segment in group:
                 for batch, header in self._batches(segment):
-                    left = clean(batch, header)
-                    self._read += left.read
-                    self._kept += left.kept
-                    if left.content is not batch and left.content != batch:
+                    cleaned = clean(batch, header)
+                    self._read += cleaned.read
+                    self._kept += cleaned.kept
+                    if cleaned.content is not batch and cleaned.content != batch:
                         changed = True
-                    if left.content:
+                    if cleaned.content:
                         written = target.add(
-                            left.content, header[BASE_OFFSET] + header[LAST_OFFSET_DELTA], left.max_timestamp
+                            cleaned.content, header[BASE_OFFSET] + header[LAST_OFFSET_DELTA], cleaned.max_timestamp
                         )
                         if written:
                             self._spent(written)
@@ -200,7 +212,7 @@ class CleanerRound:
         return changed
 
     def _batches(self, segment: SourceSegment) -> Iterator[tuple[bytes, BatchHeader]]:
-        """The segment's batches. Raises DamagedSegment for an invalid one, OSError."""
+        """Yield each batch of the segment with its header. Raise DamagedSegment at an invalid batch."""
         path = self._path(segment, LOG_SUFFIX)
         least, end = segment.base_offset, self._ends[segment.base_offset]
         with reading(self._files, path) as handle:
@@ -226,6 +238,7 @@ class CleanerRound:
                 position += size
 
     def _chunk(self, handle: int, position: int, end: int, size: int) -> bytes:
+        """Read up to `size` bytes at `position`, stopping at `end`, and count them towards the I/O limit."""
         chunk = self._files.pread(handle, min(size, end - position), position)
         self._spent(len(chunk))
         return chunk

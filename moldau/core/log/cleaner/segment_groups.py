@@ -1,4 +1,4 @@
-"""Groups the segments that are compacted into one, by Kafka's rule.
+"""Groups consecutive segments so that each group is compacted into a single segment, as in Kafka.
 
 A group stays within the limits of a segment: bytes, index bytes, and relative offsets that fit 32 bits.
 """
@@ -23,7 +23,7 @@ class SourceSegment(NamedTuple):
 def group_segments_by_size(
     segments: Sequence[SourceSegment], max_bytes: int, max_index_bytes: int, upto: int
 ) -> list[list[SourceSegment]]:
-    """Group consecutive segments. `upto` is an upper bound for the end offset of the last one."""
+    """Split `segments` into groups that each fit into one segment. The last segment ends at or before `upto`."""
     groups: list[list[SourceSegment]] = []
     size = index_size = time_index_size = 0
     ends = [*(segment.base_offset for segment in segments[1:]), upto]

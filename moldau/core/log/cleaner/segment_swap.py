@@ -1,4 +1,4 @@
-"""Swaps a compacted segment in for the closed segments that it replaces.
+"""Replaces closed segments with their compacted segment, in a way that is safe against crashes.
 
 The new segment's files are complete and synced, and named by the first replaced base offset:
 
@@ -46,7 +46,7 @@ SwapCallback = Callable[[Exception | None], None]
 
 
 class SegmentSwap:
-    """One swap. Call `begin` once, on the loop."""
+    """Replaces a group of segments with their compacted segment. Call `begin` once, on the loop."""
 
     def __init__(
         self, files: Files, worker: Executor, removals: FileDeleter, log: PartitionLog, old: Sequence[LogSegment]
@@ -70,7 +70,7 @@ class SegmentSwap:
         self._worker.submit(partial(_to_swap, self._worker_files, new), self._swapped)
 
     def _problem(self) -> str | None:
-        """Why the swap cannot proceed: a backup, or the log was deleted, truncated or shortened by retention."""
+        """Return the reason why the segments cannot be replaced now, or None if they can."""
         log, old = self._log, self._old
         if self._deleter.holds:
             return "a backup is using the files; the next round compacts them"
@@ -85,7 +85,7 @@ class SegmentSwap:
         return None
 
     def _abort(self, problem: str) -> None:
-        """Keep the old segments and delete the new one's files."""
+        """Give up the swap: keep the old segments, delete the files of the new segment, and report `problem`."""
         base = self._old[0].base_offset
         paths = segment_paths(self._log.directory, base)
         left = [path + suffix for suffix in (SWAP_SUFFIX, CLEANED_SUFFIX) for path in paths]
@@ -93,6 +93,7 @@ class SegmentSwap:
         self._worker.submit(partial(unlink_all, self._worker_files, left), lambda _none, _failure: self._done(error))
 
     def _swapped(self, new: LogSegment | None, failure: BaseException | None) -> None:
+        """Switch readers to the new segment, now named `.swap`, and start renaming the old files to `.deleted`."""
         problem = self._problem()
         if new is None or problem is not None:
             self._abort(problem or str(failure))
@@ -110,6 +111,7 @@ class SegmentSwap:
         )
 
     def _old_segments_renamed(self, new: LogSegment, renamed: list[str] | None, failure: BaseException | None) -> None:
+        """Finish the swap: schedule the old files for deletion and give the new segment its final name."""
         log = self._log
         if self._worker_files.gone:
             failure = failure or StorageError("the log was deleted or truncated")
@@ -122,21 +124,21 @@ class SegmentSwap:
             if new not in log.segments:  # retention deleted it meanwhile, but missed the .swap files
                 self._deleter.files(segment_paths(log.directory, new.base_offset), log.config.file_delete_delay_ms)
         if failure is not None:
-            # It is served under its .swap name; the next start completes the renames.
+            # The segment is served under its .swap name until a restart completes the renames.
             self._done(StorageError(f"{new.path()} could not be renamed: {failure}"))
         else:
             self._done(None)
 
 
 def complete_interrupted_swaps(files: Files, directory: str) -> None:
-    """Complete or undo the swaps that a crash interrupted, before a log is loaded. Raises OSError."""
+    """Complete or undo the segment swaps that a crash interrupted. Call this before loading the log."""
     cleaned: list[tuple[int, str]] = []
     swaps: list[tuple[int, str]] = []
     for name in files.list(directory):
-        for suffix, found in ((CLEANED_SUFFIX, cleaned), (SWAP_SUFFIX, swaps)):
+        for suffix, matches in ((CLEANED_SUFFIX, cleaned), (SWAP_SUFFIX, swaps)):
             parsed = parse_segment_file(name.removesuffix(suffix)) if name.endswith(suffix) else None
             if parsed is not None:
-                found.append(parsed)
+                matches.append(parsed)
     first_cleaned = min((base for base, _ in cleaned), default=LONG_MAX)
     kept = [(base, suffix) for base, suffix in swaps if base < first_cleaned]
     for base, suffix in set(swaps).difference(kept):
@@ -149,14 +151,14 @@ def complete_interrupted_swaps(files: Files, directory: str) -> None:
             if parsed is not None and base <= parsed[0] < end and parsed[1] != SNAPSHOT_SUFFIX:
                 files.unlink(f"{directory}/{name}")
     files.sync_directory(directory)
-    for base, suffix in sorted(kept, key=lambda each: (each[1] == LOG_SUFFIX, each)):
+    for base, suffix in sorted(kept, key=lambda swap: (swap[1] == LOG_SUFFIX, swap)):
         path = f"{directory}/{segment_file(base, suffix)}"
         files.rename(path + SWAP_SUFFIX, path)
     files.sync_directory(directory)
 
 
 def _end_of(files: Files, path: str, base: int) -> int:
-    """The end offset of a segment file."""
+    """Scan a segment file and return its end offset."""
     with reading(files, path) as handle:
         scan = BatchScan(files, handle, 0, files.size(handle), check=False, next_offset=base)
         for _ in scan:
@@ -165,7 +167,7 @@ def _end_of(files: Files, path: str, base: int) -> int:
 
 
 def _to_swap(files: Files, new: LogSegment) -> LogSegment:
-    """Rename the new segment to `.swap`, which commits the swap. Runs on a thread. Raises OSError."""
+    """Rename the new segment to `.swap`, which commits the swap. This runs on a thread and may raise OSError."""
     new.rename(SWAP_SUFFIX, files)
     files.sync_directory(new.directory)
     new.measure()

@@ -10,12 +10,12 @@ CHECK_MS = 300
 
 
 class CleanerThrottler:
-    """Call `spent` with the bytes read or written; it sleeps as needed to keep the rate."""
+    """Limits the cleaner's I/O rate by sleeping."""
 
     __slots__ = ("_bytes", "_clock", "_rate", "_sleep", "_started_ms")
 
     def __init__(self, bytes_per_second: float, clock: Clock, sleep: Callable[[float], None]) -> None:
-        """`sleep` takes seconds. The minimum rate is one byte per second."""
+        """Set the rate, which is raised to at least one byte per second. `sleep` takes seconds."""
         self._rate = max(bytes_per_second, 1.0)
         self._clock = clock
         self._sleep = sleep
@@ -23,6 +23,7 @@ class CleanerThrottler:
         self._started_ms = clock.monotonic_ms()
 
     def spent(self, size: int) -> None:
+        """Count `size` bytes that were read or written, and sleep if the rate is exceeded."""
         self._bytes += size
         took_ms = self._clock.monotonic_ms() - self._started_ms
         should_ms = self._bytes * 1000 / self._rate

@@ -17,9 +17,9 @@ COMMIT = 1
 
 
 def marker_type(data: bytes) -> int | None:
-    """ABORT, COMMIT or another type, or None for an empty batch; `data` is the content of a control batch.
+    """Return the type of the control record in `data`, such as ABORT or COMMIT, or None if `data` is empty.
 
-    Its one record's key is a version and the type, two bytes each. Raises CorruptData.
+    The record's key holds a version and the type, two bytes each. Raise CorruptData if the key is too short.
     """
     if not data:
         return None
@@ -31,9 +31,9 @@ def marker_type(data: bytes) -> int | None:
 
 
 class CleanedTransactionMetadata:
-    """The transaction state while batches are scanned in offset order.
+    """Tracks the state of transactions while the cleaner scans batches in offset order.
 
-    `kept` is the new transaction index: aborted transactions whose marker stays because their batches were seen.
+    `kept` becomes the new transaction index. It lists the aborted transactions that still had batches in the log.
     """
 
     __slots__ = ("_aborted", "_committed", "_heap", "_open", "kept", "saw_abort")
@@ -53,7 +53,7 @@ class CleanedTransactionMetadata:
         return min(self._open.values(), default=None)
 
     def batch(self, producer_id: int, base_offset: int, last_offset: int) -> bool:
-        """Track a transactional data batch. Returns True if it was aborted."""
+        """Track a transactional data batch, and return whether it was aborted."""
         self._begin_up_to(last_offset)
         self._open.setdefault(producer_id, base_offset)
         known = self._aborted.get(producer_id)
@@ -64,7 +64,7 @@ class CleanedTransactionMetadata:
         return True
 
     def marker(self, producer_id: int, last_offset: int, kind: int | None) -> bool:
-        """Track a control batch. Returns True if it may be removed after its delete horizon."""
+        """Track a control batch, and return whether it may be removed after its delete horizon."""
         self._begin_up_to(last_offset)
         if kind is None:
             return True  # emptied by an earlier cleaning
@@ -85,7 +85,8 @@ class CleanedTransactionMetadata:
         return False
 
     def _begin_up_to(self, offset: int) -> None:
+        """Start tracking the aborted transactions that begin at or before `offset`."""
         heap = self._heap
         while heap and heap[0].first_offset <= offset:
-            each = heappop(heap)
-            self._aborted.setdefault(each.producer_id, (each, False))
+            transaction = heappop(heap)
+            self._aborted.setdefault(transaction.producer_id, (transaction, False))

@@ -31,7 +31,8 @@ BAD_EXPECT = "The header moldau.expect must be VERSION:KEY, with the version in 
 ONE_BYTE = 127  # a varint's last byte is no larger
 ZERO = ord("0")
 
-# The headers of most events: a type, a version and an id. The groups of the second are sizes and values.
+# Most events have exactly three headers: a type, a version and an id. The pattern captures the size and the value of
+# both the version and the id.
 _USUAL_START = b"\x06\x16moldau.type"
 _USUAL_REST = re.compile(rb"\x1cmoldau\.version(.)([1-9][0-9]{0,17})\x12moldau\.id(.)(.{1,36})", re.DOTALL).fullmatch
 _TYPE_SIZE_AT = len(_USUAL_START)
@@ -61,7 +62,10 @@ class BatchWithClaims(bytes):
 
 
 def claims_of(batch: bytes, *, stored: bool = False) -> list[VersionClaim] | Refusal:
-    """The claims of a batch. The checks of a `stored` one are not read: earlier releases accepted any value."""
+    """Return the key and version that each record of a batch claims, or a Refusal if headers are invalid.
+
+    If `stored` is true, `moldau.expect` headers are ignored, because earlier releases stored any value in them.
+    """
     if type(batch) is BatchWithClaims:
         return batch.claims
     header = HEADER.unpack_from(batch)
@@ -71,9 +75,9 @@ def claims_of(batch: bytes, *, stored: bool = False) -> list[VersionClaim] | Ref
 
 
 def read_claims(data: bytes, count: int, stored: bool = False) -> list[VersionClaim] | Refusal:
-    """The claims of `count` decompressed records. Raises CorruptData, IndexError.
+    """Return the version claims of `count` decompressed records, or a Refusal if headers are invalid.
 
-    This runs for every append, so it is written for speed.
+    Raise CorruptData or IndexError at a malformed record. This runs for every append, so it is written for speed.
     """
     claims: list[VersionClaim] = []
     wrong: list[tuple[int, str]] = []
@@ -96,15 +100,15 @@ def read_claims(data: bytes, count: int, stored: bool = False) -> list[VersionCl
             claims.append(claim)
             position = stop
             continue
-        found, position = _read_headers(data, position, stored)
+        parsed, position = _read_headers(data, position, stored)
         if position != stop:
             raise CorruptData("a record does not match its declared length")
         if key is None:
             wrong.append((number, NO_KEY))
-        elif isinstance(found, str):
-            wrong.append((number, found))
+        elif isinstance(parsed, str):
+            wrong.append((number, parsed))
         else:
-            claims.append(VersionClaim(key, *found))
+            claims.append(VersionClaim(key, *parsed))
     if position != len(data):
         raise CorruptData("a batch has bytes after its last record")
     if wrong:
@@ -113,7 +117,7 @@ def read_claims(data: bytes, count: int, stored: bool = False) -> list[VersionCl
 
 
 def _usual_claim(key: bytes, headers: bytes) -> VersionClaim | None:
-    """Fast path of `_read_headers` for the usual headers; None for any others."""
+    """Quickly parse headers that are exactly a type, a version and an id. Return None for any other headers."""
     if headers[:_TYPE_SIZE_AT] != _USUAL_START or (size := headers[_TYPE_SIZE_AT]) & 0x81:
         return None
     match = _USUAL_REST(headers, _TYPE_SIZE_AT + 1 + (size >> 1))
@@ -126,7 +130,10 @@ def _usual_claim(key: bytes, headers: bytes) -> VersionClaim | None:
 
 
 def _read_headers(data: bytes, position: int, stored: bool) -> tuple[tuple[int, bytes, Checks] | str, int]:
-    """(version, id, checks) or an error message, and the end position of the headers."""
+    """Parse the conditional-append headers of one record. Return the result and the position after the headers.
+
+    The result is (version, id, checks), or an error message if a header is missing or invalid.
+    """
     count, position = read_zigzag(data, position)
     if count < 0:
         raise CorruptData("a record cannot hold so many headers")

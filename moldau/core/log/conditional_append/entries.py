@@ -1,9 +1,9 @@
-"""The entries of the stream index, and the memtable that holds the newest ones. No I/O.
+"""Defines the entries of the stream index, and the memtable that holds the newest entries in memory.
 
     name (16 bytes) | offset (int64) | last version (int64) | count (int32)
 
-A name is a hash. Each batch adds one entry for each of its keys: `count` versions up to `last version`, whose record is
-at `offset`. Auxiliary entries have the same fields with a negative count:
+A name is a hash. Each batch adds one entry for each of its keys. The entry covers `count` versions up to `last
+version`, and `offset` locates the last of these records. Auxiliary entries have the same fields with a negative count:
 
     id        named after a key and an id: the key's records with that id
     restart   named after a key that started again at version 1: its records below `offset` do not count
@@ -34,38 +34,42 @@ SearchKey = tuple[bytes, bool, bytes]
 
 
 class EntrySource(Protocol):
-    """A memtable or a run. Reading a run raises DamagedIndex."""
+    """A set of index entries: a memtable, or a sorted file (a run). Reading a run may raise DamagedIndex."""
 
     keys: int  # the number of keys that older sources do not have
 
     def newest(self, name: bytes) -> bytes | None:
-        """The entry of `name` with the highest offset."""
+        """Return the entry of `name` with the highest offset, or None."""
 
     def ranges(self, name: bytes, floor: int, after: int) -> Iterator[VersionRange]:
-        """The entries of a key from offset `floor` on that have versions above `after`, oldest first."""
+        """Yield the entries of a key that have versions above `after`, from offset `floor` on, oldest first."""
 
 
 def range_of(entry: bytes) -> VersionRange:
+    """Decode an index entry into its first version, last version and offset."""
     _, offset, last, count = ENTRY.unpack(entry)
     return VersionRange(last - abs(count) + 1, last, offset)
 
 
 def search_for(name: bytes, floor: int, after: int) -> tuple[SearchKey, Callable[[bytes], SearchKey]]:
-    """The target and the key function for a binary search for the first entry of `EntrySource.ranges`."""
+    """Return the target and the key function for a binary search in sorted index entries.
+
+    The search finds the first entry of `name` with an offset of at least `floor` and a version above `after`.
+    """
     lowest = floor.to_bytes(8, "big")
     target = (name, True, (after + 1).to_bytes(8, "big"))
     return target, lambda entry: (entry[:NAME_BYTES], entry[OFFSET] >= lowest, entry[VERSION])
 
 
 def entries_from(data: bytes | bytearray, target: SearchKey, key: Callable[[bytes], SearchKey]) -> Iterator[bytes]:
-    """The sorted entries in `data`, from the first that is not below `target`."""
+    """Yield the sorted entries in `data`, starting with the first entry that is not below `target`."""
     positions = range(0, len(data), ENTRY_BYTES)
     first = bisect_left(positions, target, key=lambda at: key(bytes(data[at : at + ENTRY_BYTES])))
     return (bytes(data[at : at + ENTRY_BYTES]) for at in positions[first:])
 
 
 def find_last(data: bytes | bytearray, prefix: bytes) -> int:
-    """The position of the last entry in `data` that starts with `prefix`, or -1."""
+    """Return the position of the last entry in `data` that starts with `prefix`, or -1."""
     at = data.rfind(prefix)
     while at > 0 and at % ENTRY_BYTES:
         at = data.rfind(prefix, 0, at + len(prefix) - 1)
@@ -73,7 +77,7 @@ def find_last(data: bytes | bytearray, prefix: bytes) -> int:
 
 
 class Memtable:
-    """Entries in memory. Those of one name share a bytearray, which the garbage collector need not visit."""
+    """Holds index entries in memory. Entries with the same name share a bytearray, to spare the garbage collector."""
 
     __slots__ = ("by_name", "count", "keys")
 
@@ -83,7 +87,7 @@ class Memtable:
         self.keys = 0
 
     def add(self, entries: list[bytes]) -> None:
-        """Add entries that are newer than all others of their names."""
+        """Add `entries`. Each must be newer than the existing entries with the same name."""
         by_name = self.by_name
         for entry in entries:
             name = entry[:NAME_BYTES]

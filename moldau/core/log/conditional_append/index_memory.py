@@ -1,17 +1,7 @@
-"""The stream indexes of a broker share `moldau.append.index.memory.bytes`: half for new entries, half for a cache.
+"""Keeps the stream indexes of a broker within their shared memory budget.
 
-- The default cache is enough for 20 million entries. Beyond that, lookups read more from the files.
-- An append adds one entry for each of its streams, and one for each id in each stream. An entry takes 38 bytes of disk,
-  and twice that during a merge.
-- With the default memory, one transaction may add 65,536 entries to a partition. More are rejected with
-  `POLICY_VIOLATION`. So are streams beyond the topic's `moldau.append.keys.max`, which counts receipts but not wholly
-  trimmed streams.
-- If the index cannot be written and its memory is full, appends to all event topics of the broker get the retriable
-  `KAFKA_STORAGE_ERROR`.
-- A compressed batch gets `MESSAGE_TOO_LARGE` if its written and expected keys, with 16 bytes added to each, take more
-  than four times `max.message.bytes`.
-- Outside the budget, the broker keeps about 130 bytes per 4,096 entries. It also keeps one descriptor per file, usually
-  fewer than ten per partition. A partition that lacks descriptors is loaded again at its next request.
+Half of `moldau.append.index.memory.bytes` is for new entries in memtables, and half is for cached pages of the index
+files. The footers of the files stay in memory outside the budget, at about 130 bytes per 4,096 entries.
 """
 
 from __future__ import annotations
@@ -23,8 +13,8 @@ from typing import Protocol
 from moldau.core.base.options import MIB
 
 MEMORY_BYTES = 128 * MIB
-ENTRY_MEMORY = 256  # an entry with its own name in a memtable
-PAGE_MEMORY = 13_000  # a parsed page of a full section
+ENTRY_MEMORY = 256  # bytes per memtable entry, if no other entry shares its name
+PAGE_MEMORY = 13_000  # bytes per parsed page of a full section
 
 
 class IndexOwner(Protocol):
@@ -36,13 +26,16 @@ class IndexOwner(Protocol):
 
 
 class PageOwner(Protocol):
-    """A run."""
+    """An index file whose pages are cached."""
 
     def evict(self, section: int) -> None: ...
 
 
 class IndexMemory:
-    """`entries` counts the entries of all memtables. They are flushed early above half of `entries_max`."""
+    """Accounts for the memory that all stream indexes of a broker use.
+
+    `entries` counts the entries of all memtables. Memtables are flushed early once it reaches half of `entries_max`.
+    """
 
     __slots__ = ("_pages", "_pages_max", "_retries", "entries", "entries_max", "may_block", "owners")
 
@@ -68,11 +61,14 @@ class IndexMemory:
 
     @property
     def used_bytes(self) -> int:
-        """An estimate."""
+        """The estimated size of all memtables and cached pages."""
         return self.entries * ENTRY_MEMORY + len(self._pages) * PAGE_MEMORY
 
     def add_page(self, run: PageOwner, section: int) -> None:
-        """Count a page, and evict the oldest. Hashes spread lookups evenly, so tracking their use would not help."""
+        """Register a cached page, and evict the oldest pages if the cache is full.
+
+        Hashing spreads lookups evenly over the pages, so evicting by recent use would not help.
+        """
         while len(self._pages) >= self._pages_max:
             (owner, oldest), _ = self._pages.popitem(last=False)
             owner.evict(oldest)
@@ -87,7 +83,7 @@ class IndexMemory:
         self.run_retries()
 
     def retry_later(self, retry: Callable[[], None]) -> None:
-        """Call `retry` after the next flush or tick. It is kept here because an index may be replaced meanwhile."""
+        """Call `retry` after the next flush or tick, even if the index that asked has been replaced by then."""
         self._retries[retry] = None
 
     def run_retries(self) -> None:

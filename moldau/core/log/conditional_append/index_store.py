@@ -1,29 +1,14 @@
-"""Each replica derives its stream index from its log, and keeps it in the files `moldau-streams-*`.
+"""Loads the stream index of a partition, and keeps it on disk as a few sorted files, called runs.
 
-While a leader loads or rebuilds its index, appends and stream reads get `NOT_LEADER_OR_FOLLOWER`, which clients retry.
-A rebuild takes some tens of seconds per million events.
+Each replica derives the index from its own log. A full memtable is flushed to a new run. A run is merged with all newer
+runs once it is no larger than they are together, so the number of runs grows logarithmically. Loading opens the runs
+and replays the log after the last run. The inputs of a merge are deleted only after its result is durable, and whatever
+a crash loses is replayed.
 
-Retention and `DeleteRecords` remove the oldest events, their ids and receipts. `load` and `handle` then raise, and
-`read` returns the remaining events. Projections that still need those events stop, and other readers log the missed
-offsets.
+A stream whose records have all been trimmed keeps its version, or stays deleted. Only the index knows this, so a
+replica stores its index before it trims the log. If that write fails, it trims anyway, to make room on the disk.
 
-A stream with no records left keeps its version, or stays deleted. Only the index knows that, so each replica stores its
-index before it trims, unless that write fails. A replica lacks such streams if it was added after the trim, lagged too
-far to copy the records, or rebuilt its index. It logs `offsets A to B were deleted before this replica indexed them`.
-While it leads, those streams look new. Streams that were trimmed before 0.4 may look new without that warning.
-
-On a tiered topic, the index also covers the remote records, and the leader uploads a copy of it after new segments. A
-replica that lacks entries downloads that copy, and replays only the later records. If no copy fits, as in a topic that
-was restored from the bucket, it replays all remote records. Either way it needs the store. While that is down, or an
-object that it needs is damaged, the replica keeps trying and logs why. A replica with a complete index starts and
-accepts appends without the store.
-
-Implementation:
-Loads the stream index of a partition, and keeps it on disk as a few sorted runs.
-
-A full memtable is flushed to a new run. A run is merged with all newer ones once it is no larger than they are
-together, so their number grows with the logarithm of the entries. A start opens the runs and replays the log after the
-last one. Input runs are deleted only after the merged run is durable; whatever a crash loses is replayed.
+On a tiered topic, the index also covers the remote records. `remote_source` supplies what a replica lacks.
 """
 
 from __future__ import annotations
@@ -58,13 +43,13 @@ from moldau.core.protocol.compression import MAX_DECOMPRESSED
 
 logger = logging.getLogger(__name__)
 
-# A memtable is flushed at any of these, which bounds the replay after a start.
+# A memtable is flushed when it reaches any of these limits, which bounds the replay after a restart.
 FLUSH_ENTRIES = 32_768
 FLUSH_RECORDS = 32_768
 FLUSH_BYTES = 8 * MIB
 
-SLICE_BYTES = 32 * KIB  # of the log, replayed at once
-RECORD_BYTES = 64  # minimum size counted per record: compression does not make it faster
+SLICE_BYTES = 32 * KIB  # how much of the log is replayed without a pause
+RECORD_BYTES = 64  # minimum size counted per record, because compressed records replay no faster
 RETRY_MS = 1_000  # after a run could not be written
 MERGE_PAUSE_ENTRIES = 100_000  # a failed merge pauses for RETRY_MS per this many entries, since it may fill the disk
 THREAD_MEMORY_BYTES = MIB  # for the pages that one cold read parses
@@ -75,7 +60,7 @@ InBackground = Callable[[Work, DoneCallback], None]
 
 
 def apply_batch(index: VersionIndex, batch: bytes) -> None:
-    """Apply a stored batch to the index. Raises CorruptData."""
+    """Apply a stored batch to the stream index. Raise CorruptData if the batch is malformed."""
     header = HEADER.unpack_from(batch)
     base_offset, _, _, _, _, attributes, delta, _, _, producer_id, _, _, count = header
     if attributes & CONTROL:
@@ -96,14 +81,15 @@ def apply_batch(index: VersionIndex, batch: bytes) -> None:
 
 
 def is_transient(error: Exception) -> bool:
-    """Whether a load that failed may succeed later, as after a lack of descriptors."""
+    """Return whether a failed load may succeed later, for example because file descriptors ran out."""
     return isinstance(error, OSError) and error.errno in TRANSIENT_ERRNOS
 
 
 class VersionIndexStore:
-    """Persists one index, and closes the log's previous store. `in_background` runs file operations in order.
+    """Loads and persists the stream index of one log. Creating a store closes the log's previous store.
 
-    Once it is `closed` the index must not be used. If it is also `reloadable`, the owner should load a new one.
+    `in_background` runs file operations in order. Once the store is `closed`, the index must not be used. If the store
+    is also `reloadable`, its owner should load a new index.
     """
 
     def __init__(
@@ -125,13 +111,13 @@ class VersionIndexStore:
         self._frozen: tuple[Memtable, RunScope] | None = None
         self._outdated: set[Run] = set()  # their files have an anchor that would not survive the cleaner
         self._flushing = False
-        self._merging: set[Run] = set()  # and those of `_failed_merges`
-        self._failed_merges: dict[tuple[Run, ...], int] = {}  # and when their pause ends
-        self._end = 0  # of the runs and the frozen memtable
+        self._merging: set[Run] = set()  # includes the runs in `_failed_merges`
+        self._failed_merges: dict[tuple[Run, ...], int] = {}  # the time at which each merge may be retried
+        self._end = 0  # the end offset of the runs and the frozen memtable
         self._resumed: Mapping[int, int] = {}  # the transactions that were open at the end of the loaded runs
         self._flushed_bytes = log.writes.size
         self._frozen_at = self._recounted_at = 0  # the log start offset at the last flush, and the last exact count
-        self._counted = 0  # entries, in `memory`
+        self._counted = 0  # how many of this index's entries `memory` has counted
         self._now_ms = 0
         self._retry_ms: int | None = None
         if (previous := self.memory.owners.get(log)) is not None:
@@ -142,13 +128,16 @@ class VersionIndexStore:
     # -- loading
 
     def load(self) -> int:
-        """Load the index and return the number of replayed records. Blocks. Raises CorruptData, OSError."""
+        """Load the whole index, blocking, and return the number of replayed records.
+
+        Raise CorruptData or OSError if the log cannot be read.
+        """
         for _ in self.replay_slices():
             pass
         return self.replayed
 
     def _open_runs(self, names: list[str]) -> None:
-        """Open those of the named runs that match the log, and delete all others. Raises like `load`."""
+        """Open the index files in `names` that match the log, and delete all other index files."""
         log = self._log
         self._earliest_offset = log.earliest_offset
         for run in open_runs(log, names, self.memory):
@@ -166,14 +155,15 @@ class VersionIndexStore:
 
     @property
     def covered_offset(self) -> int:
-        """A truncation below this offset invalidates the index."""
+        """The offset up to which the index covers the log. A truncation below it invalidates the index."""
         return max(self.offset, self._end)
 
     def replay_slices(self, upto: int | None = None) -> Iterator[None]:
-        """Replay all later records, or those below the committed offset `upto`. Raises like `load`.
+        """Replay the log into the index, up to its end or to the committed offset `upto`.
 
-        It yields every few milliseconds. The caller should pause while the store is `congested`, and until `on_tick` if
-        it `awaits_remote`. With `upto` it ends instead of waiting for a download.
+        The generator yields every few milliseconds. The caller should pause while `congested` is true, and wait for
+        `on_tick` if `awaits_remote` is true. If `upto` is given, the generator ends instead of waiting for a download.
+        It raises CorruptData or OSError if the log cannot be read.
         """
         while True:
             self.awaits_remote = False
@@ -200,7 +190,10 @@ class VersionIndexStore:
             self.on_tick()
 
     def _replay(self, upto: int | None) -> Iterator[None]:
-        """Also raises NotCached and KafkaError, after which it can be called again."""
+        """Apply the log's batches to the index, from `self.offset` to `upto` or the end. Yield after each slice.
+
+        Raise NotCached or KafkaError if remote data is not available. Another call then continues the replay.
+        """
         log, index = self._log, self._index
         if self.offset == UNREAD:
             self._open_runs(self._remote.run_names(upto))
@@ -246,11 +239,12 @@ class VersionIndexStore:
                 return  # compaction took the newest records
 
     def _is_resumed(self, header: tuple[int, ...]) -> bool:
-        """Whether a batch below the end of the runs is missing from them, because its transaction was open."""
+        """Return whether the index files lack this batch because its transaction was open when they were written."""
         first = self._resumed.get(header[PRODUCER_ID])
         return first is not None and header[BASE_OFFSET] >= first and bool(header[ATTRIBUTES] & TRANSACTIONAL)
 
     def _settle_replayed(self, upto: int | None) -> None:
+        """Mark replayed entries as final, so that they can be flushed, and start a flush if one is due."""
         # A new leader's high watermark may be far behind. Storing uncommitted entries only risks a rebuild.
         certain = upto is not None or self.memory.scarce
         self._index.settle(self.offset if certain else min(self.offset, self._log.committed_offset))
@@ -263,7 +257,7 @@ class VersionIndexStore:
 
     @property
     def postponed(self) -> bool:
-        """Whether writing has failed, and waits for a later tick."""
+        """Whether writing the index has failed and will be retried on a later tick."""
         return self._retry_ms is not None
 
     def read_on_thread(self, read: Callable[[VersionIndex], None], pool: Executor, then: Callable[[], object]) -> None:
@@ -288,6 +282,7 @@ class VersionIndexStore:
         return self._index.last_marker
 
     def can_trim(self, offset: int, retry: Callable[[], None]) -> bool:
+        """Return whether the index allows deleting the records below `offset`. If not, call `retry` later."""
         self.on_tick()
         if self._store_below(offset) or self.postponed:  # on a full disk, only trimming makes room
             return True
@@ -298,6 +293,10 @@ class VersionIndexStore:
         return False
 
     def committed_runs(self, offset: int) -> list[str]:
+        """Return the paths of the index files for the cleaner, or an empty list if they are not ready.
+
+        The files must have all entries below `offset`, and may cover only committed records.
+        """
         if not self._store_below(offset) or self._outdated or self._has_moved:
             return []
         log, scope = self._log, self.runs[-1].scope
@@ -311,7 +310,10 @@ class VersionIndexStore:
             self.memory.retry_later(self.on_tick)  # a leader loads it again even if no request comes
 
     def _store_below(self, offset: int) -> bool:
-        """Whether the runs have the entries below `offset`, except those of open transactions. If not, flush them."""
+        """Return whether the entries below `offset` are on disk. If they are not, try to start a flush.
+
+        Entries of transactions that are still open are not required.
+        """
         if self.runs and (scope := self.runs[-1].scope).end >= offset:
             earlier = [(producer_id, first) for producer_id, first in scope.transactions.items() if first < offset]
             if all(self._index.is_open(*transaction) for transaction in earlier):
@@ -323,7 +325,7 @@ class VersionIndexStore:
     # -- flushing and merging
 
     def maintain(self) -> None:
-        """Count the memory, and start a flush if one is due. It is cheap; call it for each append."""
+        """Update the memory count and start a flush if one is due. This is cheap; call it after each append."""
         index, memory = self._index, self.memory
         count = index.table.count if self._frozen is None else index.table.count + self._frozen[0].count
         memory.entries += count - self._counted
@@ -332,13 +334,13 @@ class VersionIndexStore:
             index.final >= FLUSH_ENTRIES
             or index.settled_offset - self._end >= FLUSH_RECORDS
             or self._log.writes.size - self._flushed_bytes >= FLUSH_BYTES
-            # Some memtable is always at least as large as the average.
+            # When memory is scarce, flush memtables of at least average size. There is always such a memtable.
             or (2 * memory.entries >= memory.entries_max and 2 * index.final * len(memory.owners) >= memory.entries)
         ):
             self._freeze()
 
     def tick(self, now_ms: int) -> None:
-        """Retry failed work, and follow deletions and moves of the log."""
+        """Retry failed flushes and merges, and react if the log was trimmed, moved or taken offline."""
         log = self._log
         self._now_ms = self._remote.now_ms = now_ms
         if log.offline:
@@ -356,7 +358,7 @@ class VersionIndexStore:
             del self._failed_merges[runs]
             self._merging.difference_update(runs)
         self.maintain()
-        if log.start_offset:  # also for remote records, so that a start does not need the store
+        if log.start_offset:  # even if the records are remote, so that a restart does not need the bucket
             self._store_below(log.start_offset)
         if self._at_key_limit and self._frozen is None and self._frozen_at < log.earliest_offset:
             self._freeze()
@@ -367,6 +369,7 @@ class VersionIndexStore:
         return len(self._index) >= self._log.config.append_keys_max
 
     def _freeze(self) -> None:
+        """Move the final entries into a frozen memtable, and start flushing it to an index file."""
         log, index = self._log, self._index
         end = index.settled_offset
         truncated = log.truncation is not None or log.replica.min_truncation_offset < end
@@ -383,12 +386,17 @@ class VersionIndexStore:
         self._start_tasks()
 
     def _start_tasks(self) -> None:
+        """Start the flush of the frozen memtable and the next merge, if they are due."""
         if self._retry_ms is None and not self.closed and self._frozen is not None and not self._flushing:
             self._flush(*self._frozen)
         if self._retry_ms is None and not self.closed and (runs := self._runs_to_merge()):
             self._merge(runs)
 
     def _runs_to_merge(self) -> list[Run]:
+        """Return the index files that should be merged next, or an empty list.
+
+        A file is merged with all newer files once it is no larger than they are together.
+        """
         runs = self.runs
         if runs and not self._merging and self._needs_rewrite():
             return runs[:]
@@ -403,11 +411,15 @@ class VersionIndexStore:
 
     @property
     def _has_moved(self) -> bool:
-        """A move leaves the runs behind; they stay readable while they are open."""
+        """Whether the log has moved to another directory without its index files, which stay readable while open."""
         return any(run.path.rpartition("/")[0] != self._log.directory for run in self.runs)
 
     def _needs_rewrite(self) -> bool:
-        """Whether runs are misplaced or outdated, half of their offsets are deleted, or keys must be counted again."""
+        """Return whether all index files should be rewritten as one.
+
+        The reasons are that the log has moved, a file is outdated, the keys must be recounted, or more than half of the
+        covered offsets have been trimmed.
+        """
         log, floor = self._log, self.runs[0].scope.floor
         if self._has_moved or (self._outdated and self.last_marker >= 0):
             return True
@@ -417,7 +429,7 @@ class VersionIndexStore:
 
     @property
     def _deleted_are_stored(self) -> bool:
-        """Whether no memtable has final entries of deleted records."""
+        """Whether the final entries of all trimmed records have been flushed to disk."""
         return self._frozen is None and (self._frozen_at >= self._log.earliest_offset or not self._index.final)
 
     def _flush(self, table: Memtable, scope: RunScope) -> None:
@@ -426,6 +438,7 @@ class VersionIndexStore:
         self._advance(writer, writer.flush(table), self._flushed)
 
     def _flushed(self, run: Run | None) -> None:
+        """Replace the frozen memtable with its new index file. `run` is None if the flush failed."""
         self._flushing = False
         if run is not None:
             self.runs.append(run)
@@ -435,6 +448,7 @@ class VersionIndexStore:
             self.memory.run_retries()
 
     def _merge(self, runs: list[Run]) -> None:
+        """Start merging consecutive index files into one file."""
         log = self._log
         scope = runs[-1].scope._replace(begin=runs[0].scope.begin, floor=log.earliest_offset)
         writer = RunWriter(log.fencing.files, log.directory, scope)
@@ -445,6 +459,10 @@ class VersionIndexStore:
         self._advance(writer, writer.merge(runs), partial(self._merged, runs, exact))
 
     def _merged(self, runs: list[Run], exact: bool, merged: Run | None) -> None:
+        """Replace `runs` with the merged index file, or schedule a retry if `merged` is None.
+
+        `exact` means that the merge has produced an exact count of the keys.
+        """
         release_all(run.file for run in runs)
         if merged is None:
             pause_ms = RETRY_MS * sum(run.count for run in runs) // MERGE_PAUSE_ENTRIES
@@ -470,7 +488,10 @@ class VersionIndexStore:
         result: object = None,
         failure: BaseException | None = None,
     ) -> None:
-        """Run a task up to its next file operation. In the end `done` gets the new run, or None."""
+        """Run a flush or merge up to its next file operation, and submit that operation to a thread.
+
+        When the task ends, `done` is called with the new index file, or with None after a failure.
+        """
         run = None
         try:
             if not self.closed and (work := _next_work(task, result, failure)) is not None:
@@ -494,22 +515,23 @@ class VersionIndexStore:
             logger.warning("%s: saving the stream index is postponed: %s", self._log.directory, error)
 
     def _publish(self) -> None:
+        """Give the index its current sources of older entries: the frozen memtable and the files, newest first."""
         self._index.older = [*(self._frozen[:1] if self._frozen else ()), *reversed(self.runs)]
 
     def _delete(self, paths: list[str]) -> None:
-        """Delete files in the background. The next load deletes those that remain."""
+        """Delete index files in the background. If that fails, the next load deletes them."""
         paths = [path for path in paths if path.rpartition("/")[0] == self._log.directory]
         if paths and not self.closed:
             self._in_background(partial(unlink_all, self._log.fencing.files, paths), do_nothing)
 
     def _close_later(self, file: OpenFile) -> None:
-        """Closing a deleted file frees its blocks, which takes too long for the loop."""
+        """Close `file` on a thread, because freeing the blocks of a deleted file takes too long for the loop."""
         self._in_background(file.release, lambda *_: file.release() if file.references else None)
 
     # -- ending
 
     def discard_damaged(self, error: DamagedIndex) -> None:
-        """Delete a run that cannot be read, and close. The next store replays its part of the log."""
+        """Delete an unreadable index file and close the store. The next load rebuilds the entries from the log."""
         logger.warning("a part of the stream index is rebuilt from the log: %s", error)
         with suppress(OSError):
             self._log.fencing.files.unlink(error.path)
@@ -530,6 +552,7 @@ class VersionIndexStore:
 
 
 def _next_work(task: Task, result: object, failure: BaseException | None) -> Work | None:
+    """Resume `task` with the outcome of its last file operation. Return its next operation, or None at its end."""
     try:
         return task.send(result) if failure is None else task.throw(failure)
     except StopIteration:

@@ -1,4 +1,4 @@
-"""Gives the stream index of a tiered partition what it lacks below the local start offset.
+"""Supplies the stream index of a tiered partition with the data below the local start offset.
 
 A load first looks for a copy of the index in the bucket that reaches further than the local runs. Whatever is missing
 after that is replayed from the remote chunks. Nothing here waits: a method raises NotCached, or KafkaError while the
@@ -44,7 +44,7 @@ READ_BYTES = 256 * KIB
 
 
 class RemoteSource:
-    """For one load of an index. `on_ready` is called when a download of runs has ended."""
+    """Fetches remote data for one load of a stream index. `on_ready` is called after index files were downloaded."""
 
     def __init__(
         self, log: PartitionLog, in_background: Callable[[Work, DoneCallback], None], on_ready: Callable[[], None]
@@ -54,14 +54,14 @@ class RemoteSource:
         self._on_ready = on_ready
         self.now_ms = 0
         self.closed = False
-        self._local_end: int | None = None  # of the runs that were there
+        self._local_end: int | None = None  # the end offset of the index files that were already on disk
         self._downloaded: list[str] | None = None
         self._is_downloading = False
         self._retry_ms = 0
         self._has_warned = False
         self._damaged: set[IndexCopy] = set()
-        self._aborted: list[AbortedTransaction] = []  # for the latest batches
-        self._history_end = -1  # the offset at which the topic of the latest batches was restored, if it is near
+        self._aborted: list[AbortedTransaction] = []  # the aborted transactions among the batches read last
+        self._history_end = -1  # the end of the segment read last if the topic was restored there, otherwise -1
         self._commits: dict[int, bool] = {}  # the outcome of each open transaction, by producer id
 
     @property
@@ -73,7 +73,10 @@ class RemoteSource:
     # -- runs
 
     def run_names(self, upto: int | None) -> list[str]:
-        """The files to load the index from. `upto` is a follower's committed offset. Also raises like `open_runs`."""
+        """Return the names of the files to load the index from, downloading a copy from the bucket if needed.
+
+        `upto` is a follower's committed offset. Raise NotCached while a download is pending.
+        """
         log = self._log
         if log.config.remote_storage_enable and log.start_offset and not log.has_remote_start:
             self._remote.loaded_manifest()  # only the manifest knows whether the earlier records are deleted
@@ -91,6 +94,10 @@ class RemoteSource:
         return index_files(log)
 
     def _best_copy(self, local_end: int, upto: int | None) -> IndexCopy | None:
+        """Return the newest usable copy of the index in the bucket that reaches beyond `local_end`, or None.
+
+        If no copy is usable but one ends after `upto`, raise NotCached so that the follower catches up first.
+        """
         log, listed = self._log, self._remote.loaded_manifest().stream_indexes
         copies = [
             copy
@@ -106,6 +113,7 @@ class RemoteSource:
         return None
 
     def _download(self, copy: IndexCopy) -> None:
+        """Start downloading a copy of the index into the log's directory, and call `on_ready` afterwards."""
         remote, directory = self._remote, self._log.directory
         names = [stream_run_file(run.base_offset, run.end_offset) for run in copy.runs]
         suffix = f".{remote.unique_number()}{TEMPORARY_SUFFIX}"  # the download of an earlier load may still run
@@ -134,6 +142,7 @@ class RemoteSource:
         remote.run(DownloadRuns(remote.path, copy.runs, targets), downloaded)
 
     def _download_failed(self, remote: RemoteLog, copy: IndexCopy, failure: BaseException) -> None:
+        """Log a failed download of the index and schedule a retry. A damaged copy is not tried again."""
         is_damaged = isinstance(failure, DamagedObject)
         if is_damaged or not self._has_warned:
             action = "is not used" if is_damaged else "cannot be downloaded yet"
@@ -146,27 +155,30 @@ class RemoteSource:
     # -- batches
 
     def batches(self, offset: int) -> list[bytes]:
-        """Some remote batches, from the one with `offset` on. Call `replayed` for each."""
+        """Return a few remote batches, starting at `offset`. The caller must call `replayed` for each batch."""
         remote = self._remote
-        found = remote.read(offset, READ_BYTES, at_least_one=True)
-        if found is None or found.piece is None:
+        fetched = remote.read(offset, READ_BYTES, at_least_one=True)
+        if fetched is None or fetched.piece is None:
             raise KafkaError(ErrorCode.CORRUPT_MESSAGE, f"no remote segment has offset {offset}")
         try:
-            batches = _whole_batches(found.piece.read(), offset)
+            batches = _whole_batches(fetched.piece.read(), offset)
         finally:
-            found.piece.release()
-        self._aborted, self._history_end = found.aborted, self._restored_at(offset)
+            fetched.piece.release()
+        self._aborted, self._history_end = fetched.aborted, self._restored_at(offset)
         return batches
 
     def _restored_at(self, offset: int) -> int:
-        """The end of the segment with `offset` if another topic has continued it, or -1."""
+        """Return the end of the remote segment that contains `offset` if the topic was restored there, or else -1."""
         manifest = self._remote.loaded_manifest()
         segment, *following = manifest.segments[(position := manifest.position_of(offset)) : position + 2]
         successor = following[0].producers_of if following else uuid_text(self._log.topic_id)
         return segment.end_offset if successor and segment.producers_of not in ("", successor) else -1
 
     def replayed(self, index: VersionIndex, header: BatchHeader) -> None:
-        """End the transactions whose markers a restored topic lacks, with the outcome that its consumers see."""
+        """Track the transaction of a replayed batch, and end all open transactions at the point of a restore.
+
+        A restored topic has no markers for these transactions. They get the outcome that consumers see.
+        """
         offset, producer_id = header[BASE_OFFSET], header[PRODUCER_ID]
         if header[ATTRIBUTES] & CONTROL:
             self._commits.pop(producer_id, None)
@@ -182,13 +194,17 @@ class RemoteSource:
 
 
 def _install(files: Files, directory: str, names: list[str], suffix: str) -> None:
+    """Rename downloaded index files to their final names, and sync the directory."""
     for name in names:
         files.rename(f"{directory}/{name}{suffix}", f"{directory}/{name}")
     files.sync_directory(directory)
 
 
 def _whole_batches(content: bytes, offset: int) -> list[bytes]:
-    """The valid batches at the start of `content`, whose first one has `offset`. Raises KafkaError if there is none."""
+    """Return the valid batches at the start of `content`. Raise KafkaError if there are none.
+
+    The first batch must contain `offset`.
+    """
     batches, position = [], 0
     while len(content) - position >= HEADER_SIZE:
         header = HEADER.unpack_from(content, position)

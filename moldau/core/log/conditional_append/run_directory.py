@@ -1,7 +1,8 @@
-"""Finds the runs in a partition's directory that match its log.
+"""Finds the files of the stream index (runs) in a partition's directory that match its log.
 
-Nothing else tracks them. A run counts only if it continues the previous one and its anchor is still in the log, so runs
-are safe against truncation, power loss, a restored backup, and a broker that changed the log without knowing of them.
+No list of these files is kept. A run is used only if it continues the previous run and its anchor, the checksum of its
+last batch header, still matches the log. This makes runs safe against truncation, power loss, restored backups, and
+brokers that change the log without knowing about the index.
 """
 
 from __future__ import annotations
@@ -23,23 +24,26 @@ logger = logging.getLogger(__name__)
 
 
 def index_files(log: PartitionLog) -> list[str]:
-    """The names of all runs, unfinished runs and index files of earlier releases. Raises OSError."""
+    """Return the names of the log's stream index files, including unfinished files and older formats."""
     names = log.files.list(log.directory) if log.files.exists(log.directory) else []
     return [name for name in names if name.startswith((STREAM_RUN_PREFIX, VERSIONS_FILE))]
 
 
 def open_runs(log: PartitionLog, names: list[str], memory: IndexMemory) -> Iterator[Run]:
-    """Open consecutive valid runs from offset 0 on, preferring merged ones. Raises OSError, CorruptData."""
+    """Open and yield consecutive valid index files from offset 0 on, preferring merged files.
+
+    Raise OSError or CorruptData if the log cannot be read.
+    """
     spans = [(span, name) for name in names if (span := parse_stream_run_file(name)) is not None]
     position = 0
-    for (begin, end), name in sorted(spans, key=lambda each: (each[0][0], -each[0][1])):
+    for (begin, end), name in sorted(spans, key=lambda entry: (entry[0][0], -entry[0][1])):
         if begin == position < end and (run := _open(log, f"{log.directory}/{name}", (begin, end), memory)):
             position = end
             yield run
 
 
 def covered_end(log: PartitionLog, names: list[str]) -> int:
-    """The end of the runs that `open_runs` finds. Raises like it."""
+    """Return the offset up to which the valid index files in `names` cover the log."""
     end = 0
     for run in open_runs(log, names, IndexMemory()):
         end = run.scope.end
@@ -48,7 +52,10 @@ def covered_end(log: PartitionLog, names: list[str]) -> int:
 
 
 def anchor_at(log: PartitionLog, end: int) -> int:
-    """A checksum of the header of the written batch before `end`; 0 if it is not local. Raises OSError, CorruptData."""
+    """Return a checksum of the header of the batch before `end`, or 0 if that batch is not stored locally.
+
+    Raise OSError or CorruptData if the log cannot be read.
+    """
     if end <= log.start_offset:
         return 0
     return anchor_of(_header_before(log, end))
@@ -60,6 +67,7 @@ def _header_before(log: PartitionLog, end: int) -> bytes:
 
 
 def _open(log: PartitionLog, path: str, span: tuple[int, int], memory: IndexMemory) -> Run | None:
+    """Open the index file for the offsets `span`. Return None if it is missing, damaged or not from this log."""
     try:
         file = OpenFile(log.files, log.files.open_read(path))
     except FileNotFoundError:
@@ -78,6 +86,7 @@ def _open(log: PartitionLog, path: str, span: tuple[int, int], memory: IndexMemo
 
 
 def _matches(log: PartitionLog, scope: RunScope) -> bool:
+    """Return whether an index file with this scope describes the log as it is now."""
     if scope.topic_id != log.index_id or scope.floor > log.earliest_offset or scope.end > log.written_offset:
         return False
     if scope.end <= log.start_offset or scope.anchor == anchor_at(log, scope.end):

@@ -1,4 +1,6 @@
-"""The file format of a run: the sorted, immutable entries that became final between two offsets of a partition.
+"""Reads and encodes runs: the sorted, immutable files of the stream index.
+
+A run has the entries that became final between two offsets of a partition. Its layout is:
 
     file      section* | footer | footer size (uint32) | crc32c of the footer (uint32)
     section   up to 32 blocks of up to 128 entries | page
@@ -8,7 +10,8 @@
               | of each section: first entry, crc32c of its page (uint32)
 
 Only the last section and its last block may be short. The footer stays in memory and pages are cached. A lookup reads
-one block, and only if the page has the name's last two bytes for that block: for 0.4% of the absent names.
+at most one block. It skips the read if the page does not list the name's last two bytes for that block, so only 0.4% of
+the lookups for absent names read anything.
 
 A run is synced under a temporary name and then renamed, so a crash leaves all of it or nothing. Every byte is checked
 when it is read.
@@ -92,21 +95,22 @@ class RunEncoder:
         self._fences: list[bytes] = []
 
     def add(self, entries: bytes) -> bytes:
-        """The sections that `entries` complete."""
+        """Add sorted entries, and return the bytes of the sections that are now complete."""
         data = self._rest + entries
         whole = len(data) - len(data) % SECTION_BYTES
         self._rest = data[whole:]
         return b"".join(self._section(data[at : at + SECTION_BYTES]) for at in range(0, whole, SECTION_BYTES))
 
     def finish(self, keys: int) -> bytes:
-        """The rest of the file."""
+        """Return the remaining bytes of the file: the last section and the footer."""
         last = self._section(self._rest) if self._rest else b""
         topic_id, begin, end, floor, anchor, transactions = self._scope
         head = _HEAD.pack(MAGIC, topic_id, begin, end, floor, self._count, keys, anchor, len(transactions))
-        footer = b"".join([head, *(_TRANSACTION.pack(*each) for each in sorted(transactions.items())), *self._fences])
+        footer = b"".join([head, *(_TRANSACTION.pack(*pair) for pair in sorted(transactions.items())), *self._fences])
         return last + footer + _TRAILER.pack(len(footer), crc32c(footer))
 
     def _section(self, data: bytes) -> bytes:
+        """Return the entries in `data` followed by their lookup page, and record the section for the footer."""
         blocks = (data[at : at + BLOCK_BYTES] for at in range(0, len(data), BLOCK_BYTES))
         fingerprints = memoryview(data).cast("H")[_FINGERPRINT.start // 2 :: ENTRY_BYTES // 2].tobytes()
         page = b"".join(_FENCE.pack(block[:ENTRY_BYTES], crc32c(block)) for block in blocks) + fingerprints
@@ -122,7 +126,10 @@ class _Page(NamedTuple):
 
 
 class Run:
-    """An open run, an `EntrySource`. The caller owns `file`. All methods raise DamagedIndex, and so does opening."""
+    """An open file of the stream index, which serves as an `EntrySource`.
+
+    The caller owns `file`. The constructor and all reads raise DamagedIndex if the file cannot be read.
+    """
 
     __slots__ = ("_checksums", "_fences", "_files", "_memory", "_pages", "count", "file", "keys", "path", "scope")
 
@@ -149,7 +156,7 @@ class Run:
         self._pages: dict[int, _Page] = {}
 
     def for_thread(self, memory: IndexMemory) -> Run:
-        """A copy with its own cache of pages. The caller retains `file`."""
+        """Return a copy with its own page cache, for use on another thread. The caller must retain `file`."""
         private = copy(self)
         private._memory, private._pages = memory, dict(self._pages)
         return private
@@ -166,6 +173,7 @@ class Run:
         return len(self._fences)
 
     def newest(self, name: bytes) -> bytes | None:
+        """Return the entry of `name` with the highest offset, or None. This reads at most one block."""
         above = name + b"\xff"
         section = bisect_right(self._fences, above) - 1
         if section < 0:
@@ -180,6 +188,7 @@ class Run:
         return None if at < 0 else data[at : at + ENTRY_BYTES]
 
     def ranges(self, name: bytes, floor: int, after: int) -> Iterator[VersionRange]:
+        """Yield the entries of a key that have versions above `after`, from offset `floor` on, oldest first."""
         target, key = search_for(name, floor, after)
         for section in range(max(bisect_left(self._fences, target, key=key) - 1, 0), self.sections):
             page = self._pages.get(section) or self._load_page(section)
@@ -190,10 +199,11 @@ class Run:
                     yield range_of(entry)
 
     def read_section(self, section: int) -> bytes:
-        """The unchecked bytes of a section, for `split_section`. May run on a thread."""
+        """Return the unverified bytes of a section, to be passed to `split_section`. This may run on a thread."""
         return self._read(self._entry_bytes(section) + self._page_bytes(section), section * _SECTION_STRIDE)
 
     def split_section(self, section: int, content: bytes) -> list[bytes]:
+        """Verify the checksums of a section's `content`, and return its entries."""
         size = self._entry_bytes(section)
         entries: list[bytes] = []
         for number, checksum in enumerate(self._parse_page(section, content[size:]).checksums):
@@ -240,6 +250,7 @@ class Run:
         return self._checked(self._read_for_lookup(size, section * _SECTION_STRIDE + at), page.checksums[block])
 
     def _read_for_lookup(self, size: int, position: int) -> bytes:
+        """Read bytes of the file. Raise ColdIndex if blocking is not allowed and they are not in the page cache."""
         if self._memory.may_block:
             return self._read(size, position)
         try:

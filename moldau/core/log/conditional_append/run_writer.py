@@ -1,4 +1,4 @@
-"""Writes a run from a memtable or from other runs, without blocking the loop.
+"""Writes a file of the stream index (a run) from a memtable or from other runs, without blocking the loop.
 
 A task is a generator. It computes for a millisecond or two on the loop, then yields a file operation for a thread, and
 receives its result or its exception.
@@ -33,7 +33,7 @@ Task = Generator[Work, Any, None]
 
 
 class RunWriter:
-    """One new run. The caller owns `file` once it is set."""
+    """Writes one new file of the stream index. The caller must release `file` once it is set."""
 
     def __init__(self, files: Files, directory: str, scope: RunScope) -> None:
         self.path = f"{directory}/{stream_run_file(scope.begin, scope.end)}"
@@ -45,11 +45,11 @@ class RunWriter:
         self._position = self._synced = 0
 
     def flush(self, table: Memtable) -> Task:
-        """Write a memtable that no longer changes. Sorting by buckets keeps each slice short."""
+        """Write a frozen memtable to the file. Names are sorted bucket by bucket, so that each step is short."""
         buckets: list[list[bytes]] = [[] for _ in range(256)]
         names = iter(table.by_name)
-        while some := list(islice(names, 2 * SLICE_ENTRIES)):
-            for name in some:
+        while chunk := list(islice(names, 2 * SLICE_ENTRIES)):
+            for name in chunk:
                 buckets[name[0]].append(name)
             yield do_nothing
         data = bytearray()
@@ -61,9 +61,12 @@ class RunWriter:
         yield partial(self._complete, self._encoder.add(bytes(data)) + self._encoder.finish(table.keys))
 
     def merge(self, runs: Sequence[Run]) -> Task:
-        """Write the entries of consecutive runs; below the floor, only the last of each key. Raises DamagedIndex."""
+        """Merge consecutive index files into this file. Raise DamagedIndex if an input cannot be read.
+
+        Below the log start offset, only the last entry of each key is kept.
+        """
         floor = self._scope.floor.to_bytes(8, "big")
-        # Only deletions make the counts inexact, and only a run without older ones can correct them.
+        # Trimming makes the key counts inexact. Only a merge that starts at offset 0 can correct them.
         recount = self._scope.begin == 0 and self._scope.floor > 0
         keys = 0 if recount else sum(run.keys for run in runs)
         last_key: set[bytes] = set()
@@ -88,13 +91,14 @@ class RunWriter:
             content = self._encoder.add(b"".join(entries))
         yield partial(self._complete, content + self._encoder.finish(keys))
 
-    # These run on a thread.
+    # The following methods run on a thread.
 
     def _write_and_read(self, content: bytes, wanted: list[tuple[Run, int]]) -> list[bytes]:
         self._write(content)
         return [run.read_section(section) for run, section in wanted]
 
     def _write(self, content: bytes) -> OpenFile:
+        """Append `content` to the temporary file, creating it if needed, and return the file."""
         files = self._files
         if self.file is None:
             self.file = OpenFile(files, files.open_write(self.path + TEMPORARY_SUFFIX))
@@ -106,13 +110,17 @@ class RunWriter:
         return self.file
 
     def _complete(self, content: bytes) -> None:
+        """Write the last bytes, sync the file and give it its final name."""
         self._files.sync_data(self._write(content).handle)
         self._files.rename(self.path + TEMPORARY_SUFFIX, self.path)
         self._files.sync_directory(self._directory)
 
 
 def _without_trimmed(entries: list[bytes], floor: bytes) -> list[bytes]:
-    """A key whose entries continue in the next slice keeps one too many, which lookups skip."""
+    """Drop the index entries below the offset `floor`, but keep the last entry of each key.
+
+    If a key's entries continue in the next slice, one surplus entry remains. Lookups skip it.
+    """
     return [
         entry
         for entry, following in pairwise([*entries, b""])
@@ -121,7 +129,7 @@ def _without_trimmed(entries: list[bytes], floor: bytes) -> list[bytes]:
 
 
 def _take_upto(buffers: dict[Run, list[bytes]], bound: bytes | None) -> list[bytes]:
-    """Remove and sort the entries up to `bound`, or all of them. No unread section has a smaller one."""
+    """Remove the entries up to `bound` from the buffers and return them sorted. A `bound` of None takes all."""
     entries: list[bytes] = []
     for buffer in buffers.values():
         count = len(buffer) if bound is None else bisect_right(buffer, bound)

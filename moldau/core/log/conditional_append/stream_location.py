@@ -1,4 +1,4 @@
-"""The result of looking up one stream in a partition's index."""
+"""Defines the query for one stream in a partition's index, and its result."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 
 class VersionRange(NamedTuple):
-    """The records of one key in one batch: versions `first` to `last`. `offset` is that of version `last`."""
+    """The versions `first` to `last` of one key in one batch. The record of version `last` is at `offset`."""
 
     first: int
     last: int
@@ -26,13 +26,14 @@ class StreamLookup(NamedTuple):
 
 
 class StreamLocation(NamedTuple):
-    """A stream as of the log end, so it may include records that are neither written nor committed.
+    """The version of a stream and the places of its records, as of the log end.
 
-    Serve it once it is not `held` and the high watermark is past `last_offset`. Aborted records are never included.
+    The records may not be written or committed yet. Serve them only once `held` is false and the high watermark is past
+    `last_offset`. Aborted records are never included.
 
-    `version` is 0 and `last_offset` is -1 if the key is unknown. `ranges` has one item for each batch with
-    requested versions, in the requested order. The outer ones may have more versions than requested, and the oldest
-    may have records below the log start offset. `found` is the version and offset of the key's last record with the
+    `version` is 0 and `last_offset` is -1 if the key is unknown. `ranges` has one item for each batch with requested
+    versions, in the requested order. The first and last range may have more versions than requested, and the oldest may
+    have records below the log start offset. `found` is the version and offset of the key's last record with the
     requested id. A stream that is deleted or wholly trimmed has only its version.
     """
 
@@ -43,6 +44,6 @@ class StreamLocation(NamedTuple):
     found: tuple[int, int] | None = None
 
     def cost(self, limit: int) -> int:
-        """The records that it counts for in a request's limit, if it was looked up with `limit`."""
+        """Return how many records this result counts towards a request's limit: at least 1, at most `limit`."""
         ranges = self.ranges
-        return max(1, min(limit, sum([each.last - each.first + 1 for each in ranges]))) if ranges else 1
+        return max(1, min(limit, sum([span.last - span.first + 1 for span in ranges]))) if ranges else 1

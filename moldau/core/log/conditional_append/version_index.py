@@ -1,28 +1,14 @@
-"""On a topic that was created with `moldau.append.condition=key-version`, the broker checks each key's version.
-
-- Producers need `acks=all`, and a key and `moldau.version` in every record.
-- Producers need the Java client's partitioner, which is `partitioner=murmur2_random` in librdkafka. A new or expected
-  key of another partition is rejected with `MOLDAU_NOT_ITS_PARTITION expected=0 actual=3`.
-- One conflict rejects the whole batch, so set `linger.ms=0`. With kafka-python, set `enable_idempotence=False`.
-- A batch that is resent with the same ids gets its original offset, while it is the latest batch of its keys. A
-  transactional batch is recognized only by its sequence numbers.
-- The topic cannot get more partitions, or `cleanup.policy=compact`.
-
-A rejection names the record and has the code `INVALID_RECORD`. Clients with Produce version 7 or older, such as
-aiokafka, get `POLICY_VIOLATION`. The message `MOLDAU_VERSION_CONFLICT expected=4 actual=7` means that the record has
-version 5, but its key is at 7. An added `pending=1` means that another producer's open transaction locks the key. An
-added `check=2` refers to the batch's third `moldau.expect`.
-
-Implementation:
-The stream index of a partition: each key's version, the batches with its records, and the ids of its appends.
+"""Indexes the streams of a partition: each key's version, the batches with its records, and its append ids.
 
 The index is derived from the log, without aborted transactions. It keeps the last version of a key whose records were
-all trimmed, which a replay cannot restore. A record is accepted if its version follows its key's. A deletion
-marker follows any other version. A batch is accepted or rejected as a whole.
+all trimmed, which a replay cannot restore. A record is accepted if its version is one above the current version of its
+key. A deletion marker may follow any other version. A batch is accepted or rejected as a whole. A batch that is resent
+with the same ids gets its original offset, as long as it is the latest batch of its keys.
 
-New entries go into a memtable, from which an abort or a failed write removes them again. They are *final* once their
-batch is settled, and the commit marker too if they have one. `freeze` hands the final ones over for storing. This
-module does no I/O itself, but a lookup in a stored source may raise DamagedIndex.
+New entries go into a memtable, from which an abort or a failed write removes them again. A batch is *settled* once it
+can no longer be rolled back. Its entries are then *final*; in a transaction, the commit marker must be settled too.
+`freeze` hands the final entries over for storing. This module does no I/O itself, but a lookup in a stored file may
+raise DamagedIndex.
 """
 
 from __future__ import annotations
@@ -67,7 +53,7 @@ _Lookup = tuple[bytes, bytes | None]  # a key's name and its newest entry
 
 
 class _Transaction:
-    """The entries of a transaction, and the names of the keys that it holds."""
+    """The index entries of a transaction, and the hashed keys that it locks."""
 
     __slots__ = ("aborted", "entries", "first_offset", "held", "new_keys", "producer_id")
 
@@ -85,7 +71,7 @@ _Step = tuple[int, int, list[bytes], int, _Transaction | None]
 
 
 class SparseBatch(NamedTuple):
-    """A batch from which the cleaner has removed records: the offsets of the others, and the offset after it."""
+    """Describes a batch that lost records to the cleaner: the remaining offsets, and the batch's end offset."""
 
     offsets: Sequence[int]
     end_offset: int
@@ -100,7 +86,7 @@ class FrozenEntries(NamedTuple):
 
 
 class VersionIndex:
-    """The index of one of a topic's `partitions`, with at most `keys_max` keys.
+    """Tracks the version of each key in one partition, and checks appends against these versions.
 
     Ids and receipts below `start_offset` are forgotten. `older` has the frozen and stored entries, newest first.
     """
@@ -133,35 +119,35 @@ class VersionIndex:
         self.settled_offset = 0
         self.last_marker = -1  # no deletion marker is after this offset
         self.table = Memtable()
-        self.final = 0  # entries of `table`
+        self.final = 0  # the number of final entries in `table`
         self.older: list[EntrySource] = []
         self._open: dict[int, _Transaction] = {}
-        self._holders: dict[bytes, int] = {}  # names of keys that an open transaction wrote to, and its producer
+        self._holders: dict[bytes, int] = {}  # the producer id of the open transaction that locks each hashed key
         self._steps: deque[_Step] = deque()
         self._checked: dict[bytes, _Lookup] = {}  # the lookups for the latest batch; any change clears it
 
     def __len__(self) -> int:
-        """The number of keys. After records were deleted it is an estimate, until all runs are merged."""
+        """Return the number of keys. After records were trimmed, it is an estimate until all files are merged."""
         return self.table.keys + sum(source.keys for source in self.older)
 
     # -- reading
 
     def head(self, key: bytes) -> VersionRange | None:
-        """The latest batch of `key`, including open transactions."""
+        """Return the versions and offset of the latest batch of `key`, or None. Open transactions count."""
         entry = self._look_up(key)[1]
         return None if entry is None or not self._version_in(key, entry) else range_of(entry)
 
     def version(self, key: bytes) -> int:
-        """The current version of `key`, including open transactions; 0 if it has none."""
+        """Return the current version of `key`, or 0 if it has none. Open transactions count."""
         return self._version_in(key, self._look_up(key)[1])
 
     def transaction_entries(self, producer_id: int) -> int:
-        """The number of entries of the producer's open transaction."""
+        """Return the number of index entries that the producer's open transaction has added."""
         transaction = self._open.get(producer_id)
         return 0 if transaction is None else len(transaction.entries)
 
     def is_open(self, producer_id: int, first_offset: int) -> bool:
-        """Whether the producer's transaction that began at `first_offset` is still open."""
+        """Return whether the producer's transaction that began at `first_offset` is still open."""
         transaction = self._open.get(producer_id)
         return transaction is not None and transaction.first_offset == first_offset
 
@@ -171,20 +157,20 @@ class VersionIndex:
         self.last_marker = max((range_of(entry).offset for entry in newest), default=-1)
 
     def marker_offsets(self, floor: int) -> Iterator[int]:
-        """The offsets of the stored deletion markers from `floor` on, in order. Some may be aborted."""
+        """Return the offsets of the stored deletion markers from `floor` on, in order. Some may be aborted."""
         markers = merge(*(source.ranges(_MARKERS, floor, 0) for source in self.older))
         return (marker.offset for marker, _ in groupby(markers))  # the replay of an open transaction repeats them
 
     def batch_offsets(self, key: bytes) -> Iterator[int]:
-        """An offset in each stored batch that has records of `key`, aborted ones included."""
-        own = _hash(self._key_prefix + key)
-        for name in (own, _hash(_ABORTED + own)):
+        """Yield an offset in each stored batch that has records of `key`, including aborted batches."""
+        key_name = _hash(self._key_prefix + key)
+        for name in (key_name, _hash(_ABORTED + key_name)):
             for source in self.older:
                 if source.newest(name) is not None:
                     yield from (batch.offset for batch in source.ranges(name, 0, 0))
 
     def read_for_lookups(self, lookups: Iterable[StreamLookup], records_max: int) -> None:
-        """Read what `locate` needs from the stored entries, even if it finds the key in a memtable."""
+        """Warm the page cache by reading every stored entry that `locate` may need for `lookups`."""
         for key, after, upto, limit, backwards, id in lookups:
             location = self.locate(key, after, upto, min(limit, records_max), backwards, id)
             if not location.version:
@@ -196,7 +182,7 @@ class VersionIndex:
                 return
 
     def read_for_claims(self, claims: Sequence[VersionClaim]) -> None:
-        """Make the lookups of `check_claims`, which reuses them if it is called next."""
+        """Look up the keys of `claims` in advance. `check_claims` reuses the results if it is called next."""
         keys = {claim.key for claim in claims} | {key for claim in claims for key, _ in claim.checks}
         self._checked = {key: self._look_up(key) for key in keys}
         key, version, _, _ = claims[-1]
@@ -206,7 +192,11 @@ class VersionIndex:
     def locate(
         self, key: bytes, after: int, upto: int | None, limit: int, backwards: bool, id: bytes
     ) -> StreamLocation:
-        """See `ConditionalLog.locate`."""
+        """Return the version of stream `key`, and the batches with its versions above `after` and up to `upto`.
+
+        `limit` bounds the number of versions, and `backwards` takes them from the end. If `id` is not empty, the last
+        record with that id is located too.
+        """
         name, entry = self._look_up(key)
         held = name in self._holders
         if entry is None or not self._version_in(key, entry):
@@ -216,22 +206,23 @@ class VersionIndex:
             return StreamLocation(head.last, held, head.offset)
         restart = self._newest(_hash(_RESTART + name))
         floor = self.start_offset if restart is None else max(self.start_offset, range_of(restart).offset)
-        found = None
+        id_match = None
         if id and (entry := self._newest(_hash(_ID + name + id))) and (match := range_of(entry)).offset >= floor:
-            found = (match.last, match.offset)
+            id_match = (match.last, match.offset)
         upto = head.last if upto is None else min(upto, head.last)
         after = max(after, upto - limit if backwards else 0, 0)
         ranges: list[VersionRange] = []
-        for each in self._ranges(name, floor, after) if after < upto and limit > 0 else ():
+        for span in self._ranges(name, floor, after) if after < upto and limit > 0 else ():
             if not ranges:  # the oldest versions may be deleted
-                upto = min(upto, max(after, each.first - 1) + limit)
-            if each.first <= upto:
-                ranges.append(each)
-            if each.last >= upto or len(ranges) >= limit:
+                upto = min(upto, max(after, span.first - 1) + limit)
+            if span.first <= upto:
+                ranges.append(span)
+            if span.last >= upto or len(ranges) >= limit:
                 break
-        return StreamLocation(head.last, held, head.offset, ranges[::-1] if backwards else ranges, found)
+        return StreamLocation(head.last, held, head.offset, ranges[::-1] if backwards else ranges, id_match)
 
     def _ranges(self, name: bytes, floor: int, after: int) -> Iterator[VersionRange]:
+        """Yield the batches of the hashed key `name` with versions above `after`, from offset `floor` on."""
         sources: list[EntrySource] = []
         for source in (self.table, *self.older):
             if (entry := source.newest(name)) is not None:
@@ -243,6 +234,7 @@ class VersionIndex:
             yield from source.ranges(name, floor, after)
 
     def _look_up(self, key: bytes) -> _Lookup:
+        """Return the hash of `key`, and its newest index entry or None."""
         hasher = self._new_key_hasher()
         hasher.update(key)
         name = hasher.digest()
@@ -250,6 +242,7 @@ class VersionIndex:
         return name, self._newest(name) if data is None else bytes(data[-ENTRY_BYTES:])
 
     def _newest(self, name: bytes) -> bytes | None:
+        """Return the newest entry with this name from the memtable or an older source, or None."""
         if name in self.table.by_name:
             return self.table.newest(name)
         for source in self.older:
@@ -258,6 +251,7 @@ class VersionIndex:
         return None
 
     def _version_in(self, key: bytes, entry: bytes | None) -> int:
+        """Return the version in the index entry of `key`, or 0 if there is no entry or it is a trimmed receipt."""
         if entry is None:
             return 0
         _, offset, version, _ = ENTRY.unpack(entry)
@@ -266,10 +260,11 @@ class VersionIndex:
     # -- deciding
 
     def check_claims(self, claims: Sequence[VersionClaim], producer_id: int = NO_PRODUCER) -> Refusal | int | None:
-        """Check a batch. Returns None to append it, its base offset if it is a duplicate, or a rejection.
+        """Check the versions that a batch claims against the current versions of its keys.
 
-        `producer_id` is given only for a transactional batch. That is never a duplicate here: the rest of its
-        transaction may differ from the one that wrote the same records.
+        Return None if the batch may be appended, its original base offset if it is a duplicate, and otherwise a
+        Refusal. Pass `producer_id` only for a transactional batch. Such a batch never counts as a duplicate, because
+        the rest of its transaction may differ from the earlier attempt.
         """
         seen: dict[bytes, int] = {}
         ready = self._checked
@@ -300,11 +295,12 @@ class VersionIndex:
     def _failed_check(
         self, claims: Sequence[VersionClaim], producer_id: int, ready: dict[bytes, _Lookup]
     ) -> Refusal | None:
+        """Return a rejection for the first `moldau.expect` condition that does not hold, or None."""
         checks = ((number, *check) for number, claim in enumerate(claims) for check in claim.checks)
         for place, (number, key, expected) in enumerate(checks):
-            own = partition_of_stream(key, self._partitions)
-            if own != self._partition:
-                return _rejection(number, f"{NOT_ITS_PARTITION} expected={own} actual={self._partition} check={place}")
+            home = partition_of_stream(key, self._partitions)
+            if home != self._partition:
+                return _rejection(number, f"{NOT_ITS_PARTITION} expected={home} actual={self._partition} check={place}")
             name, entry = ready.get(key) or self._look_up(key)
             actual = self._version_in(key, entry)
             pending = " pending=1" if self._holders.get(name, producer_id) != producer_id else ""
@@ -313,9 +309,10 @@ class VersionIndex:
         return None
 
     def _new_key_refusal(self, number: int, key: bytes, new_keys: int) -> Refusal | None:
-        own = partition_of_stream(key, self._partitions)
-        if own != self._partition:
-            where = f"expected={own} actual={self._partition}"
+        """Return a rejection if a new key belongs to another partition or exceeds the limit of keys, or else None."""
+        home = partition_of_stream(key, self._partitions)
+        if home != self._partition:
+            where = f"expected={home} actual={self._partition}"
             return _rejection(number, f"{NOT_ITS_PARTITION} {where}: produce with partitioner=murmur2_random")
         if new_keys and self.keys_max < LONG_MAX and len(self) + new_keys > self.keys_max:
             text = f"This partition has {self.keys_max} keys, the limit set by moldau.append.keys.max"
@@ -323,7 +320,10 @@ class VersionIndex:
         return None
 
     def _same_batch(self, claims: Sequence[VersionClaim]) -> int | None:
-        """The base offset of a batch with exactly these claims, if it is still the latest for all its keys."""
+        """Return the base offset of an earlier batch with exactly these claims, or None.
+
+        The earlier batch is recognized only while it is the latest batch of all its keys.
+        """
         head = self.head(claims[-1].key)
         if head is None or head.last != claims[-1].version or not all(claim.id for claim in claims):
             return None
@@ -336,7 +336,7 @@ class VersionIndex:
     def _entries_of(
         self, claims: Sequence[VersionClaim], offsets: Sequence[int], known: dict[bytes, _Lookup]
     ) -> tuple[list[bytes], list[tuple[bytes, bytes, int]]]:
-        """The entries of a batch, and (key, name, first version) of each of its keys."""
+        """Return the index entries for a batch, and (key, hashed key, first version) for each of its keys."""
         spans: dict[bytes, dict[bytes, list[int]]] = {}  # by key and id: offset, last version, first version
         for offset, (key, version, id, _) in zip(offsets, claims, strict=True):
             ids = spans.get(key)
@@ -371,12 +371,16 @@ class VersionIndex:
         producer_id: int = NO_PRODUCER,
         sparse: SparseBatch | None = None,
     ) -> None:
-        """Apply a batch that was appended at `base_offset`."""
+        """Add the index entries of a batch that was appended at `base_offset`.
+
+        `producer_id` is given for a transactional batch, and `sparse` if the cleaner has removed records from the
+        batch.
+        """
         checked, self._checked = self._checked, {}
         keys: Sequence[tuple[bytes, bytes, int]]
         new_keys = 0
         end_offset = base_offset + len(claims) if sparse is None else sparse.end_offset
-        # Most appends; a replay takes the other path.
+        # The fast path for most appends: a single record whose key was just checked.
         if len(claims) == 1 and (lookup := checked.get(claims[0].key)) and claims[0].version != DELETED_VERSION:
             (key, version, id, _), name = claims[0], lookup[0]
             entries = [_pack(name, base_offset, version, 1)]
@@ -390,7 +394,7 @@ class VersionIndex:
                 self.last_marker = max(self.last_marker, markers[-1])
                 self._add_for_cleaner(base_offset, end_offset, [(_MARKERS, offset) for offset in markers])
         for key, name, first in keys:
-            if first in (1, DELETED_VERSION) or not self.older:  # otherwise it exists: a replay need not read the disk
+            if first in (1, DELETED_VERSION) or not self.older:  # otherwise the key exists, so skip the disk read
                 before = checked[key][1] if key in checked else self._newest(name)
                 if before is None:
                     new_keys += 1
@@ -412,7 +416,7 @@ class VersionIndex:
             self._steps.append((base_offset, end_offset, entries, new_keys, transaction))
 
     def _add_for_cleaner(self, base_offset: int, end_offset: int, places: list[tuple[bytes, int]]) -> None:
-        """Add entries, by name and offset, that no abort removes."""
+        """Add an entry for each (name, offset) in `places`. The cleaner needs them, so an abort keeps them."""
         entries = [_pack(name, offset, 1, -1) for name, offset in places]
         self.table.add(entries)
         self._steps.append((base_offset, end_offset, entries, 0, None))
@@ -434,17 +438,22 @@ class VersionIndex:
         self._steps.append((offset, offset + 1, [], 0, transaction))
 
     def skip_to(self, offset: int) -> None:
-        """The records below `offset` were deleted before they were replayed, and with them perhaps some markers."""
+        """Abort all open transactions, because the log below `offset` was deleted before it was replayed.
+
+        The markers of these transactions may have been among the deleted records.
+        """
         for producer_id in list(self._open):
             self.end(producer_id, offset - 1, commit=False)
 
     def _hold(self, transaction: _Transaction, entries: list[bytes]) -> None:
+        """Lock the keys of `entries` for the transaction, so that other producers cannot append to them."""
         for entry in entries:
             if entry[SIGN] < NEGATIVE and (name := entry[:NAME_BYTES]) not in self._holders:
                 self._holders[name] = transaction.producer_id
                 transaction.held.append(name)
 
     def _release(self, transaction: _Transaction) -> None:
+        """Unlock the keys that the transaction has written to."""
         for name in transaction.held:
             del self._holders[name]
         transaction.held.clear()
@@ -461,7 +470,7 @@ class VersionIndex:
         self.settled_offset = max(self.settled_offset, offset)  # some batches have no entries
 
     def roll_back(self, end_offset: int) -> None:
-        """Roll back to `end_offset` after a failed write."""
+        """Undo the index changes of the batches from `end_offset` on, after a failed write."""
         steps, table = self._steps, self.table
         self._checked = {}
         while steps and steps[-1][0] >= end_offset:
@@ -470,7 +479,7 @@ class VersionIndex:
             table.keys -= new_keys
             if transaction is None:
                 continue
-            if transaction.aborted:  # the step is its marker
+            if transaction.aborted:  # this step is the abort marker
                 transaction.aborted = False
                 table.add(transaction.entries)
                 table.keys += transaction.new_keys
@@ -484,7 +493,10 @@ class VersionIndex:
                 self._hold(transaction, transaction.entries)
 
     def freeze(self) -> FrozenEntries:
-        """Start a new memtable. The old one keeps only the final entries, and becomes the first of `older`."""
+        """Freeze the memtable for storing and return it. Entries that are not final move to a new memtable.
+
+        The frozen memtable stays readable as the first source in `older`.
+        """
         frozen, table = self.table, Memtable()
         transactions = list(self._open.values())
         moved: list[bytes] = []
@@ -506,7 +518,9 @@ class VersionIndex:
         self.older.insert(0, frozen)
         end = self.settled_offset
         return FrozenEntries(
-            frozen, end, {each.producer_id: each.first_offset for each in transactions if each.first_offset < end}
+            frozen,
+            end,
+            {pending.producer_id: pending.first_offset for pending in transactions if pending.first_offset < end},
         )
 
 
@@ -517,7 +531,10 @@ def _hash(content: bytes) -> bytes:
 
 
 def _count(first: int, last: int, claims: Sequence[VersionClaim]) -> int:
-    """The number of versions from `first` to `last`. Another broker may have stored versions in any order."""
+    """Return the number of versions from `first` to `last`, or 1 if a batch of `claims` cannot span them.
+
+    A broker without version checks may have stored versions in any order.
+    """
     return last - first + 1 if 0 <= last - first < len(claims) else 1
 
 

@@ -22,7 +22,10 @@ SLICE = 64  # logs described per loop turn
 
 
 class SegmentSnapshot(NamedTuple):
-    """`suffix` is on its file names during a swap. `settled` means that it is never written or truncated again."""
+    """One segment at the time of a backup.
+
+    `suffix` is added to its file names during a swap. `settled` means that it will never be written or truncated again.
+    """
 
     base_offset: int
     size: int
@@ -31,7 +34,10 @@ class SegmentSnapshot(NamedTuple):
 
 
 class LogSnapshot(NamedTuple):
-    """`end_offset` follows the last complete batch. `point` is the recovery point for the backup."""
+    """One log at the time of a backup.
+
+    `end_offset` follows the last complete batch. `point` is the recovery point for the backup.
+    """
 
     topic: str
     partition: int
@@ -47,14 +53,14 @@ class LogSnapshot(NamedTuple):
 
 
 class DirectorySnapshot(NamedTuple):
-    """One log directory."""
+    """One log directory at the time of a backup."""
 
     path: str
     partitions: list[LogSnapshot]
 
 
 class _LogState(NamedTuple):
-    """One log at the instant. `last` is the segment that was being written, with its size."""
+    """The state captured from a log for a backup. `last` is the segment that was being written, with its size."""
 
     log: PartitionLog
     generation: int
@@ -67,10 +73,10 @@ class _LogState(NamedTuple):
 
 
 class BackupSnapshot:
-    """One snapshot, held until `release`. All methods run on the loop."""
+    """Captures all logs for a backup, and keeps their files until `release`. All methods run on the loop."""
 
     def __init__(self, directories: Sequence[LogDirectory]) -> None:
-        self._directories = [each for each in directories if not each.offline]
+        self._directories = [directory for directory in directories if not directory.offline]
         self._taken = [
             [
                 _LogState(
@@ -83,33 +89,33 @@ class BackupSnapshot:
                     log.written_at,
                     log.segments[:],
                 )
-                for log in each.logs.values()
+                for log in directory.logs.values()
             ]
-            for each in self._directories
+            for directory in self._directories
         ]
         # Written points are valid for the page cache, and therefore for a copy of the files.
         self._points = [
-            (dict(each.checkpoints.recovery_points), dict(each.checkpoints.written_points))
-            for each in self._directories
+            (dict(directory.checkpoints.recovery_points), dict(directory.checkpoints.written_points))
+            for directory in self._directories
         ]
         self.directories: list[DirectorySnapshot] = []
-        for each in self._directories:
-            each.deleter.holds += 1
+        for directory in self._directories:
+            directory.deleter.holds += 1
 
     def describe(self) -> Iterator[None]:
-        """Build the description, yielding after every few logs."""
+        """Fill `directories` with a description of each captured log, yielding after every few logs."""
         for directory, logs, points in zip(self._directories, self._taken, self._points, strict=True):
             partitions: list[LogSnapshot] = []
             self.directories.append(DirectorySnapshot(directory.path, partitions))
             for number, taken in enumerate(logs, 1):
                 key = (taken.log.topic, taken.log.partition)
-                point = min(max(each.get(key, 0) for each in points), taken.end_offset)
+                point = min(max(offsets.get(key, 0) for offsets in points), taken.end_offset)
                 partitions.append(_described(taken, point))
                 if not number % SLICE:
                     yield
 
     def changed(self) -> list[str]:
-        """The partitions whose files no longer match the snapshot."""
+        """Return the names of the partitions whose files no longer match the snapshot."""
         return [
             f"{log.topic}-{log.partition}"
             for logs in self._taken
@@ -119,12 +125,13 @@ class BackupSnapshot:
 
     def release(self) -> None:
         """Allow deletions and swaps again."""
-        for each in self._directories:
-            each.deleter.holds -= 1
+        for directory in self._directories:
+            directory.deleter.holds -= 1
         self._directories = []
 
 
 def _described(taken: _LogState, point: int) -> LogSnapshot:
+    """Return the description of a captured log for a backup, with `point` as its recovery point."""
     log, _, _, start, end, watermark, (last, size), segments = taken
     closed = [segment for segment in segments if segment.base_offset < last.base_offset]
     # A follower may truncate above its high watermark in place, so such files must not be hard-linked.

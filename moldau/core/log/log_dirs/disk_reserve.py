@@ -1,8 +1,8 @@
 """A file that reserves disk space and is deleted when the disk is full.
 
-Starting a broker and deleting a topic both need to write metadata and checkpoints; on a full disk they use this space.
-Until the file fits again only metadata is appended, or producers would take the space at once. Its content is never
-read, so any state after a crash is valid.
+Starting a broker and deleting a topic both need to write metadata and checkpoints. On a full disk they use this space.
+Until the file fits again only metadata is appended, because producers would otherwise take the space at once. The file
+is never read, so any state after a crash is valid.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ SHARE = 16
 
 
 class DiskReserve:
-    """The reserve of one log directory. A `size` of 0 disables it and the handling of a full disk."""
+    """The reserved disk space of one log directory. A `size` of 0 disables all handling of a full disk."""
 
     def __init__(self, files: Files, root: str, size: int) -> None:
         self._files = files
@@ -33,16 +33,16 @@ class DiskReserve:
         self.kept = size == 0  # the file exists or is disabled
 
     def open(self) -> None:
-        """At startup, release the reserve if the disk is nearly full. Raises OSError."""
-        there = self._files.exists(self._path)
+        """Check the reserve at startup, and release it if the disk is nearly full. May raise OSError."""
+        exists = self._files.exists(self._path)
         if self._size == 0:
-            if there:
+            if exists:
                 self._files.unlink(self._path)
             return
-        self.kept = there
+        self.kept = exists
         wanted, free = self._measure()
-        # Without the file the disk was full when the last run ended, and it may still be.
-        if free < wanted or not (there or self._fits(wanted, free)):
+        # A missing file means that the disk was full when the broker stopped, and it may still be.
+        if free < wanted or not (exists or self._fits(wanted, free)):
             self.release()
 
     def opened(self) -> None:
@@ -51,12 +51,12 @@ class DiskReserve:
             self.taken()
 
     def check_if_full(self) -> None:
-        """After a write found no space, release the reserve if the disk is really full; a quota may be the cause."""
+        """Release the reserve if the disk is really full. A write can also lack space because of a quota."""
         if self._size and not self._fits(*self._measure()):
             self.release()
 
     def release(self) -> bool:
-        """Delete the file because the disk is full. Returns whether that freed space for a retry. Thread-safe."""
+        """Delete the reserve file because the disk is full, and return whether space was freed. This is thread-safe."""
         if self._size == 0:
             return False
         self.released, self.kept = True, False
@@ -67,7 +67,7 @@ class DiskReserve:
         return True
 
     def take(self) -> bool:
-        """Create the file if some space remains free afterwards. Blocks."""
+        """Create the reserve file if the disk has enough room, and return whether it was created. This blocks."""
         wanted, free = self._measure()
         if not self._fits(wanted, free):
             return False
@@ -87,14 +87,16 @@ class DiskReserve:
             self.released, self.kept = False, True
 
     def missing(self) -> int:
-        """How many more bytes must be free before records are accepted again."""
+        """Return how many more bytes must be free before records are accepted again."""
         wanted, free = self._measure()
         return max(wanted + wanted // 4 - free, 0)
 
     def _fits(self, wanted: int, free: int) -> bool:
+        """Return whether `free` bytes hold a reserve of `wanted` bytes with a margin of a quarter."""
         return free >= wanted + wanted // 4
 
     def _measure(self) -> tuple[int, int]:
+        """Return the size that the reserve should have, and the free bytes of the disk."""
         try:
             total, free = self._files.space(self.root)
         except OSError:

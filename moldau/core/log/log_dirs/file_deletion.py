@@ -1,6 +1,6 @@
 """Deletes segments and partitions: renames them first, then removes them after `file.delete.delay.ms`.
 
-A start removes whatever a crash or shutdown left as `<name>.deleted` or `<directory>-delete`.
+A starting broker removes whatever a crash or shutdown left as `<name>.deleted` or `<directory>-delete`.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ logger = logging.getLogger(__name__)
 
 
 class FileDeleter:
-    """The files that wait for deletion. All methods run on the loop."""
+    """Removes files and directories after a delay. All methods run on the loop."""
 
     def __init__(self, files: Files, clock: Clock, worker: Executor) -> None:
         self._files = files
@@ -51,7 +51,10 @@ class FileDeleter:
         self._add(partial(remove_tree, self._files, path), delay_ms)
 
     def run(self, now_ms: int) -> None:
-        """Submit the deletions that are due at the monotonic `now_ms`. Backups postpone them, unless it is NEVER."""
+        """Submit the deletions that are due at the monotonic time `now_ms`.
+
+        A running backup postpones them. Passing NEVER submits all deletions, even during a backup.
+        """
         if self._waiting and (not self.holds or now_ms == NEVER):
             due = [work for at, work in self._waiting if at <= now_ms]
             self._waiting = [waiting for waiting in self._waiting if waiting[0] > now_ms]
@@ -59,6 +62,7 @@ class FileDeleter:
                 self._worker.submit(work, _removed)
 
     def _add(self, work: Callable[[], None], delay_ms: int) -> None:
+        """Submit a deletion now, or queue it if it has a delay or a backup is running."""
         if delay_ms or self.holds:
             self._waiting.append((self._clock.monotonic_ms() + delay_ms, work))
         else:
@@ -66,12 +70,13 @@ class FileDeleter:
 
 
 def _removed(_: object, failure: BaseException | None) -> None:
+    """Log a warning if removing deleted files has failed."""
     if failure is not None:
         logger.warning("deleted files could not be removed, the next start removes them: %s", failure)
 
 
 class LogStartChange(NamedTuple):
-    """An advanced log start offset: the files to delete, and the new files of an emptied log."""
+    """The files to delete and to create after a log's start offset has advanced."""
 
     files: FencedFiles
     paths: list[str]
@@ -82,6 +87,7 @@ class LogStartChange(NamedTuple):
 
     @classmethod
     def of(cls, log: PartitionLog, gone: Sequence[LogSegment]) -> LogStartChange:
+        """Collect the file changes for a log that has advanced its start offset and dropped the segments `gone`."""
         paths = [path for segment in gone for path in segment_paths(log.directory, segment.base_offset)]
         first, start = log.segments[0], None
         if log.has_remote_start:
@@ -98,26 +104,26 @@ class LogStartChange(NamedTuple):
 def persist_start_offsets(
     files: Files, root: str, start_offsets: bytes, logs: Sequence[LogStartChange]
 ) -> list[tuple[int, list[str]]]:
-    """Persist the new log start offsets, then rename the obsolete files to `.deleted`. Raises OSError.
+    """Persist the new log start offsets, then rename the obsolete files to `.deleted`. May raise OSError.
 
-    Returns each log's deletion delay and renamed paths. An emptied log gets its new segment first, so that its offsets
+    Return each log's deletion delay and renamed paths. An emptied log gets its new segment first, so that its offsets
     never restart.
     """
-    for each in logs:
-        if each.fresh is not None:
+    for change in logs:
+        if change.fresh is not None:
             with ignore_files_gone:
-                _create_empty_segment(each.files, each.fresh, each.snapshot)
-        if each.remote_start is not None:
+                _create_empty_segment(change.files, change.fresh, change.snapshot)
+        if change.remote_start is not None:
             with ignore_files_gone:
-                each.files.write_file(*each.remote_start)
+                change.files.write_file(*change.remote_start)
     files.write_file(f"{root}/{START_OFFSETS_FILE}", start_offsets)
-    aside: list[tuple[int, list[str]]] = []
-    for each in logs:
-        if not each.paths:
+    renamed: list[tuple[int, list[str]]] = []
+    for change in logs:
+        if not change.paths:
             continue
         with ignore_files_gone:
-            aside.append((each.delay_ms, rename_to_deleted(each.files, each.paths)))
-    return aside
+            renamed.append((change.delay_ms, rename_to_deleted(change.files, change.paths)))
+    return renamed
 
 
 def _create_empty_segment(files: Files, fresh: str, snapshot: tuple[str, bytes] | None) -> None:
@@ -128,7 +134,7 @@ def _create_empty_segment(files: Files, fresh: str, snapshot: tuple[str, bytes] 
 
 
 def rename_to_deleted(files: Files, paths: Sequence[str]) -> list[str]:
-    """Rename the existing files to `.deleted` and return the new paths. Raises OSError."""
+    """Rename the existing files among `paths` to `.deleted`, and return their new paths."""
     renamed: list[str] = []
     for path in paths:
         if files.exists(path):

@@ -1,7 +1,7 @@
-"""One log directory: its lock, startup recovery, creation and deletion of logs, disk failure and shutdown.
+"""Manages one log directory: its lock, recovery, creation and deletion of logs, disk failure and shutdown.
 
-The clean-shutdown marker is deleted when the directory is opened and written only after every flush of the shutdown has
-finished. Without it, a start scans the logs from their checkpoints.
+The clean-shutdown marker is deleted when the directory is opened, and written only after every flush of the shutdown
+has finished. If the marker is missing at startup, the logs are scanned from their checkpoints.
 """
 
 from __future__ import annotations
@@ -126,16 +126,16 @@ class LogDirectory:
         self._closing: Pending[bool] | None = None
         self._broker_epoch: int | None = -1
         self.last_broker_epoch = -1  # from the clean-shutdown marker; -1 after a crash
-        self.unconfirmed = False  # a crash may have shortened its logs; replication clears this once it knows
+        self.unconfirmed = False  # a crash may have shortened its logs, and replication has not checked yet
         self._checkpointed_ms = clock.monotonic_ms()
         self.deleter = FileDeleter(files, clock, workers.files)
         self._retention = RetentionChecker(self._all_logs, call_soon)
         self._retention_due_ms = self._checkpointed_ms + config.initial_task_delay_ms
         self._moved: list[tuple[PartitionLog, list[LogSegment]]] = []  # start offset changes still to be persisted
         self._start_waits: list[SavedCallback] = []
-        self._has_stale_watermarks = False  # their file has that of a departed log
-        self._erasing: dict[Key, int] = {}  # deleted partitions: checkpoint files that still list them
-        self._newcomers: dict[Key, list[PartitionLog]] = {}  # new logs of these names, paused until then
+        self._has_stale_watermarks = False  # the checkpoint still lists a deleted or moved log
+        self._erasing: dict[Key, int] = {}  # how many checkpoint files still list each deleted partition
+        self._newcomers: dict[Key, list[PartitionLog]] = {}  # new logs that are paused until that count is 0
 
     @property
     def id(self) -> bytes:
@@ -143,7 +143,7 @@ class LogDirectory:
         return self.meta.directory_id if self.meta is not None else ZERO_UUID
 
     def space(self) -> tuple[int, int]:
-        """Total bytes of its disk, and bytes available for records. Raises OSError."""
+        """Return the total bytes of the disk and the bytes available for records. May raise OSError."""
         total, free = self.files.space(self.path)
         return total, 0 if self.reserve.released else free
 
@@ -158,7 +158,7 @@ class LogDirectory:
         self._config = config
 
     def open(self) -> None:
-        """Lock the directory and recover every log. Raises StorageError with a message for the user."""
+        """Lock the directory and recover every log. Raise StorageError if the directory cannot be used."""
         try:
             self.files.make_directory(self.path)
             self._lock = lock_directory(self.files, self.path)
@@ -172,11 +172,12 @@ class LogDirectory:
 
     def mark_offline(self, problem: str) -> None:
         """Mark a directory that cannot be opened as offline, without calling `on_offline`."""
-        self._make_rounds(lambda: -1)  # they never start
+        self._make_rounds(lambda: -1)  # these sync rounds never start, so they need no handle
         self.offline, self.problem = True, problem
         logger.critical("the data directory %s is offline: %s", self.path, problem)
 
     def _open(self) -> None:
+        """Read the checkpoints, remove the leftovers of the last run, and load every log of the locked directory."""
         begun_ms = self._clock.monotonic_ms()
         self.ignores_case = self.files.exists(f"{self.path}/{file_names.LOCK_FILE.upper()}")
         self.reserve.open()
@@ -193,15 +194,15 @@ class LogDirectory:
             self.last_broker_epoch, self.unconfirmed = decode_clean_shutdown(content), marks_unconfirmed(content)
             self.files.unlink(marker)
             self.files.sync_directory(self.path)
-        found = partition_directories(self.files, self.path, self.siblings)
-        self.unfinished = found.unfinished
-        self.damaged_copies = found.damaged
+        listing = partition_directories(self.files, self.path, self.siblings)
+        self.unfinished = listing.unfinished
+        self.damaged_copies = listing.damaged
         ends = read_offsets(self.files, self.path, file_names.RECOVERY_POINTS_FILE)
-        known = {*found.keys, *found.undecided}
-        deleted = {path.rpartition("/")[2].rpartition(".")[0] for path in found.left}
+        known = {*listing.keys, *listing.undecided}
+        deleted = {path.rpartition("/")[2].rpartition(".")[0] for path in listing.left}
         absent = {key: end for key, end in ends.items() if end and key not in known}
         self.vanished = {key: end for key, end in absent.items() if file_names.deleted_stem(*key) not in deleted}
-        for path in found.left:
+        for path in listing.left:
             if self.reserve.released:
                 remove_tree(self.files, path)  # recovery may need the space
                 continue
@@ -217,7 +218,7 @@ class LogDirectory:
         )
         prune_checkpoint(self.files, self.path, file_names.REMOVAL_OFFSETS_FILE, known)
         loaders: dict[PartitionLog, LogLoader] = {}
-        for key in found.keys:
+        for key in listing.keys:
             synced = recovery.get(key, 0)
             point = max(synced, written.get(key, 0))
             hints = CheckpointedOffsets(
@@ -249,13 +250,14 @@ class LogDirectory:
             )
 
     def _start_rounds(self) -> None:
+        """Create the sync rounds, connect the writer and the checkpointer to this directory, and choose how to sync."""
         self._make_rounds(self._sync_handle)
         self.writer.on_checkpoint_due = self.checkpoints.take
         self.writer.on_disk_failure = self.fail
         self.writer.logs = self._all_logs
         self.writer.on_truncate = self._truncate
-        around = TruncationContext(self._workers.background_sync, self._call_soon, self.checkpoints.lower, self.fail)
-        self.writer.on_truncate_async = partial(truncate_log, around=around)
+        context = TruncationContext(self._workers.background_sync, self._call_soon, self.checkpoints.lower, self.fail)
+        self.writer.on_truncate_async = partial(truncate_log, around=context)
         self.writer.on_start_moved = self._start_moved
         self.writer.background_rounds.saves_epochs = False
         self.writer.on_epoch = LeaderEpochWriter(self._workers.files).save
@@ -263,10 +265,10 @@ class LogDirectory:
         self.checkpoints.logs = self._all_logs
         self.checkpoints.on_idle = self._checkpoint_done
         self.checkpoints.filesystem_handle = self._sync_handle()
-        # No response waits for these. Many small syncs beat a syncfs of all dirty page-cache logs.
-        patient = max(BACKGROUND_FDATASYNC_MAX, self.writer.durable_rounds.syncfs_threshold)
+        # No response waits for background syncs. Many small syncs beat a syncfs of all dirty page-cache logs.
+        threshold = max(BACKGROUND_FDATASYNC_MAX, self.writer.durable_rounds.syncfs_threshold)
         if self._config.sync_method == "auto":
-            self.writer.background_rounds.syncfs_threshold = self.checkpoints.syncfs_threshold = patient
+            self.writer.background_rounds.syncfs_threshold = self.checkpoints.syncfs_threshold = threshold
         else:
             self.checkpoints.syncfs_threshold = self.writer.durable_rounds.syncfs_threshold
         method = sync_method(self.files, self._config, self.path)
@@ -282,6 +284,7 @@ class LogDirectory:
         return handle
 
     def _load(self, loaders: dict[PartitionLog, LogLoader]) -> None:
+        """Load and register the logs, and add up the bytes that recovery scanned and truncated."""
         silent_before_ms = self._clock.wall_ms() - self._config.producer_id_expiration_ms
         try:
             for loader in loaders.values():
@@ -313,7 +316,10 @@ class LogDirectory:
             raise
 
     def _delete_written_points(self) -> None:
-        """Delete the written points, so that the next start scans from the recovery points: the cache may be ahead."""
+        """Delete the checkpoint of written but unsynced offsets, because the disk may have lost these records.
+
+        The next start then scans the logs from their recovery points.
+        """
         path = f"{self.path}/{file_names.WRITTEN_POINTS_FILE}"
         try:
             if self.files.exists(path):
@@ -322,6 +328,7 @@ class LogDirectory:
             logger.warning("%s: the written-point checkpoint could not be deleted: %s", self.path, error)
 
     def _make_rounds(self, handle: Callable[[], int]) -> None:
+        """Create the writer's durable and background sync rounds. `handle` opens a handle for syncfs."""
         for attribute, worker in (
             ("durable_rounds", self._workers.sync),
             ("background_rounds", self._workers.background_sync),
@@ -338,7 +345,7 @@ class LogDirectory:
     # Creating and deleting logs.
 
     def create_log(self, topic: str, partition: int, topic_id: bytes, config: LogConfig) -> PartitionLog:
-        """Create an empty log. Its directory is created at the first append. It is offline if this directory is."""
+        """Create an empty log, whose files appear at its first append. In an offline directory, the log is offline."""
         if other := self.case_conflict(topic, partition):
             self.fail(f"its file system ignores case, so it cannot hold both of the topics {other} and {topic}")
         log = self._new_log(topic, partition, topic_id, config)
@@ -353,9 +360,10 @@ class LogDirectory:
         return log
 
     def case_conflict(self, topic: str, partition: int) -> str | None:
-        """Return the other topic whose directory a new log would share, if there is one.
+        """Return an existing topic whose directory name differs from the new log's only in case, or None.
 
-        The controller rejects such a topic, but only if its own file system ignores case.
+        This matters only if the file system ignores case. The controller rejects such a topic, but only if the
+        controller's file system ignores case too.
         """
         if self.ignores_case:
             for name, index in self.logs:
@@ -364,7 +372,7 @@ class LogDirectory:
         return None
 
     def delete_log(self, topic: str, partition: int) -> None:
-        """Delete a log: its directory is renamed now and removed in the background. Raises OSError."""
+        """Delete a log: rename its directory now, and remove it in the background. May raise OSError."""
         log = self.logs[topic, partition]
         pointed = self.checkpoints.recovery_points.get((topic, partition), 0) > 0
         self._forget((topic, partition))
@@ -373,9 +381,10 @@ class LogDirectory:
             self.erase_offsets(log, pointed=pointed)
 
     def keep_damaged_copy(self, log: PartitionLog) -> None:
-        """Move the files of `log` to where they stay until `remove_damaged_copy`. The caller deletes the log next.
+        """Set the files of a damaged log aside until `remove_damaged_copy`. The caller deletes the log next.
 
-        If a repair is under way already, its older and more complete files are the ones to keep. Raises OSError.
+        If files from an earlier repair are already set aside, they are kept instead, because they are more complete.
+        May raise OSError.
         """
         key = (log.topic_id, log.partition)
         if key in self.damaged_copies:
@@ -388,7 +397,7 @@ class LogDirectory:
         self.damaged_copies[key] = target
 
     def remove_damaged_copy(self, key: tuple[bytes, int]) -> None:
-        """Remove the old files of a replica, given by topic id and partition, if there are any."""
+        """Remove the files that were set aside for a damaged replica, if any. `key` is (topic id, partition)."""
         path = self.damaged_copies.pop(key, None)
         if path is None:
             return
@@ -401,7 +410,7 @@ class LogDirectory:
             self.deleter.tree(target, 0)
 
     def renew_log(self, log: PartitionLog, offset: int) -> PartitionLog:
-        """Replace `log` with an empty one that starts at `offset`. Blocks. Raises OSError.
+        """Replace `log` with an empty log that starts at `offset`. This blocks and may raise OSError.
 
         Other files in its directory, such as the quorum state and metadata snapshots, are kept.
         """
@@ -417,10 +426,11 @@ class LogDirectory:
         return renewed
 
     def erase_offsets(self, log: PartitionLog, *, pointed: bool) -> None:
-        """Remove a departed log from the checkpoint files, pausing any new log of its name until that is durable.
+        """Remove a deleted or moved log from the checkpoint files.
 
-        Otherwise the new log would inherit its start offset, high watermark or recovery point after a crash.
-        `pointed`: it has a recovery point on the disk.
+        A new log with the same name is paused until the removal is durable. Otherwise it could inherit the old start
+        offset, high watermark or recovery point after a crash. `pointed` tells whether the old log has a recovery point
+        on the disk.
         """
         key = (log.topic, log.partition)
         if log.end_offset or log.replica.last_watermark:
@@ -439,6 +449,7 @@ class LogDirectory:
         self._newcomers.setdefault((log.topic, log.partition), []).append(log)
 
     def _erased(self, key: Key) -> None:
+        """Record that a checkpoint file has dropped a partition. After the last file, resume new logs of that name."""
         self._erasing[key] -= 1
         if self._erasing[key]:
             return
@@ -452,6 +463,7 @@ class LogDirectory:
         self._continue_shutdown()
 
     def _forget(self, key: Key) -> PartitionLog:
+        """Mark a log as deleted and stop tracking it, without removing its files."""
         log = self.logs.pop(key)
         log.delete()
         self.checkpoints.forget(log)
@@ -460,9 +472,9 @@ class LogDirectory:
         return log
 
     def rename_stray(self, log: PartitionLog) -> None:
-        """Rename the directory of a log that the metadata does not know to `-stray`, and forget the log.
+        """Rename the directory of a log that is not in the metadata to `-stray`, and forget the log.
 
-        Raises OSError.
+        May raise OSError.
         """
         key = (log.topic, log.partition)
         pointed = self.checkpoints.recovery_points.get(key, 0) > 0
@@ -475,6 +487,7 @@ class LogDirectory:
         logger.warning("%s is not in the metadata: its directory is now %s", log.directory, target)
 
     def _truncate(self, log: PartitionLog, offset: int) -> None:
+        """Truncate the files of `log` at `offset`, and reload its state from what remains. This blocks."""
         offset = log.batch_start(offset)
         log.fence()
         self.checkpoints.lower(log, offset)
@@ -491,6 +504,7 @@ class LogDirectory:
             self.writer.request_sync(log)  # a running round no longer counts, and responses may be waiting
 
     def _start_moved(self, log: PartitionLog, gone: list[LogSegment]) -> None:
+        """Schedule saving a log's new start offset and deleting the segments `gone`, and notify its listener."""
         self._schedule_start_offsets()
         self._moved.append((log, gone))
         if log.listener is not None:
@@ -517,13 +531,14 @@ class LogDirectory:
             self._has_stale_watermarks = False
             write = partial(self.files.write_file, f"{self.path}/{file_names.HIGH_WATERMARKS_FILE}", self._offsets()[1])
             self._workers.files.submit(write, partial(_written, self.path))
-        what = [LogStartChange.of(log, gone) for log, gone in moved if not log.deleted]
-        work = partial(persist_start_offsets, self.files, self.path, self._starts(), what)
+        changes = [LogStartChange.of(log, gone) for log, gone in moved if not log.deleted]
+        work = partial(persist_start_offsets, self.files, self.path, self._starts(), changes)
         self._workers.files.submit(work, partial(self._start_offsets_persisted, waits))
 
     def _start_offsets_persisted(
         self, waits: list[SavedCallback], renamed: list[DelayedDeletion] | None, failure: BaseException | None
     ) -> None:
+        """Tell the waiters whether the start offsets were saved, and schedule the removal of the old segments."""
         for then in waits:
             then(failure is None)
         if failure is not None:
@@ -536,11 +551,15 @@ class LogDirectory:
         SegmentSwap(self.files, self._workers.files, self.deleter, log, old).begin(done)
 
     def _discard(self, log: PartitionLog, *, pointed: bool = False) -> None:
+        """Rename the directory of a deleted log and schedule its removal.
+
+        `pointed` tells whether the log has a recovery point on the disk.
+        """
         if self.files.exists(log.directory):
             target = f"{self.path}/{file_names.deleted_directory(log.topic, log.partition, self.random(16))}"
             self.files.rename(log.directory, target)
             remove = partial(self.deleter.tree, target, log.config.file_delete_delay_ms)
-            # While the disk has a recovery point, this directory tells a start that the log was deleted, not lost.
+            # Keep the directory until the recovery point is erased. It proves at startup that the log was not lost.
             if pointed and not self.reserve.released:
                 self.checkpoints.when_saved(lambda _saved: remove())
             else:
@@ -615,10 +634,12 @@ class LogDirectory:
             self.write_checkpoints()
 
     def _starts(self) -> bytes:
+        """Return the content of the checkpoint file of log start offsets."""
         logs = (*self.logs.values(), *self.arriving)
         return encode_offsets({(log.topic, log.partition): log.start_offset for log in logs if log.start_offset > 0})
 
     def _offsets(self) -> tuple[bytes, bytes]:
+        """Return the contents of the checkpoint files of log start offsets and of high watermarks."""
         watermarks = {key: log.committed_offset for key, log in self.logs.items()}
         return self._starts(), encode_offsets(watermarks)
 
@@ -656,10 +677,11 @@ class LogDirectory:
     # Closing.
 
     def shut_down(self, broker_epoch: int | None = -1) -> Pending[bool]:
-        """Write, sync and checkpoint everything. Completes with True once the clean-shutdown marker is written.
+        """Write, sync and checkpoint everything, and finally write the clean-shutdown marker.
 
-        Completes with False if the disk fails. The caller stops appends first, applies a timeout, and calls `close`
-        afterwards. Without an epoch no checkpoint is written, because the directory is deleted next.
+        The result is True on success and False if the disk fails. The caller stops appends first, applies a timeout,
+        and calls `close` afterwards. Pass None as `broker_epoch` to skip the checkpoint if the directory is about to be
+        deleted.
         """
         if self.offline or self._handle is None:
             return completed(False)
@@ -671,6 +693,10 @@ class LogDirectory:
         return closing
 
     def _continue_shutdown(self) -> None:
+        """Advance a shutdown that is in progress: wait for writes, sync the logs, then write the last checkpoint.
+
+        This is called again whenever a write, sync or checkpoint ends.
+        """
         writer = self.writer
         if self._closing is None or not writer.idle:
             return
@@ -702,6 +728,7 @@ class LogDirectory:
         self._workers.files.submit(partial(write_shutdown_checkpoint, self.files, last), self._closed)
 
     def _closed(self, _: object, failure: BaseException | None) -> None:
+        """Complete the pending shutdown with the outcome of its last checkpoint."""
         closing, self._closing = self._closing, None
         if failure is not None:
             logger.error("%s could not be shut down cleanly: %s", self.path, failure)
@@ -720,10 +747,12 @@ class LogDirectory:
 
 
 def _removed(_: object, failure: BaseException | None) -> None:
+    """Log a warning if the files of a deleted partition could not be removed."""
     if failure is not None:
         logger.warning("a deleted partition could not be removed, the next start removes it: %s", failure)
 
 
 def _written(path: str, _: object, failure: BaseException | None) -> None:
+    """Log a warning if the offset checkpoints could not be written."""
     if failure is not None:
         logger.warning("%s: start offsets and high watermarks could not be written: %s", path, failure)

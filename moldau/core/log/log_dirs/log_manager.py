@@ -1,7 +1,7 @@
 """The log directories of one broker: places new partitions, finds logs, and renames strays.
 
-As in Kafka, a new partition goes to the directory with the fewest. A directory that could not be opened is listed too,
-as offline.
+As in Kafka, a new partition goes to the directory with the fewest partitions. A directory that could not be opened is
+still listed, as offline.
 """
 
 from __future__ import annotations
@@ -24,7 +24,9 @@ METADATA = (METADATA_TOPIC, 0)
 
 
 class LogManager:
-    """`all` lists the directories of `log.dirs` in order; `metadata` is the one with the metadata log.
+    """Finds, creates and deletes logs across the log directories of a broker.
+
+    `all` lists the directories of `log.dirs` in order; `metadata` is the one with the metadata log.
 
     `metadata` is not in `all` if `metadata.log.dir` names a separate directory.
     """
@@ -41,22 +43,22 @@ class LogManager:
     @property
     def opened(self) -> list[LogDirectory]:
         """All directories, the metadata directory first."""
-        return [self.metadata, *(each for each in self.all if each is not self.metadata)]
+        return [self.metadata, *(directory for directory in self.all if directory is not self.metadata)]
 
     @property
     def online(self) -> list[LogDirectory]:
-        return [each for each in self.all if not each.offline]
+        return [directory for directory in self.all if not directory.offline]
 
     @property
     def online_ids(self) -> tuple[bytes, ...]:
-        return tuple(each.id for each in self.online)
+        return tuple(directory.id for directory in self.online)
 
     def logs(self) -> Iterator[PartitionLog]:
         for directory in self.all:
             yield from directory.logs.values()
 
     def offsets_assigned(self) -> int:
-        """The sum of all log end offsets, including deleted logs. Each appended record adds one."""
+        """Return the sum of all log end offsets, including deleted logs. Each appended record adds one."""
         return self._deleted_offsets + sum(log.end_offset for log in self.logs())
 
     def get(self, topic: str, partition: int) -> PartitionLog | None:
@@ -75,15 +77,17 @@ class LogManager:
     def create_log(
         self, topic: str, partition: int, topic_id: bytes, config: LogConfig, wanted: bytes, size: int | None = None
     ) -> PartitionLog:
-        """Create a log in the directory with the id `wanted`, or else in the preferred or least used one.
+        """Create a log in the directory with the id `wanted`, or else in the preferred or least used directory.
 
-        In an offline directory the log is offline too. `size` is how much a move copies into it; 0 if unknown.
+        In an offline directory the log is offline too. For a reassigned partition, `size` is the number of bytes that
+        will be copied, or 0 if that is unknown.
         """
         place = self.by_id(wanted) or self._preferred.pop((topic, partition), None) or self.place(size)
         if size is not None:
             self._arriving[topic, partition] = size
         former = self._left.pop((topic, partition), None)
-        # Otherwise a power loss could revive the old log next to the new one, which may move before its first write.
+        # Make the old log's deletion durable, so that a power loss cannot leave both logs. This is needed even in the
+        # same directory, because the new log may move before its first write.
         if former is not None and len(self.all) > 1:
             self._sync(former)
         log = place.create_log(topic, partition, topic_id, config)
@@ -98,14 +102,14 @@ class LogManager:
         self._preferred[topic, partition] = directory
 
     def cordon(self, paths: Sequence[str]) -> tuple[bytes, ...]:
-        """Exclude these directories (`*`: all) from new partitions (KIP-1066), and return their ids."""
+        """Stop placing new partitions in the directories `paths` (KIP-1066), and return their ids. `*` means all."""
         named = {path if path == ALL else os.path.abspath(path) for path in paths}
-        for each in self.all:
-            each.cordoned = each.path in named or ALL in named
-        return tuple(each.id for each in self.all if each.cordoned)
+        for directory in self.all:
+            directory.cordoned = directory.path in named or ALL in named
+        return tuple(directory.id for directory in self.all if directory.cordoned)
 
     def by_id(self, id: bytes) -> LogDirectory | None:
-        """The directory with this id. A directory that could not be read has no id."""
+        """Return the directory with this id, or None. A directory that could not be read has no id."""
         for directory in self.all:
             if directory.id == id:
                 return directory
@@ -113,23 +117,28 @@ class LogManager:
 
     @property
     def available(self) -> list[LogDirectory]:
-        """The directories for new partitions: those that are not cordoned, if there are any."""
-        return [each for each in self.online if not each.cordoned] or self.online
+        """The online directories that are not cordoned, or all online directories if every one is cordoned."""
+        return [directory for directory in self.online if not directory.cordoned] or self.online
 
     def place(self, size: int | None = None) -> LogDirectory:
-        """The directory for a new partition: the first in `log.dirs` among those with the fewest.
+        """Choose the directory for a partition.
 
-        A moved one gets the directory that will be the least full, because the planner adds up their space. If its
-        `size` is unknown, each directory gets a share of the moves in proportion to its free space.
+        A new partition (`size` is None) gets the first directory with the fewest partitions. A reassigned partition
+        gets the directory that will be the least full, because the planner treats a broker's disks as one pool. If
+        `size` is 0, which means unknown, partitions are spread in proportion to free space.
         """
-        candidates = sorted(self.available or self.all, key=lambda each: len(each.logs) - (METADATA in each.logs))
-        return candidates[0] if size is None else min(candidates, key=lambda each: self._load_with(each, size))
+        candidates = sorted(self.available or self.all, key=lambda home: len(home.logs) - (METADATA in home.logs))
+        return candidates[0] if size is None else min(candidates, key=lambda home: self._load_with(home, size))
 
     def _load_with(self, directory: LogDirectory, size: int) -> float:
-        left = []
+        """Return how full `directory` would be with `size` more bytes, including the copies that are under way.
+
+        If `size` is 0, which means unknown, return the number of incoming partitions per free byte instead.
+        """
+        remaining = []
         for key in self._arriving.keys() & directory.logs.keys():
             if directory.logs[key].replica.under_replicated:
-                left.append(max(0, self._arriving[key] - directory.logs[key].size))
+                remaining.append(max(0, self._arriving[key] - directory.logs[key].size))
             else:
                 del self._arriving[key]
         try:
@@ -138,10 +147,10 @@ class LogManager:
             return math.inf
         if not total or not usable:
             return math.inf
-        return (total - usable + sum(left) + size) / total if size else (len(left) + 1) / usable
+        return (total - usable + sum(remaining) + size) / total if size else (len(remaining) + 1) / usable
 
     def delete_log(self, topic: str, partition: int) -> None:
-        """Delete a log. If the rename fails, the directory goes offline: a new log would mix with the old files."""
+        """Delete a log. If that fails, take its directory offline, so that no new log mixes with the old files."""
         home = self.directory_of(topic, partition)
         if home is None:
             return
@@ -152,8 +161,8 @@ class LogManager:
         except OSError as error:
             home.fail(f"{topic}-{partition} cannot be deleted: {error}")
         if len(self._left) >= PREFERRED_MAX:
-            for each in set(self._left.values()):
-                self._sync(each)
+            for directory in set(self._left.values()):
+                self._sync(directory)
             self._left.clear()
         self._left[topic, partition] = home
 

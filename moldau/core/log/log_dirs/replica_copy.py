@@ -45,7 +45,7 @@ class SmallFile(NamedTuple):
 
 
 class MoveRollbackFailed(StorageError):
-    """A rename failed, and so did undoing the previous one."""
+    """A move failed halfway, and its renames could not be undone."""
 
 
 class CopyRound(NamedTuple):
@@ -57,7 +57,7 @@ class CopyRound(NamedTuple):
 
 
 class FinalCopy(NamedTuple):
-    """The last round and the directory names. `contents` lists files to write from scratch."""
+    """The last round of a move and the paths to rename. `contents` lists files to write from scratch."""
 
     rest: CopyRound
     contents: Sequence[tuple[str, bytes]]
@@ -68,7 +68,7 @@ class FinalCopy(NamedTuple):
 
 
 def copy_round(files: Files, what: CopyRound) -> None:
-    """Copy and sync. A range that starts at 0 replaces the target file. Raises OSError."""
+    """Copy and sync the files of one round of a move. A range that starts at 0 replaces the target file."""
     unlink_all(files, what.gone)
     for piece in what.pieces:
         _write(files, piece.path, piece.start, piece)
@@ -78,6 +78,7 @@ def copy_round(files: Files, what: CopyRound) -> None:
 
 
 def _write(files: Files, path: str, start: int, what: FileRange | bytes) -> None:
+    """Write bytes or a range of another file to `path` at `start`, cut the file after them, and sync it."""
     with writing(files, path) as handle:
         if isinstance(what, bytes):
             end = write_all(files, handle, what, start)
@@ -95,8 +96,8 @@ def _write(files: Files, path: str, start: int, what: FileRange | bytes) -> None
 def complete_move(files: Files, what: FinalCopy) -> None:
     """Complete the copy and rename it to the partition's name.
 
-    Raises OSError if nothing changed, MoveRollbackFailed otherwise, and FilesGone if the partition was deleted
-    meanwhile; the caller must then delete all three directories.
+    Raise OSError if the move failed and was undone, and MoveRollbackFailed if it could not be undone. Raise FilesGone
+    if the partition was deleted meanwhile. The caller must then delete all three directories.
     """
     copy_round(files, what.rest)
     for path, content in what.contents:

@@ -45,7 +45,7 @@ ATTEMPTS = 5  # consecutive failures before the move is cancelled
 
 
 class _CopiedFiles(NamedTuple):
-    """What is copied after a round: the bytes of each segment, and of each index and snapshot."""
+    """The number of bytes of each segment, index and snapshot that will have been copied after a round."""
 
     segments: dict[LogSegment, int]
     small: dict[object, int]
@@ -92,7 +92,7 @@ class ReplicaMove:
         return log.end_offset - log.written_offset
 
     def advance(self) -> None:
-        """Start the next step, unless one is running."""
+        """Start the next step of the move, if no step is running: another round of copying, or the final swap."""
         if self._busy or self.over:
             return
         log = self.log
@@ -116,76 +116,81 @@ class ReplicaMove:
             self._sweep()
 
     def _sweep(self) -> None:
-        """Delete the copy, once nothing writes to it."""
+        """Delete the unfinished copy. Nothing may be writing to it."""
         if not self.target.offline and self.target.files.exists(self._path):
             self.target.deleter.tree(self._path, 0)
 
     # Copying.
 
     def _copy(self) -> None:
+        """Start copying the next part of the log on a thread."""
         files = self.target.files
         try:
             files.make_directory(self._path)
-            work, held, there = self._round(ROUND_BYTES)
+            work, held, copied = self._round(ROUND_BYTES)
         except OSError as error:
             self._failed(error)
             return
         self._moves.worker.submit(
-            partial(copy_round, self.log.fencing.files, work), partial(self._round_done, held, there)
+            partial(copy_round, self.log.fencing.files, work), partial(self._round_done, held, copied)
         )
 
     def _round(self, room: int) -> tuple[CopyRound, list[OpenFile], _CopiedFiles]:
-        """Plan a round of up to `room` bytes. Also returns the files it holds open and the state after it.
+        """Plan a round that copies up to `room` bytes. May raise OSError.
 
-        Raises OSError.
+        Return the plan, the open files that the caller must release, and the progress after the round.
         """
         log = self.log
-        there = {segment: self._copied[segment] for segment in log.segments if segment in self._copied}
+        copied = {segment: self._copied[segment] for segment in log.segments if segment in self._copied}
         bases = {segment.base_offset for segment in log.segments}
         gone = [
             path
             for segment in self._copied
-            if segment not in there and segment.base_offset not in bases
+            if segment not in copied and segment.base_offset not in bases
             for path in segment_paths(self._path, segment.base_offset)
         ]
         pieces: list[FileRange] = []
         held: list[OpenFile] = []
         try:
             for segment in log.segments:
-                start = there.get(segment, 0)
+                start = copied.get(segment, 0)
                 end = min(segment.size, start + room)
                 if end > start:
                     held.append(segment.borrow_file())
                     path = f"{self._path}/{file_names.segment_file(segment.base_offset, file_names.LOG_SUFFIX)}"
                     pieces.append(FileRange(held[-1], path, start, end))
-                    there[segment] = end
+                    copied[segment] = end
                     room -= end - start
         except OSError:
             release_all(held)
             raise
-        beside = [each for each in self._auxiliary_files(there) if self._small.get(each[0]) != each[2]]
-        small = [SmallFile(source, f"{self._path}/{source.rpartition('/')[2]}", size) for _, source, size in beside]
+        auxiliary = [file for file in self._auxiliary_files(copied) if self._small.get(file[0]) != file[2]]
+        small = [SmallFile(source, f"{self._path}/{source.rpartition('/')[2]}", size) for _, source, size in auxiliary]
         # A checkpoint may extend an index during the copy, so record the planned size.
-        return CopyRound(pieces, small, gone), held, _CopiedFiles(there, {what: size for what, _, size in beside})
+        return CopyRound(pieces, small, gone), held, _CopiedFiles(copied, {what: size for what, _, size in auxiliary})
 
-    def _auxiliary_files(self, there: dict[LogSegment, int]) -> Iterator[tuple[object, str, int]]:
-        """(key, path, size) of the indexes of fully copied segments and of the snapshots; a size of -1 means all."""
+    def _auxiliary_files(self, copied: dict[LogSegment, int]) -> Iterator[tuple[object, str, int]]:
+        """Yield (key, path, size) for the indexes of fully copied segments and for the producer snapshots.
+
+        A size of -1 means the whole file.
+        """
         for segment in self.log.segments:
-            if there.get(segment, 0) == segment.size:
+            if copied.get(segment, 0) == segment.size:
                 for index in (segment.offsets, segment.times, segment.aborted):
                     if index.flushed:
                         yield index, index.path, index.flushed * index.layout.size
         for offset in self.log.checkpoint.snapshot_offsets:
             yield offset, snapshot_path(self.log.directory, offset), -1
 
-    def _round_done(self, held: list[OpenFile], there: _CopiedFiles, _: object, failure: BaseException | None) -> None:
+    def _round_done(self, held: list[OpenFile], copied: _CopiedFiles, _: object, failure: BaseException | None) -> None:
+        """Record the progress of a round of copying, and continue the move unless it failed or was cancelled."""
         release_all(held)
         if failure is not None:
             self._failed(failure)
             return
-        size = sum(end - self._copied.get(segment, 0) for segment, end in there.segments.items())
-        self._small |= there.small
-        self._copied = there.segments
+        size = sum(end - self._copied.get(segment, 0) for segment, end in copied.segments.items())
+        self._small |= copied.small
+        self._copied = copied.segments
         self._failures = 0
         self._busy = False
         if self.over:
@@ -194,7 +199,10 @@ class ReplicaMove:
             self._moves.round_done(self, size)
 
     def _failed(self, failure: BaseException) -> None:
-        """Count a failure. Retention or compaction may have deleted files, so a retry can succeed."""
+        """Count a failed step, and cancel the move after too many failures in a row.
+
+        A retry can succeed, because retention or compaction may just have deleted a file.
+        """
         self._failures += 1
         self._busy = False
         if self.over:
@@ -206,7 +214,10 @@ class ReplicaMove:
     # The swap.
 
     def _hold(self) -> None:
-        """Pause the log's writes until it is in the new directory. Called between two writes."""
+        """Pause the log's writes and begin the swap of directories, if nothing else is changing the log's files.
+
+        This is called between two writes.
+        """
         log = self.log
         settled = all(not segment.suffix for segment in log.segments)
         if (
@@ -226,7 +237,7 @@ class ReplicaMove:
         self.source.in_background(_barrier, self._save_start_offset)
 
     def _save_start_offset(self, _: object, _failure: BaseException | None) -> None:
-        """Persist the log start offset in the target first, or deleted records could reappear."""
+        """Persist the log start offset in the target directory, so that deleted records cannot reappear."""
         checkpoints = self.source.checkpoints
         self._start = self.log.start_offset
         self._point = max(checkpoints.recovery_points.get(self.key, 0), checkpoints.written_points.get(self.key, 0))
@@ -234,12 +245,17 @@ class ReplicaMove:
         self.target.when_start_offsets_saved(self._save_point)
 
     def _save_point(self, saved: bool) -> None:
+        """Persist the log's recovery point in the target directory, then begin the final copy."""
         if saved and self._point and not self.log.deleted:
             self.target.checkpoints.set_recovery_point(self.key, self._point, self._begin_final_copy)
         else:
             self._begin_final_copy(saved)
 
     def _begin_final_copy(self, saved: bool) -> None:
+        """Start copying the rest of the paused log and renaming its directories, on a thread.
+
+        `saved` tells whether the target directory has persisted the log's offsets.
+        """
         log, files = self.log, self.target.files
         if log.deleted or log.offline or not saved or self.target.case_conflict(*self.key):
             self._swap_done([], None, failure=StorageError("one of the directories cannot be used"))
@@ -263,7 +279,7 @@ class ReplicaMove:
             contents.append((f"{self._path}/{file_names.FIRST_COPY_FILE}", b""))
         if log.has_remote_start:
             contents.append(encode_remote_start(self._path, log.earliest_offset, log.start_offset))
-        contents += [  # empty segments: their names record the end of an emptied log or the start of a compacted one
+        contents += [  # the names of empty segments record where an emptied log ends or a compacted log starts
             (f"{self._path}/{file_names.segment_file(segment.base_offset, file_names.LOG_SUFFIX)}", b"")
             for segment in log.segments
             if not segment.size
@@ -283,7 +299,7 @@ class ReplicaMove:
     def _swap_done(
         self, held: list[OpenFile], arrival: FinalCopy | None, _: object = None, failure: BaseException | None = None
     ) -> None:
-        """Finish the swap: it has either succeeded or changed nothing."""
+        """End the swap of directories: continue the log in the new directory, or in the old one after a failure."""
         release_all(held)
         log, source = self.log, self.source
         self.target.arriving.discard(log)
@@ -331,11 +347,12 @@ class ReplicaMove:
         directory.deleter.tree(f"{directory.path}/{name}", 0)
 
     def _switch_directory(self) -> None:
+        """Hand the copied log over from the source directory to the target directory, and resume its writes."""
         log, source, target, key = self.log, self.source, self.target, self.key
         pointed = source.checkpoints.recovery_points.get(key, 0) > 0
         del source.logs[key]
-        for each in (source.checkpoints, source.writer.durable_rounds, source.writer.background_rounds):
-            each.forget(log)
+        for tracker in (source.checkpoints, source.writer.durable_rounds, source.writer.background_rounds):
+            tracker.forget(log)
         log.move_to(f"{target.path}/{file_names.partition_directory(*key)}", target.writer)
         log.reject_appends(target.writer.refusal(log))
         target.logs[key] = log
@@ -355,7 +372,10 @@ class ReplicaMove:
 
 
 class AlterLogDirsManager:
-    """The moves of one broker. `rate` returns the limit in bytes per second; `is_cleaned` tests for compaction."""
+    """Runs a broker's moves of partitions between log directories.
+
+    `rate` returns the limit in bytes per second. `is_cleaned` returns whether a log is being compacted.
+    """
 
     def __init__(
         self, worker: Executor, clock: Clock, rate: Callable[[], int], is_cleaned: Callable[[PartitionLog], bool]
@@ -376,19 +396,20 @@ class AlterLogDirsManager:
         return any(move.swapping for move in self._moves.values())
 
     def to(self, directory: LogDirectory) -> Iterator[ReplicaMove]:
+        """Return the running moves whose target is `directory`."""
         return (move for move in self._moves.values() if move.target is directory)
 
     def begin(self, log: PartitionLog, source: LogDirectory, target: LogDirectory) -> None:
         """Start moving a log. If `target` is its current directory, cancel any move."""
         key = (log.topic, log.partition)
-        going = self._moves.get(key)
-        if going is not None and going.target is target and going.log is log:
+        running = self._moves.get(key)
+        if running is not None and running.target is target and running.log is log:
             return
-        if going is not None and going.swapping:
+        if running is not None and running.swapping:
             self._next[key] = target
             return
-        if going is not None:
-            going.end()
+        if running is not None:
+            running.end()
         if target is not source:
             move = self._moves[key] = ReplicaMove(log, source, target, self)
             move.advance()
@@ -428,8 +449,8 @@ class AlterLogDirsManager:
 
 
 def _barrier() -> None:
-    """A barrier in the file thread's queue."""
+    """Do nothing. The completion of this job shows that all earlier jobs of the file thread are done."""
 
 
 def _ignore_result(_saved: bool) -> None:
-    """Ignore a failure: the next start applies retention again."""
+    """Ignore a failure to save the start offsets, because retention is applied again after a restart."""

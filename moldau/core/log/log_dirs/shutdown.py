@@ -32,9 +32,9 @@ class ShutdownCheckpoint(NamedTuple):
 
 
 def write_shutdown_checkpoint(files: Files, last: ShutdownCheckpoint) -> None:
-    """Write indexes and snapshots, then the checkpoints, then the marker, syncing each before the next.
+    """Write indexes and snapshots, then the checkpoints, then the clean-shutdown marker.
 
-    Raises OSError.
+    Each step is synced before the next. May raise OSError.
     """
     for error in write_log_checkpoints(last.captures):
         if error is not None:
@@ -54,6 +54,6 @@ def write_shutdown_checkpoint(files: Files, last: ShutdownCheckpoint) -> None:
 
 
 def write_offset_checkpoints(files: Files, root: str, start_offsets: bytes, high_watermarks: bytes) -> None:
-    """Write the log start offset and high watermark checkpoints. Raises OSError."""
+    """Write the checkpoint files of log start offsets and high watermarks."""
     files.write_file(f"{root}/{file_names.START_OFFSETS_FILE}", start_offsets)
     files.write_file(f"{root}/{file_names.HIGH_WATERMARKS_FILE}", high_watermarks)

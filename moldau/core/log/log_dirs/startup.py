@@ -27,7 +27,7 @@ class DirectoryInUse(StorageError):
 
 
 def lock_directory(files: Files, root: str) -> int:
-    """Lock the directory and return the lock's handle. Raises DirectoryInUse, OSError."""
+    """Lock the directory and return the lock's handle. Raise DirectoryInUse if another process has the lock."""
     try:
         return files.lock(f"{root}/{file_names.LOCK_FILE}")
     except BlockingIOError as error:
@@ -37,7 +37,7 @@ def lock_directory(files: Files, root: str) -> int:
 
 
 def read_meta(files: Files, root: str) -> MetaProperties | None:
-    """Read meta.properties; None for an unformatted directory. Raises StorageError, OSError."""
+    """Return the content of meta.properties, or None if it is missing. Raise StorageError if it is malformed."""
     path = f"{root}/{file_names.META_FILE}"
     if not files.exists(path):
         return None
@@ -48,7 +48,7 @@ def read_meta(files: Files, root: str) -> MetaProperties | None:
 
 
 def read_offsets(files: Files, root: str, name: str) -> dict[Key, int]:
-    """Read an offset checkpoint; empty if it is missing or malformed. Raises OSError."""
+    """Return the offsets in the checkpoint file `name`, or an empty dict if it is missing or malformed."""
     path = f"{root}/{name}"
     if not files.exists(path):
         return {}
@@ -65,9 +65,10 @@ def read_offsets(files: Files, root: str, name: str) -> dict[Key, int]:
 def prune_checkpoint(
     files: Files, root: str, name: str, known: Set[Key], offsets: dict[Key, int] | None = None
 ) -> dict[Key, int]:
-    """Remove absent partitions from an offset checkpoint, so that new ones of the same name do not inherit offsets.
+    """Remove the partitions that are not in `known` from a checkpoint file, and return the remaining offsets.
 
-    `offsets` is its content, if already read. Raises OSError, except on a full disk, where the file stays unchanged.
+    This keeps a new partition from inheriting the offset of a deleted partition. `offsets` is the file's content, if it
+    was already read. A full disk only causes a warning; a disk failure raises OSError.
     """
     if offsets is None:
         offsets = read_offsets(files, root, name)
@@ -96,45 +97,49 @@ class LogDirListing(NamedTuple):
 
 
 def partition_directories(files: Files, root: str, siblings: Sequence[str] = ()) -> LogDirListing:
-    """List the partitions and the leftovers of a crash. Raises OSError.
+    """List the partitions in a log directory and the leftovers of a crash. May raise OSError.
 
     `siblings` are the broker's other log directories, to which a partition may have moved.
     """
-    found = LogDirListing([], [], [], [], {})
+    listing = LogDirListing([], [], [], [], {})
     for name in files.list(root):
         path = f"{root}/{name}"
         if not files.is_directory(path):
             continue
         key, moving = file_names.parse_partition_directory(name), file_names.parse_moving_directory(name)
         if key is not None:
-            found.keys.append(key)
+            listing.keys.append(key)
         elif moving is not None:
             topic, partition, suffix = moving
             if suffix == file_names.FUTURE_SUFFIX:
-                found.left.append(path)
-                found.unfinished.append((topic, partition))
+                listing.left.append(path)
+                listing.unfinished.append((topic, partition))
             else:
-                _finish_move(files, path, (topic, partition), [root, *siblings], found)
+                _finish_move(files, path, (topic, partition), [root, *siblings], listing)
         elif file_names.is_deleted_directory(name):
-            found.left.append(path)
+            listing.left.append(path)
         elif (damaged := file_names.parse_damaged_directory(name)) is not None:
-            found.damaged[damaged] = path
+            listing.damaged[damaged] = path
         elif name.endswith(file_names.STRAY_SUFFIX):
             logger.warning("ignoring %s: no topic has this partition; delete it if its data is not needed", path)
         elif name not in ("lost+found", file_names.REMOTE_CACHE_DIRECTORY):
             logger.warning("ignoring %s: it is not a partition directory", path)
-    return found
+    return listing
 
 
-def _finish_move(files: Files, path: str, key: Key, roots: Sequence[str], found: LogDirListing) -> None:
-    """Resolve a `-moved` directory: a leftover if the partition exists elsewhere, otherwise its only copy."""
+def _finish_move(files: Files, path: str, key: Key, roots: Sequence[str], listing: LogDirListing) -> None:
+    """Resolve the `-moved` directory that an interrupted move left behind.
+
+    If the partition exists in one of `roots`, the directory is listed for deletion. Otherwise it is the only copy and
+    gets its name back. If a log directory is unavailable, the decision is postponed.
+    """
     name = file_names.partition_directory(*key)
     if any(files.exists(f"{root}/{name}") for root in roots):
-        found.left.append(path)
+        listing.left.append(path)
     elif all(files.exists(f"{root}/{file_names.META_FILE}") for root in roots):
         files.rename(path, f"{roots[0]}/{name}")
         files.sync_directory(roots[0])
-        found.keys.append(key)
+        listing.keys.append(key)
     else:
-        found.undecided.append(key)
+        listing.undecided.append(key)
         logger.warning("ignoring %s until all log directories are available: it may have moved", path)
