@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import base64
-import hashlib
-import uuid
 from bisect import bisect_right
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import lru_cache
@@ -17,23 +14,14 @@ from moldau.serialization.changes.column_types import UNKNOWN_TYPE, ColumnType, 
 from moldau.serialization.changes.column_values import Conversion, conversion, dump_json, load_json
 from moldau.serialization.changes.headers import TEXTS_HEADER, TYPES_HEADER, VALUES_HEADER
 from moldau.serialization.changes.payloads import CACHED_SCHEMAS, UNREADABLE, PayloadReader
+from moldau.serialization.changes.placeholder import PLACEHOLDER, Placeholder
 from moldau.serialization.changes.renames import ColumnNames, DeclaredRename, Rename
 from moldau.serialization.changes.snapshot_marks import READ_AGAIN_SUFFIX, RENAMES_HEADER
+from moldau.serialization.changes.wrappers import is_envelope
 
 _ANY = mi.AnyType()
 _DELETED = "__deleted"
-
-# What stands for a large value that an update did not change, in each type of column.
-_TEXT = "__debezium_unavailable_value"
-_BYTES = _TEXT.encode()
-_UUID = str(uuid.UUID(bytes=hashlib.md5(_BYTES, usedforsecurity=False).digest(), version=3))
-_TEXTS = (_TEXT, base64.b64encode(_BYTES).decode(), _BYTES.hex(), f'{{"{_TEXT}":"{_TEXT}"}}')
-_PLACEHOLDERS: dict[type, Sequence[Any]] = {
-    str: _TEXTS,
-    bytes: (_BYTES,),
-    dict: ({_TEXT: _TEXT},),
-    list: (list(_BYTES), *([item] for item in (*_TEXTS, _BYTES, _UUID))),
-}
+_PLACEHOLDERS = Placeholder(PLACEHOLDER).forms
 
 
 def is_omitted(value: Any) -> bool:
@@ -108,7 +96,7 @@ class ChangeEventReader:
         if not isinstance(value, dict):
             raise TypeError(f"a change event must be an envelope or a row, not a {type(value).__name__}")
         types = effective_type(types, headers.value_type)
-        if isinstance(value.get("source"), dict) and isinstance(value.get("op"), str):
+        if is_envelope(value):
             return self._of_envelope(value, types.of("after"), headers, time)
         changed_ms = _valid_time(value.get("__source_ts_ms"))
         if value.pop(_DELETED, None) in ("true", True) or value.get("__op") == "d":

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+ENVELOPE_FIELDS = frozenset({"op", "source", "after"})  # for callers that have field names, but no values
+
+_ROW_OPERATIONS = ("c", "r", "u", "d")  # create, read by a snapshot, update, delete
 _CONNECT_TYPES = (
     "struct",
     "array",
@@ -27,7 +30,28 @@ def is_wrapped(value: Any) -> bool:
     return value["schema"] is None or (type(value["schema"]) is dict and value["schema"].get("type") in _CONNECT_TYPES)
 
 
+def unwrapped_key(key: Any) -> Any:
+    """Return a key without the schema that JsonConverter may have put around it. The schema is not checked."""
+    return key["payload"] if isinstance(key, dict) and key.keys() == {"schema", "payload"} else key
+
+
 def is_envelope(value: Any) -> bool:
-    if type(value) is not dict or type(value.get("source")) is not dict or type(value.get("op")) is not str:
+    """Whether a value is an event in Debezium's envelope.
+
+    An envelope has a string `op`, an object `source`, and at least one of `before`, `after` and `source.connector`.
+    """
+    if not (isinstance(value, dict) and isinstance(value.get("source"), dict) and isinstance(value.get("op"), str)):
         return False
     return "before" in value or "after" in value or "connector" in value["source"]
+
+
+def is_table_change(value: Any) -> bool:
+    """Whether a value is an envelope with a changed row or a truncate, and not, for example, a logical message."""
+    return is_envelope(value) and (
+        (value["op"] in _ROW_OPERATIONS and ("after" in value or "before" in value)) or value["op"] == "t"
+    )
+
+
+def names_connector(value: Any) -> bool:
+    """Whether a value is an envelope that names the connector that captured it."""
+    return isinstance(value, dict) and "op" in value and is_envelope(value) and "connector" in value["source"]

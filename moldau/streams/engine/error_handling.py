@@ -31,6 +31,7 @@ from polars.exceptions import PanicException
 
 from moldau.client.pipeline.model import RecordPosition
 from moldau.serialization.changes.headers import WRITER_HEADER
+from moldau.serialization.changes.wrappers import ENVELOPE_FIELDS
 from moldau.serialization.copy_origin import OriginMarker
 from moldau.streams.columnar.batch import ORIGIN, ColumnBatch
 from moldau.streams.columnar.column_calls import ExpressionError, failure_reasons
@@ -65,7 +66,6 @@ _INTERMEDIATE_HINT = (
 )
 _CHANGES_HINT = '; the record is a change event, so read its topic with changes="debezium"'
 _CAPTURE_HINT = '; if the topic has change events, read it with changes="debezium"'
-_ENVELOPE_FIELDS = (b'"after":', b'"op":', b'"source":')
 _ERRORS = "__streams.errors."
 _EXAMPLES = RECENT_MAX // 2  # from one batch
 _MESSAGE_MAX = 2000  # characters in a header
@@ -258,7 +258,7 @@ def reported_row(frame: pl.DataFrame, at: int = 0) -> dict[str, Any]:
 
 def _changes_hint(record: OriginalRecord, source: SourceNode) -> str:
     """Debezium's envelope is visible in JSON. In a binary format, only a header suggests it."""
-    if all(field in (record.value or b"") for field in _ENVELOPE_FIELDS):
+    if all(f'"{field}":'.encode() in (record.value or b"") for field in ENVELOPE_FIELDS):
         return _CHANGES_HINT
     return _CAPTURE_HINT if source.format != JSON and WRITER_HEADER.encode() in (record.headers or b"") else ""
 

@@ -35,6 +35,7 @@ from moldau.connect.records import Schema, SinkRecord
 from moldau.connect.transforms.chain import Chain
 from moldau.connect.transforms.kafka.structure import HoistField
 from moldau.serialization.changes.headers import TYPES_HEADER, VALUES_HEADER
+from moldau.serialization.changes.wrappers import names_connector
 from moldau.serialization.json_strings import JSON_STRINGS_HEADER, marked_fields
 
 _HEADERS = frozenset({TYPES_HEADER, BITS_HEADER, VALUES_HEADER, CAPTURE_HEADER, JSON_STRINGS_HEADER})
@@ -68,7 +69,7 @@ class RestoredTypes:
 
     def restore_all(self, records: list[SinkRecord]) -> list[SinkRecord]:
         """Return the records with their types. Raises ConversionFailed."""
-        if self._captured_topics or any(record.headers or _is_envelope(record.value) for record in records):
+        if self._captured_topics or any(record.headers or names_connector(record.value) for record in records):
             return list(map(self.restore, records))
         return records
 
@@ -85,12 +86,12 @@ class RestoredTypes:
             key, key_schema = restore_key(record.key, record.key_schema)
             value, value_schema = restore_value(record.value, record.value_schema)
             rows = None
-            if record.value_schema is None and _is_envelope(plain := record.value):
+            if record.value_schema is None and names_connector(plain := record.value):
                 rows = {side: plain[side] for side in ("before", "after") if side in plain}
             record = structs.replace(
                 record, key=key, key_schema=key_schema, value=value, value_schema=value_schema, untyped_rows=rows
             )
-        if CAPTURE_HEADER in headers or _is_envelope(record.value):
+        if CAPTURE_HEADER in headers or names_connector(record.value):
             self._captured_topics.add(record.topic)
             record = self._with_key_fields(record)
             if self._has_chain and CAPTURE_HEADER not in headers:  # the transforms may remove the envelope
@@ -139,13 +140,6 @@ class RestoredTypes:
             return data, own
 
         return restore
-
-
-def _is_envelope(value: Any) -> bool:
-    """Whether a value has the fields of a change event, whatever its schema."""
-    return (
-        type(value) is dict and "op" in value and type(source := value.get("source")) is dict and "connector" in source
-    )
 
 
 def _scrubbed(schema: Schema) -> Schema:

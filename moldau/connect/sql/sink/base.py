@@ -39,13 +39,14 @@ from moldau.connect.settings import Setting
 from moldau.connect.sql.database import OFFSETS_TABLE, Database, TableChanged, TableName
 from moldau.connect.sql.sink.advice import is_lock_timeout
 from moldau.connect.sql.sink.batch_writer import BatchWriter
-from moldau.connect.sql.sink.envelopes import PLACEHOLDER, Placeholder, may_be_events, with_carrier_source
+from moldau.connect.sql.sink.envelopes import may_be_events, with_carrier_source
 from moldau.connect.sql.sink.offsets_table import SinkOffsetsTable
 from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.row_changes import KAFKA_COLUMNS
 from moldau.connect.sql.sink.tables import NeedsDdl, NeedsMigration, UnusableTable, format_problem
 from moldau.connect.sql.sink.unfit_values import UNFIT
 from moldau.core.base.log_limiter import LogLimiter
+from moldau.serialization.changes.placeholder import PLACEHOLDER, Placeholder
 
 logger = logging.getLogger("moldau.connect")
 

@@ -33,7 +33,7 @@ from msgspec import structs
 
 from moldau.connect.records import RowRecords, SinkRecord
 from moldau.connect.sql.database import Database, TableName
-from moldau.connect.sql.sink.envelopes import EventKind, Placeholder, as_in_topic, event_kind, may_be_events, row_schema
+from moldau.connect.sql.sink.envelopes import EventKind, as_in_topic, event_kind, may_be_events, row_schema
 from moldau.connect.sql.sink.key_changes import NEW_KEY, OLD_KEY, KeyChanges
 from moldau.connect.sql.sink.options import SinkOptions
 from moldau.connect.sql.sink.row_changes import change_of
@@ -41,6 +41,7 @@ from moldau.connect.sql.sink.row_writer import OLD_ROW, RowWriter
 from moldau.connect.sql.sink.snapshots.gone_rows import GoneRows, is_captured
 from moldau.connect.sql.sink.tables import TargetTables, UnusableTable
 from moldau.connect.sql.sink.wrong_copies import WrongCopies
+from moldau.serialization.changes.placeholder import Placeholder
 from moldau.serialization.changes.snapshot_marks import AWAITS_SNAPSHOT, find_mark
 from moldau.serialization.retractions import has_retraction, is_retraction
 

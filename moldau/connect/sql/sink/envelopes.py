@@ -1,22 +1,16 @@
-"""Recognizes Debezium's records, with or without schemas, and its placeholder for a value that did not change."""
+"""Tells change events from Debezium's other records, with or without schemas."""
 
 from __future__ import annotations
 
-import base64
-import hashlib
-import uuid
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from enum import IntEnum
-from typing import Any
 
 import msgspec
 
 from moldau.connect.records import Schema, SinkRecord
 from moldau.serialization.changes.snapshot_marks import find_mark
+from moldau.serialization.changes.wrappers import is_table_change
 
-PLACEHOLDER = "__debezium_unavailable_value"
-
-_OPERATIONS = ("c", "r", "u", "d", "t")
 _TRANSACTION = frozenset({"status", "id", "event_count", "data_collections"})
 _METADATA_SCHEMAS = (
     "io.debezium.connector.common.Heartbeat",
@@ -43,12 +37,11 @@ def event_kind(record: SinkRecord) -> EventKind | None:
         return None
     name = (record.value_schema and record.value_schema.name) or ""
     source = value.get("source")
-    if isinstance(source, dict) and ("connector" in source or name.endswith(".Envelope")):
-        operation = value.get("op")
-        if operation in _OPERATIONS and (operation == "t" or "after" in value or "before" in value):
-            return EventKind.CHANGE
-        if (operation == "m" and "message" in value) or "ddl" in value:
-            return EventKind.METADATA
+    is_declared = isinstance(source, dict) and ("connector" in source or name.endswith(".Envelope"))
+    if (is_declared or record.value_schema is None) and is_table_change(value):
+        return EventKind.CHANGE
+    if is_declared and ((value.get("op") == "m" and "message" in value) or "ddl" in value):
+        return EventKind.METADATA
     is_heartbeat = len(value) == 1 and record.origin.topic.startswith("__debezium-heartbeat")
     is_transaction = value.keys() >= _TRANSACTION and value["status"] in ("BEGIN", "END")
     return EventKind.METADATA if is_heartbeat or is_transaction or name.endswith(_METADATA_SCHEMAS) else None
@@ -71,27 +64,3 @@ def as_in_topic(record: SinkRecord) -> SinkRecord:
 def row_schema(record: SinkRecord) -> Schema | None:
     """The schema of an envelope's rows."""
     return None if record.value_schema is None else record.value_schema.fields.get("after")
-
-
-class Placeholder:
-    """What a change event has in place of a large value that the source did not log, in each type's form."""
-
-    def __init__(self, setting: str) -> None:
-        """Raises ValueError."""
-        content = bytes.fromhex(setting[4:]) if setting.startswith("hex:") else setting.encode()
-        self.text = text = content.decode(errors="replace")
-        # Bytes are text without schemas, and with some values of binary.handling.mode.
-        texts = [text, base64.b64encode(content).decode(), base64.urlsafe_b64encode(content).decode(), content.hex()]
-        name = str(uuid.UUID(bytes=hashlib.md5(content, usedforsecurity=False).digest(), version=3))
-        numbers = list(memoryview(content).cast("b"))
-        self._forms: Mapping[type, Sequence[Any]] = {
-            str: [*texts, msgspec.json.encode({text: text}).decode()],
-            bytes: [content],
-            list: [*([each] for each in (*texts, content, name)), numbers],
-            dict: [{text: text}],
-        }
-
-    def fields(self, row: Mapping[str, Any]) -> list[str]:
-        """The fields that have it."""
-        forms = self._forms
-        return [name for name, value in row.items() if type(value) in forms and value in forms[type(value)]]

@@ -26,6 +26,7 @@ from moldau.connect.sql.database import KEY_CHANGES_TABLE, Database, SqlTable, T
 from moldau.connect.sql.sink.row_writer import RowWriter
 from moldau.connect.sql.sink.tables import TargetTables
 from moldau.connect.sql.values import ColumnKind
+from moldau.serialization.changes.wrappers import unwrapped_key
 
 NEW_KEY, OLD_KEY = "__debezium.newkey", "__debezium.oldkey"  # headers of the delete, and of the create
 
@@ -82,9 +83,7 @@ class KeyChanges:
     def _other_row(self, table: SqlTable, record: SinkRecord, name: str) -> dict[str, Any] | None:
         """The row of the key in a header; None also if the header is not in the JSON form of the record's key."""
         try:
-            key = msgspec.json.decode(header(record, name) or b"")
-            if isinstance(key, dict) and key.keys() == {"schema", "payload"}:
-                key = key["payload"]
+            key = unwrapped_key(msgspec.json.decode(header(record, name) or b""))
             if record.key_schema is not None:
                 key = from_payload(record.key_schema)(key)
             other = msgspec.structs.replace(record, key=key, value=key)

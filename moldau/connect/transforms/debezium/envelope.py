@@ -6,6 +6,7 @@ from typing import Any
 
 from moldau.connect.transforms.base import Record
 from moldau.connect.transforms.data import fields_of, parsed
+from moldau.serialization.changes.wrappers import is_table_change
 
 # The units in a second of each timestamp that is captured as a number, by the name of its schema.
 UNITS_PER_SECOND: dict[str | None, int] = {
@@ -25,4 +26,4 @@ def envelope_of(record: Record) -> dict[str, Any] | None:
         is_envelope = record.value is not None and (schema.name or "").endswith(".Envelope")
         return fields_of(record.value, schema) if is_envelope else None
     value = parsed(record.value)
-    return value if isinstance(value, dict) and value.keys() >= {"op", "source", "before", "after"} else None
+    return value if is_table_change(value) else None

@@ -158,7 +158,7 @@ class EventRouter(Transform):
         if envelope["op"] in ("u", "d"):
             return None
         schema = record.value_schema and field_schema(record.value_schema, "after")
-        row = _Row(self._read(envelope["after"], schema), schema)
+        row = _Row(self._read(envelope.get("after"), schema), schema)
         route = row.typed(self.route_by, str)
         if route is None:
             raise TransformFailed(f"the column {self.route_by} is null")

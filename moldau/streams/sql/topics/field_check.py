@@ -6,11 +6,10 @@ import logging
 from collections.abc import Collection
 from typing import Any
 
+from moldau.serialization.changes.wrappers import is_envelope
 from moldau.streams.sql.topics.value_readers import folded
 
 logger = logging.getLogger("moldau.streams")
-
-_EVENT_FIELDS = frozenset({"op", "source", "after"})
 
 
 class FieldCheck:
@@ -23,7 +22,7 @@ class FieldCheck:
         """Raise ValueError for a change event, and warn of the first other record."""
         if not value or not isinstance(value, dict):
             return
-        if "op" in value and value.keys() >= _EVENT_FIELDS and not self._reads_events:
+        if "op" in value and is_envelope(value) and not self._reads_events:
             raise ValueError("it is a change event: declare its table WITH (changes = 'debezium')")
         names = self._names
         if self._unreported and names.isdisjoint(value) and names.isdisjoint(folded(str(name)) for name in value):

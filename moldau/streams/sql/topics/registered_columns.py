@@ -14,6 +14,7 @@ from duckdb.sqltypes import VARCHAR, DuckDBPyType
 
 from moldau.core.base.errors import ConfigError
 from moldau.serialization.changes.column_types import ColumnType, from_avro, from_json_schema
+from moldau.serialization.changes.wrappers import ENVELOPE_FIELDS
 from moldau.serialization.errors import RegistryUnavailable
 from moldau.serialization.schema_cache import CachedSchema, SchemaCache, wait_for_registry
 from moldau.serialization.schemas.avro.types import AvroArray, AvroMap, AvroRecord, AvroType, AvroUnion
@@ -66,7 +67,7 @@ def registered_columns(
         reason = f"the columns of {statement.name} cannot be read from the registry: {error}. Otherwise, {advice}"
         raise (SqlError if isinstance(error, ConfigError) else SchemaUnavailable)(reason, statement.start) from None
     row = schema_type(schema)
-    if "changes" in options and members(row).keys() >= {"after", "op", "source"}:
+    if "changes" in options and members(row).keys() >= ENVELOPE_FIELDS:
         row = members(row)["after"]
     if row.id != "struct":
         raise SqlError(f"the schema of topic {options['topic']} has no fields: {advice}", statement.start)

@@ -14,8 +14,8 @@ from moldau.connect import BadSettings, Schema, SinkRecord
 from moldau.connect.runtime.plugins import find
 from moldau.connect.sql.postgresql.dialect import PostgreSQL
 from moldau.connect.sql.sink.debezium import DebeziumSqlSink
-from moldau.connect.sql.sink.envelopes import PLACEHOLDER, Placeholder
 from moldau.connect.testing import MemoryGroup
+from moldau.serialization.changes.placeholder import PLACEHOLDER, Placeholder
 from tests.connect.sql.conftest import Target, on_servers
 from tests.connect.sql.sink.test_connector import MAKE, UPSERT, run
 

@@ -6,7 +6,7 @@ again when the source's offsets are reset. So a record that lacks a step is olde
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Mapping, Sequence
+from collections.abc import Callable, Container, Sequence
 from functools import lru_cache
 from typing import Any, TypeVar
 
@@ -17,6 +17,7 @@ from moldau.connect.records import Schema, SinkRecord
 from moldau.connect.sql.sink.envelopes import row_schema
 from moldau.connect.sql.sink.migrations.migrations_table import Moment, Step
 from moldau.serialization.changes.snapshot_marks import RETYPED_SUFFIX
+from moldau.serialization.changes.wrappers import unwrapped_key
 
 RENAMES = "moldau.renames"
 
@@ -181,5 +182,4 @@ def _key_header(content: bytes, steps: Sequence[Step]) -> bytes:
         key = msgspec.json.decode(content)
     except msgspec.DecodeError:
         return content
-    is_wrapped = isinstance(key, Mapping) and key.keys() == {"schema", "payload"}
-    return msgspec.json.encode(_renamed(key["payload"] if is_wrapped else key, steps))
+    return msgspec.json.encode(_renamed(unwrapped_key(key), steps))

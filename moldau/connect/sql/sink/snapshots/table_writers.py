@@ -41,6 +41,7 @@ from moldau.connect.records import SinkRecord
 from moldau.connect.sql.database import OFFSETS_TABLE, Database, TableName
 from moldau.connect.sql.sink.offsets_table import OFFSETS, OLDER_ROWS, TOPIC_WRITER, WRITERS
 from moldau.connect.sql.sink.tables import read_value
+from moldau.serialization.changes.wrappers import names_connector
 
 _SERVER_HEADER = "__debezium.context.connectorLogicalName"
 _NAME_MAX = 220  # leaves room in the column `topic`
@@ -65,8 +66,8 @@ class Tracking(IntEnum):
 
 def source_of(record: SinkRecord) -> tuple[str | None, str | None]:
     """Return the topic prefix of the connector that captured a record and its table, as far as the record has them."""
-    value = record.value
-    if type(value) is dict and type(source := value.get("source")) is dict and "connector" in source and "op" in value:
+    if names_connector(record.value):
+        source = record.value["source"]
         return str(source.get("name")), f"{source.get('schema') or source.get('db')}.{source.get('table')}"
     for name, content in record.headers:
         if name == _SERVER_HEADER and content:

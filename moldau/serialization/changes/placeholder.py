@@ -1,0 +1,38 @@
+"""Recognizes Debezium's placeholder for a large value that an update did not change."""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import uuid
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import msgspec
+
+PLACEHOLDER = "__debezium_unavailable_value"
+
+
+class Placeholder:
+    """What a change event has in place of a large value that the source did not log, in each type's form."""
+
+    def __init__(self, setting: str) -> None:
+        """Raises ValueError."""
+        content = bytes.fromhex(setting[4:]) if setting.startswith("hex:") else setting.encode()
+        self.text = text = content.decode(errors="replace")
+        # Bytes are text without schemas, and with some values of binary.handling.mode.
+        texts = [text, base64.b64encode(content).decode(), base64.urlsafe_b64encode(content).decode(), content.hex()]
+        texts.append(msgspec.json.encode({text: text}).decode())
+        name = str(uuid.UUID(bytes=hashlib.md5(content, usedforsecurity=False).digest(), version=3))
+        numbers = list(memoryview(content).cast("b"))
+        self.forms: Mapping[type, Sequence[Any]] = {
+            str: list(dict.fromkeys(texts)),
+            bytes: [content],
+            list: [*([each] for each in (*texts, content, name)), numbers],
+            dict: [{text: text}],
+        }
+
+    def fields(self, row: Mapping[str, Any]) -> list[str]:
+        """The fields that have it."""
+        forms = self.forms
+        return [name for name, value in row.items() if type(value) in forms and value in forms[type(value)]]
