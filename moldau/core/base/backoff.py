@@ -10,7 +10,7 @@ _JITTER = Random()  # not the global generator: retries in the background must n
 
 
 class Backoff:
-    """The delays between the retries of one operation. `random` returns numbers from 0 to 1."""
+    """Computes growing delays between the retries of one operation. `random` must return numbers from 0 to 1."""
 
     def __init__(self, first_s: float, longest_s: float, random: Callable[[], float] = _JITTER.random) -> None:
         self._first_s = first_s

@@ -10,7 +10,7 @@ T = TypeVar("T")
 
 
 def batched(items: Iterable[T], size: int) -> Iterator[list[T]]:
-    """Lists of `size` items; the last may be shorter. Like `itertools.batched`, which Python 3.11 lacks."""
+    """Yield lists of `size` items; the last may be shorter. Python 3.11 has no `itertools.batched`."""
     remaining = iter(items)
     while batch := list(islice(remaining, size)):
         yield batch

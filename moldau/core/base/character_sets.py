@@ -1,4 +1,7 @@
-"""Sets of characters as ranges of code points. `re` has no POSIX classes, properties or operations on sets."""
+"""Represents sets of characters as ranges of code points, for translating regular expressions.
+
+Python's `re` has no POSIX classes, Unicode properties or set operations, so they are computed here.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ from itertools import groupby
 Ranges = list[range]  # sorted, with gaps between them
 
 _END = sys.maxunicode + 1
-# The general categories of Unicode, or their first letters, and further characters.
+# For each POSIX class: its Unicode general categories (or their first letters), and any additional characters.
 _NAMED = {
     "alpha": ("L M", ""),
     "alnum": ("L M Nd", ""),
@@ -47,6 +50,7 @@ def union(ranges: Iterable[range]) -> Ranges:
 
 
 def complement(ranges: Ranges) -> Ranges:
+    """Return the ranges of all code points that are not in `ranges`."""
     starts, stops = [0, *(part.stop for part in ranges)], [*(part.start for part in ranges), _END]
     return list(filter(None, map(range, starts, stops)))
 
@@ -56,17 +60,20 @@ def intersection(left: Ranges, right: Ranges) -> Ranges:
 
 
 def posix_class(name: str) -> Ranges:
-    """The set of `[:name:]` or `[:^name:]`, in all of Unicode. Raises ValueError."""
+    """Return the Unicode characters that `[:name:]` or `[:^name:]` matches. Raise ValueError for an unknown name."""
     if name.startswith("^"):
         return complement(posix_class(name[1:]))
     if name not in _NAMED:
         raise ValueError(f"unknown class [:{name}:]; use one of {', '.join(_NAMED)}")
     categories, characters = _NAMED[name]
-    return union([*of_characters(characters), *(part for each in categories.split() for part in _category(each))])
+    return union([*of_characters(characters), *(part for code in categories.split() for part in _category(code))])
 
 
 def unicode_property(name: str) -> Ranges:
-    r"""The set of `\p{name}`, for the name of a POSIX class or a general category. Raises ValueError."""
+    r"""Return the characters that `\p{name}` matches.
+
+    Raise ValueError if `name` is neither a POSIX class nor a Unicode general category.
+    """
     if name.lower() in _NAMED and name.lower() != "punct":
         return posix_class(name.lower())
     if ranges := _category("P" if name.lower() == "punct" else name.capitalize()):
@@ -75,7 +82,7 @@ def unicode_property(name: str) -> Ranges:
 
 
 def members(ranges: Ranges) -> str:
-    """The set as the inside of a class of `re`."""
+    """Format the ranges as the text between the brackets of a regular expression's character class."""
     return "".join(_escaped(part[0]) + (f"-{_escaped(part[-1])}" if len(part) > 1 else "") for part in ranges)
 
 
@@ -84,11 +91,13 @@ def _escaped(code: int) -> str:
 
 
 def _category(name: str) -> Ranges:
-    return union(part for own, parts in _categories().items() if name in (own, own[0]) for part in parts)
+    """Return the characters of a Unicode category such as `Lu`, or of a group of categories such as `L`."""
+    return union(part for code, parts in _categories().items() if name in (code, code[0]) for part in parts)
 
 
 @cache
 def _categories() -> dict[str, Ranges]:
+    """Return the code point ranges of every Unicode general category."""
     categories, start = defaultdict(list), 0
     for name, same in groupby(map(unicodedata.category, map(chr, range(_END)))):
         stop = start + len(list(same))

@@ -1,4 +1,4 @@
-"""Time as an argument: nothing below the composition root calls `time` itself.
+"""Defines the clock that components receive as an argument, instead of calling `time` themselves.
 
 Wall time is for record timestamps and retention; monotonic time is for sessions and waits.
 """
@@ -13,10 +13,10 @@ class Clock(Protocol):
     """Wall-clock and monotonic time."""
 
     def wall_ms(self) -> int:
-        """Milliseconds since the Unix epoch; may jump."""
+        """Return the milliseconds since the Unix epoch. The value may jump."""
 
     def monotonic_ms(self) -> int:
-        """Milliseconds since an arbitrary point; never decreases."""
+        """Return the milliseconds since an arbitrary point. The value never decreases."""
 
 
 class SystemClock:

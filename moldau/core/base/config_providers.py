@@ -1,4 +1,4 @@
-"""Config providers (KIP-297), for the broker and Connect: `${PROVIDER:[PATH:]KEY}` in a setting is an external value.
+"""Resolves `${PROVIDER:[PATH:]KEY}` references in the settings of the broker and Connect (KIP-297).
 
     config.providers=secrets
     config.providers.secrets.class=org.apache.kafka.common.config.provider.FileConfigProvider
@@ -34,10 +34,10 @@ class CredentialsUnavailable(ConfigError):
 
 
 class ConfigProviders:
-    """The providers that `texts`, all settings by key, declare.
+    """Resolves references with the config providers that are declared in the settings `texts`.
 
-    `strict`, for Connect, rejects what the broker has always tolerated: a directory key that is not a plain file name,
-    a directory file in Latin-1, and a path for a variable.
+    Connect sets `strict`, which rejects three things that the broker tolerates: a directory key that is not a plain
+    file name, a Latin-1 file in a directory, and a path in a reference to an environment variable.
     """
 
     def __init__(self, texts: Mapping[str, str], environment: Mapping[str, str], *, strict: bool = False) -> None:
@@ -47,23 +47,25 @@ class ConfigProviders:
         self._names = {name.strip() for name in texts.get(KEY, "").split(",")} - {""}
 
     def expanded(self, text: str) -> str:
-        """`text` with its references replaced. Raises ConfigError, whose message contains no value."""
+        """Replace the references in `text` by their values. A ConfigError raised here never reveals a value."""
         return _REFERENCE.sub(self._value, text) if self._names and "${" in text else text
 
     def values(self, text: str) -> list[str]:
-        """What the references in `text` stand for. Raises ConfigError."""
-        return [self._value(each) for each in _REFERENCE.finditer(text) if each[1] in self._names]
+        """Return the values of the references in `text`. Raise ConfigError if a reference cannot be resolved."""
+        return [self._value(match) for match in _REFERENCE.finditer(text) if match[1] in self._names]
 
     def _value(self, reference: re.Match[str]) -> str:
+        """Return the value of a reference, or the reference unchanged if its provider is not declared."""
         name, path, key = reference.groups()
         if name not in self._names:
             return reference[0]
-        found = self._lookup(name, path or "", key)
-        if found is None:
+        value = self._lookup(name, path or "", key)
+        if value is None:
             raise ConfigError(f"{reference[0]} has no value")
-        return found
+        return value
 
     def _lookup(self, name: str, path: str, key: str) -> str | None:
+        """Read `key` from the config provider `name`. Return None if the provider has no such key."""
         class_name = self._texts.get(f"{KEY}.{name}.class", "").strip()
         allowed = self._texts.get(f"{KEY}.{name}.param.allowed.paths", "")
         if class_name == f"{PACKAGE}FileConfigProvider":
@@ -84,8 +86,8 @@ class ConfigProviders:
             if not allowlist.fullmatch(key):
                 raise ConfigError(f"{key} does not match allowlist.pattern")
             return self._environment.get(key)
-        given = class_name or "one without a class"
-        raise ConfigError(f"provider {name}: only Kafka's own providers can be loaded, not {given}")
+        description = class_name or "one without a class"
+        raise ConfigError(f"provider {name}: only Kafka's own providers can be loaded, not {description}")
 
 
 def is_reference(text: str) -> bool:
@@ -93,9 +95,12 @@ def is_reference(text: str) -> bool:
 
 
 def _read(path: Path, allowed_paths: str, pick: Callable[[bytes], str | None]) -> str | None:
-    """What `pick` finds in a file. Neither `..` nor a symbolic link may lead out of `allowed_paths`, if it is set."""
+    """Read a file and return the value that `pick` extracts from its content.
+
+    If `allowed_paths` is set, the file must be within those paths after `..` and symbolic links are resolved.
+    """
     resolved = Path(os.path.realpath(path))
-    allowed = [os.path.realpath(each.strip()) for each in allowed_paths.split(",") if each.strip()]
+    allowed = [os.path.realpath(entry.strip()) for entry in allowed_paths.split(",") if entry.strip()]
     if allowed and not any(map(resolved.is_relative_to, allowed)):
         raise ConfigError(f"{path} is not within allowed.paths")
     try:

@@ -18,9 +18,9 @@ _prepared: set[object] = set()
 
 
 def described(kind: T) -> T:
-    """Return `kind` once msgspec has described it and the structs in it. Use it to create a decoder for a user's type.
+    """Make msgspec analyze the type `kind` under a lock, so that threads can decode it safely. Return `kind`.
 
-    A decoder that a module creates at its import does not need this.
+    Use this when creating a decoder for a user's type. Decoders that are created at import time do not need it.
     """
     with _lock:
         msgspec.msgpack.Decoder(kind)
@@ -28,9 +28,10 @@ def described(kind: T) -> T:
 
 
 def prepared(kind: T) -> T:
-    """Return `described(kind)`, but faster after the first call. Use it for `type=` of msgspec's functions.
+    """Make the type `kind` safe to decode on several threads, and return it. Only the first call does any work.
 
-    The type is kept for good, so pass none that is created at run time.
+    Use this for the `type=` argument of msgspec's functions. The type is cached forever, so do not pass types that are
+    created at run time.
     """
     if kind not in _prepared:
         _prepared.add(described(kind))

@@ -1,6 +1,6 @@
-"""The limits for every TOML, JSON or YAML document that configures or describes something. Records have their own.
+"""Loads TOML, JSON and YAML documents, such as configuration files, with limits on their depth and size.
 
-Code that gets a value from here may walk it recursively, and print any part of it.
+The limits make it safe to walk a loaded document recursively and to print any part of it. Records have separate limits.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 T = TypeVar("T")
 
 DEPTH_MAX = 50
-VALUES_MAX = 1_000_000  # or one for each character, so that only YAML's aliases can exceed it
+VALUES_MAX = 1_000_000  # raised to the length of a longer text, so that only YAML aliases can exceed it
 DIGITS_MAX = 1000
 
 _INTEGER_END = 10**DIGITS_MAX
@@ -33,7 +33,7 @@ def load_document(parse: Callable[[Any], T], text: bytes | str) -> T:
 
 
 def load_struct(content: bytes | str, kind: type[T]) -> T:
-    """Decode a JSON document as `kind`. Raise ValueError like `load_document`."""
+    """Decode a JSON document as `kind`. Raise ValueError if it is invalid or exceeds a limit."""
     import msgspec  # commands that read only TOML must start quickly
 
     from moldau.core.base.decoding import prepared
@@ -45,13 +45,14 @@ def load_struct(content: bytes | str, kind: type[T]) -> T:
 
 
 def load_toml(text: str) -> dict[str, Any]:
-    """Parse a TOML document. Raise ValueError like `load_document`."""
+    """Parse a TOML document. Raise ValueError if it is invalid or exceeds a limit."""
     if _DEEP_TOML_KEY.search(text):  # tomllib's time and memory are quadratic in the parts of a dotted key
         raise ValueError(_TOO_DEEP)
     return load_document(tomllib.loads, text)
 
 
 def _check_limits(document: object, values_max: int) -> None:
+    """Raise ValueError if a parsed document is too deep, has too many values, or contains a huge integer."""
     count, level = 0, [document]
     for _ in range(DEPTH_MAX + 1):
         following: list[object] = []

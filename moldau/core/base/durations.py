@@ -1,4 +1,4 @@
-"""ISO 8601 durations of days and less, as in Kafka's `by_duration:PT2H`."""
+"""Parses ISO 8601 durations with units of up to a day, as in Kafka's `by_duration:PT2H`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _UNITS_MS = (86_400_000, 3_600_000, 60_000, 1000)
 
 
 def reset_duration_ms(strategy: str) -> int | None:
-    """The duration of an offset reset strategy; None unless it is a valid `by_duration`."""
+    """Return the duration in a `by_duration:...` offset reset strategy, or None for any other or invalid text."""
     kind, _, argument = strategy.partition(":")
     if kind != "by_duration" or not (duration := _DURATION.fullmatch(argument)):
         return None

@@ -178,7 +178,7 @@ class Refusal(NamedTuple):
 
 
 def code_and_message(refusal: Refusal | None) -> tuple[ErrorCode, str | None]:
-    """The error fields of a response; NONE and null without a refusal."""
+    """Return the error code and message for a response. Without a refusal, the code is NONE."""
     return (ErrorCode.NONE, None) if refusal is None else (refusal.code, refusal.message)
 
 
@@ -218,6 +218,6 @@ class InvariantBroken(MoldauError):
 
 
 def some_of(names: Sequence[str], shown: int = 5) -> str:
-    """A list of any length for a message."""
+    """Join the first `shown` names for a message, and say how many more there are."""
     more = f" and {len(names) - shown} more" if len(names) > shown else ""
     return ", ".join(name[:300] for name in names[:shown]) + more

@@ -23,7 +23,7 @@ WAKEUP = (1).to_bytes(8, sys.byteorder)  # increments an eventfd by one; a pipe 
 
 
 def do_nothing(*_: object) -> None:
-    """A default callback, or empty work that is submitted only for its `done`."""
+    """Ignore all arguments. This serves as a default callback, or as an empty job for an executor."""
 
 
 class Executor(Protocol):
@@ -32,7 +32,7 @@ class Executor(Protocol):
     def submit(self, work: Work, done: DoneCallback) -> None: ...
 
     def close(self) -> None:
-        """Finish all submitted work, then stop. Blocks. The last callbacks may still be queued on the loop."""
+        """Block until all submitted work is finished, then stop. Some callbacks may still be queued on the loop."""
 
 
 class InlineExecutor:
@@ -47,15 +47,15 @@ class InlineExecutor:
             done(result, None)
 
     def close(self) -> None:
-        """There is never unfinished work."""
+        """Do nothing, because this executor never has unfinished work."""
 
 
 class ThreadExecutor:
     """A small pool of daemon threads that returns results to one loop.
 
-    concurrent.futures costs three times as much per call: it creates a future, a condition and a work item. Results
-    wake the loop with a write that releases the GIL. `call_soon_threadsafe` holds the GIL, so the loop would wake only
-    to wait for it (25 us until `done` instead of 18, on a processor that is awake).
+    It replaces concurrent.futures, which costs three times as much per call. A thread wakes the loop by writing to a
+    descriptor, which releases the GIL. `call_soon_threadsafe` keeps the GIL, so the woken loop would have to wait for
+    it: `done` would run after 25 us instead of 18.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, name: str, threads: int = 1) -> None:
@@ -100,6 +100,7 @@ class ThreadExecutor:
                 self._loop.call_exception_handler({"message": f"{done!r} failed", "exception": error})
 
     def _run(self) -> None:
+        """Run queued work on a pool thread, and wake the loop for each result."""
         while (item := self._queue.get()) is not None:
             work, done = item
             result, failure = None, None
@@ -115,11 +116,11 @@ class ThreadExecutor:
 
 
 def _wakeup_descriptors() -> tuple[int, int]:
-    """The descriptor that the loop watches, and the one that threads write to."""
+    """Create the pair of descriptors by which threads wake the loop. The loop reads from the first."""
     if sys.platform == "linux" and hasattr(os, "eventfd"):
         both = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
         return both, both
-    bell, ring = os.pipe()
-    os.set_blocking(bell, False)
-    os.set_blocking(ring, False)
-    return bell, ring
+    read_end, write_end = os.pipe()
+    os.set_blocking(read_end, False)
+    os.set_blocking(write_end, False)
+    return read_end, write_end

@@ -1,4 +1,4 @@
-"""The pip command that error messages suggest when an optional dependency is missing."""
+"""Builds the pip command that error messages suggest when an optional dependency is missing."""
 
 from __future__ import annotations
 
@@ -10,9 +10,10 @@ _EXTRA = re.compile(r"""extra\s*==\s*["']([^"']+)["']""")
 
 
 def install_command(*extras: str) -> str:
-    """A command that installs the packages of `extras` into the running interpreter's environment.
+    """Return a command that installs the packages of `extras` into the running interpreter's environment.
 
-    It names the packages, not Moldau: Moldau is on no package index, where its name could belong to someone else.
+    The command lists the packages instead of `moldau[extra]`. Moldau is not on a package index, so that name could
+    install someone else's code.
     """
     from importlib import metadata  # slow to import, and only needed for an error
 

@@ -1,9 +1,9 @@
 """Divides the process's file descriptors between connections and segments, so that neither can exhaust them.
 
-The kernel hands out the lowest free number, so a descriptor's number tells how many are open. As the numbers rise:
-first everything is allowed; then new connections are rejected; then new segments too, while a reserve stays open to
-connections. The rest is for connections that are accepted but not yet rejected, and for work that must not fail, such
-as checkpoints.
+The kernel hands out the lowest free number, so a descriptor's number tells how many are open. Above a first threshold,
+new connections are rejected. Above a second, new segments are rejected too. Connections have a reserve that segments
+cannot use. The highest numbers are kept for connections that are about to be rejected, and for work that must not fail,
+such as checkpoints.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ ACCEPTED_AT_ONCE_MAX = 512
 FOR_SEGMENTS_MAX = 512  # descriptors that connections leave for new segments
 FOR_CONNECTIONS_MAX = 4096  # descriptors that segments leave for connections
 ALWAYS_FREE_MAX = 32
-AUTOMATIC = -1  # as `reserve`: derive it from the limit
+AUTOMATIC = -1  # a value of `reserve` that derives the reserve from the limit
 
 
 def raise_open_files_limit() -> None:
@@ -36,44 +36,48 @@ def raise_open_files_limit() -> None:
 
 
 def raise_low_open_files_limit() -> None:
-    """Raise the limit only if a few clients would exhaust it, as they would the default of 256 on macOS."""
+    """Raise the limit on open files if it is unusually low, such as the default of 256 on macOS."""
     if soft_limit() < OPEN_FILES_USUAL:
         raise_open_files_limit()
 
 
 def soft_limit() -> int:
-    """The process's current limit on open files."""
+    """Return the process's current limit on open files."""
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     return sys.maxsize if soft == resource.RLIM_INFINITY else soft
 
 
 def accept_batch_size(limit: int) -> int:
-    """How many connections may be accepted before the first of them is checked against the limit."""
+    """Return how many connections may be accepted at once, before they are checked against the descriptor limit."""
     return max(1, min(ACCEPTED_AT_ONCE_MAX, limit // 8))
 
 
 def segment_fd_limit(limit: int, reserve: int = AUTOMATIC) -> int:
-    """The lowest descriptor number that a segment may not use."""
+    """Return the lowest descriptor number that a segment may not use."""
     unreserved = limit - reserved_for_connections(limit, reserve)
     return unreserved - accept_batch_size(limit) - min(ALWAYS_FREE_MAX, limit // 8)
 
 
 def connection_fd_limit(limit: int, reserve: int = AUTOMATIC) -> int:
-    """The lowest descriptor number that a connection may not use, except from the reserve."""
+    """Return the descriptor number from which new connections are admitted only out of their reserve."""
     return segment_fd_limit(limit, reserve) - min(FOR_SEGMENTS_MAX, limit // 8)
 
 
 def reserved_for_connections(limit: int, reserve: int = AUTOMATIC) -> int:
-    """How many connections are possible however many segments are open. Never more than half of the limit."""
+    """Return how many descriptors are reserved for connections. The reserve is at most half of `limit`."""
     return min(FOR_CONNECTIONS_MAX, limit // 16) if reserve == AUTOMATIC else min(reserve, limit // 2)
 
 
 def admits_connection(limit: int, descriptor: int, connections: int, reserve: int = AUTOMATIC) -> bool:
-    """Whether a new connection may keep its descriptor, while `connections` others are open."""
+    """Return whether there are enough free descriptors to keep a new connection.
+
+    `connections` is the number of connections that are already open.
+    """
     if descriptor < connection_fd_limit(limit, reserve):
         return True
     reserved = reserved_for_connections(limit, reserve)
     if descriptor < segment_fd_limit(limit, reserve):
-        # These are kept for segments that roll, but the system offers no higher number while one of them is free.
+        # This range is meant for new segments. But the kernel always hands out the lowest free number, so the reserved
+        # connections must be allowed here too.
         return connections < reserved
     return descriptor < segment_fd_limit(limit, reserve) + reserved

@@ -42,28 +42,31 @@ class Files(Protocol):
     """The file operations of the log, the checkpoints and the metadata. Paths are absolute."""
 
     def open_append(self, path: str) -> int:
-        """Open for reading and appending, created if absent (mode 0644).
+        """Open a file for reading and appending. A missing file is created with mode 0644.
 
-        These handles stay open for long, so they may not use the process's last descriptors (EMFILE).
+        These handles stay open for a long time, so the call fails with EMFILE when few descriptors are left.
         """
 
     def open_read(self, path: str) -> int: ...
 
     def open_write(self, path: str) -> int:
-        """Open for reading and writing at positions, created if absent, not truncated."""
+        """Open a file for reading and writing at any position. Create it if it is missing, and never truncate it."""
 
     def close(self, handle: int) -> None: ...
 
     def writev(self, handle: int, buffers: Sequence[Buffer]) -> int:
-        """Append up to IOV_MAX buffers; returns the bytes written, which may be fewer than given."""
+        """Append up to IOV_MAX buffers and return the number of bytes written. The write may be partial."""
 
     def pwrite(self, handle: int, data: Buffer, position: int) -> int: ...
 
     def pread(self, handle: int, size: int, position: int) -> bytes:
-        """Up to `size` bytes; fewer only at the end of the file."""
+        """Read `size` bytes at `position`, or fewer if the file ends first."""
 
     def pread_cached(self, handle: int, size: int, position: int) -> bytes | None:
-        """Like `pread`, but None if it might wait for the disk. It does wait where the system cannot tell."""
+        """Read a range from the page cache, or return None if the read might wait for the disk.
+
+        On systems that cannot tell, this is an ordinary blocking read.
+        """
 
     def size(self, handle: int) -> int: ...
 
@@ -73,10 +76,10 @@ class Files(Protocol):
         """Reserve `size` bytes of disk space for the file. Its size may grow."""
 
     def sync_data(self, handle: int) -> None:
-        """fdatasync, or F_FULLFSYNC on macOS."""
+        """Make the file's data durable with fdatasync, or with F_FULLFSYNC on macOS."""
 
     def sync_filesystem(self, handle: int) -> None:
-        """syncfs of the file system that holds `handle`."""
+        """Sync the whole file system that holds `handle`, with syncfs."""
 
     def sync_directory(self, path: str) -> None:
         """Make renames, creations and removals in `path` durable."""
@@ -103,7 +106,7 @@ class Files(Protocol):
         """Remove an empty directory."""
 
     def list(self, path: str) -> list[str]:
-        """Names in a directory, sorted."""
+        """Return the sorted names in a directory."""
 
     def exists(self, path: str) -> bool: ...
 
@@ -112,7 +115,7 @@ class Files(Protocol):
     def modified_ms(self, path: str) -> int: ...
 
     def space(self, path: str) -> tuple[int, int]:
-        """Total and available bytes of the file system that holds `path`, both without its reserved blocks."""
+        """Return the total and available bytes of the file system of `path`, not counting reserved blocks."""
 
     def lock(self, path: str) -> int:
         """Open `path` (created if absent) and lock it against every other process, JVMs included.
@@ -121,19 +124,24 @@ class Files(Protocol):
         """
 
     def boot_id(self) -> str:
-        """The kernel's boot id; empty if unknown. While it is unchanged, the page cache was not lost."""
+        """Return the kernel's boot id, or "" if it is unknown. An unchanged id means that the page cache survived."""
 
     def filesystem_sync_reports_errors(self) -> bool:
-        """Whether the kernel lets `sync_filesystem` fail when a page could not be written (Linux 5.8 or newer)."""
+        """Return whether `sync_filesystem` fails when a page could not be written. That needs Linux 5.8 or newer."""
 
     def filesystem_type(self, path: str) -> str:
-        """The type of the file system `path` is on, such as ext4; empty if not known."""
+        """Return the type of the file system of `path`, such as ext4, or "" if it is unknown."""
 
 
 class OsFiles:
+    """Implements `Files` with the operating system's calls."""
+
     @property
     def makes_room(self) -> bool:
-        """Whether logs may bypass `writev` to write into preallocated space. Not if a subclass overrides it."""
+        """Whether logs may bypass `writev` to write into preallocated space.
+
+        They may not if a subclass overrides `writev`.
+        """
         return type(self).writev is OsFiles.writev
 
     def __init__(self) -> None:
@@ -170,6 +178,7 @@ class OsFiles:
         return os.pread(handle, size, position)
 
     def pread_cached(self, handle: int, size: int, position: int) -> bytes | None:
+        """Read a range from the page cache, or return None if the read might wait for the disk."""
         if not _NOWAIT:
             return self.pread(handle, size, position)
         content = bytearray(size)
@@ -187,7 +196,7 @@ class OsFiles:
         os.ftruncate(handle, size)
 
     def preallocate(self, handle: int, size: int) -> None:
-        """Grow the file to `size` with zeros. The broker does not call this, but `moldau.testing` has offered it."""
+        """Grow the file to `size` with zeros. This exists only for users of `moldau.testing`."""
         if os.fstat(handle).st_size < size:
             os.ftruncate(handle, size)
 
@@ -295,6 +304,7 @@ class OsFiles:
             return macos.boot_id()
 
     def filesystem_sync_reports_errors(self) -> bool:
+        """Return whether syncfs reports failed writes, which it does from Linux 5.8 on."""
         if not hasattr(self._libc, "syncfs"):
             return False
         system = os.uname()
@@ -331,7 +341,7 @@ def release_all(held: Iterable[OpenFile]) -> None:
 
 @contextmanager
 def reading(files: Files, path: str) -> Iterator[int]:
-    """A handle for reading, closed after the block. Raises OSError."""
+    """Open a file for reading, and close it after the block."""
     handle = files.open_read(path)
     try:
         yield handle
@@ -341,7 +351,7 @@ def reading(files: Files, path: str) -> Iterator[int]:
 
 @contextmanager
 def writing(files: Files, path: str) -> Iterator[int]:
-    """A handle as from `Files.open_write`, closed after the block. Raises OSError."""
+    """Open a file for writing without truncating it, and close it after the block."""
     handle = files.open_write(path)
     try:
         yield handle
@@ -351,7 +361,7 @@ def writing(files: Files, path: str) -> Iterator[int]:
 
 @contextmanager
 def opened_directory(path: str) -> Iterator[int]:
-    """The descriptor of a real directory, closed after the block. Raises OSError."""
+    """Open a directory, and close its descriptor after the block."""
     handle = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         yield handle
@@ -360,7 +370,7 @@ def opened_directory(path: str) -> Iterator[int]:
 
 
 def replace_file(files: Files, path: str, content: bytes, temporary_suffix: str) -> None:
-    """`Files.write_file`, built from the other operations. Raises OSError."""
+    """Replace a file atomically and durably, by writing a temporary file and renaming it."""
     with writing(files, path + temporary_suffix) as handle:
         files.truncate(handle, 0)
         write_all(files, handle, content, 0)
@@ -370,7 +380,7 @@ def replace_file(files: Files, path: str, content: bytes, temporary_suffix: str)
 
 
 def write_all(files: Files, handle: int, content: Buffer, position: int) -> int:
-    """Write all of `content`, continuing after short writes, and return the end position. Raises OSError."""
+    """Write all of `content`, continuing after short writes, and return the end position."""
     view = memoryview(content)
     while view:
         written = files.pwrite(handle, view, position)
@@ -379,14 +389,14 @@ def write_all(files: Files, handle: int, content: Buffer, position: int) -> int:
 
 
 def unlink_all(files: Files, paths: Iterable[str]) -> None:
-    """Delete the files that exist, in the given order. Raises OSError."""
+    """Delete the files in the given order, skipping any that do not exist."""
     for path in paths:
         with suppress(FileNotFoundError):
             files.unlink(path)
 
 
 def remove_tree(files: Files, path: str) -> None:
-    """Delete a directory recursively. Raises OSError."""
+    """Delete a directory recursively."""
     for name in files.list(path):
         inner = f"{path}/{name}"
         if files.is_directory(inner):
@@ -397,7 +407,7 @@ def remove_tree(files: Files, path: str) -> None:
 
 
 def _lock_against_jvms(handle: int) -> None:
-    """Take a record lock on the whole file. Raises OSError.
+    """Take a record lock on the whole file, the kind of lock that a JVM respects. Raise OSError if it is held.
 
     A POSIX lock is released when the process closes any descriptor of the file. An open file description (OFD) lock on
     Linux excludes the same processes and lasts until `handle` is closed.

@@ -22,7 +22,7 @@ class TopicPartition(NamedTuple):
 
 
 def uuid_text(uuid: bytes) -> str:
-    """Kafka's text form of a 16-byte uuid: url-safe base64 without padding (22 characters)."""
+    """Format a 16-byte UUID as Kafka does: 22 characters of URL-safe base64 without padding."""
     return base64.urlsafe_b64encode(uuid).rstrip(b"=").decode()
 
 
@@ -38,11 +38,11 @@ def uuid_from_text(text: str) -> bytes:
 
 
 def random_uuid(random_bytes: bytes) -> bytes:
-    """A version 4 uuid (RFC 4122) out of 16 random bytes, whose text never starts with '-' in Kafka's tools."""
+    """Build a version 4 UUID (RFC 4122) from 16 random bytes. Its base64 text never starts with '-'."""
     if len(random_bytes) != UUID_SIZE:
         raise ValueError("a uuid takes 16 random bytes")
     value = bytearray(random_bytes)
-    value[0] &= 0x7F  # '-' leads the base64 text only when the first six bits are 62: tools would read it as a flag
+    value[0] &= 0x7F  # command-line tools would read a leading '-' as a flag
     value[6] = (value[6] & 0x0F) | 0x40
     value[8] = (value[8] & 0x3F) | 0x80
     return bytes(value)

@@ -1,4 +1,4 @@
-"""The iteration order of a Java HashMap, which Kafka's responses expose wherever they list such a map.
+"""Reproduces the iteration order of a Java HashMap, so that responses list items in the same order as Kafka's.
 
 It depends on the keys' hashes and their number. Keys in the same bucket keep their insertion order.
 """
@@ -15,19 +15,20 @@ _32_BITS = 0xFFFFFFFF
 
 def java_order(keys: Iterable[T], hash_of: Callable[[T], int], size: int = 2) -> list[T]:
     """Sort `keys` as a HashMap iterates them. `size` is its initial capacity."""
-    found = list(keys)
-    while len(found) > size * 3 // 4:  # load factor 0.75
+    items = list(keys)
+    while len(items) > size * 3 // 4:  # load factor 0.75
         size *= 2
 
     def place(key: T) -> int:
+        """Return the index of the HashMap bucket that holds `key`."""
         hashed = hash_of(key)
         return (hashed ^ hashed >> 16) & (size - 1)
 
-    return sorted(found, key=place)
+    return sorted(items, key=place)
 
 
 def string_hash(text: str | None) -> int:
-    """String.hashCode, as an unsigned number; 0 for null."""
+    """Return Java's String.hashCode as an unsigned number, or 0 for None."""
     hashed = 0
     if text is not None:
         for unit in memoryview(text.encode("utf-16-le", "surrogatepass")).cast("H"):
@@ -36,5 +37,5 @@ def string_hash(text: str | None) -> int:
 
 
 def map_hash(entries: Mapping[str, str | None]) -> int:
-    """Map.hashCode of strings, as an unsigned number."""
+    """Return Java's Map.hashCode for a map of strings, as an unsigned number."""
     return sum(string_hash(key) ^ string_hash(value) for key, value in entries.items()) & _32_BITS

@@ -69,6 +69,7 @@ class _Translation:
         self._flags = flags
 
     def run(self) -> str:
+        """Translate the whole Java expression to the syntax of `re`."""
         branches = self._branches()
         if self._rest:
             raise ValueError("unbalanced parenthesis")
@@ -83,6 +84,7 @@ class _Translation:
         return match
 
     def _branches(self) -> list[str]:
+        """Translate the `|` alternatives up to the end of the current group or of the expression."""
         branches = [""]
         while not self._take(r"(?=\))|\Z"):
             if self._take(r"\|"):
@@ -94,10 +96,12 @@ class _Translation:
         return branches
 
     def _switch(self, flags: re.Match[str]) -> None:
+        """Turn flags on and off as an inline modifier such as `(?i-s)` says."""
         on, off = (set(letters.replace("U", _UNICODE_FLAGS)) for letters in flags.groups(""))
         self._flags = (self._flags | on) - off
 
     def _repeated(self, item: str) -> str:
+        """Apply the quantifier that comes next, if any, to the translated `item`."""
         repeat = self._take(r"([*+?]|\{(?:[0-9]+|[0-9]*,[0-9]*)\})([?+]?)")
         if repeat is None:
             return item
@@ -105,6 +109,7 @@ class _Translation:
         return f"(?>(?:{item}){repeat[1]})" if repeat[2] == "+" else f"(?:{item}){repeat[0]}"
 
     def _item(self) -> str:
+        """Translate the next anchor, back reference, group, class or character, with the current flags applied."""
         if repeat := self._take(r"[*+?]|\{[0-9]+,?[0-9]*\}"):
             raise ValueError(f"nothing to repeat before {repeat[0]}; write .* for any text")
         if special := self._take(r"[.^$]|\\(?:[ABRZz]|b(?!\{g))"):
@@ -141,6 +146,7 @@ class _Translation:
         }[sign]
 
     def _group(self) -> str:
+        """Translate a group whose opening parenthesis has been read."""
         outer_flags, opening = self._flags, "("
         if flags := self._take(r"\?([idmsuxU]*)(?:-([idmsuxU]*))?:"):
             self._switch(flags)
@@ -158,6 +164,7 @@ class _Translation:
         return f"{opening}{'|'.join(branches)})"
 
     def _class(self) -> str:
+        """Translate a character class whose opening bracket has been read."""
         is_negated = bool(self._take(r"\^"))
         item = self._union()
         while self._take("&&"):
@@ -197,12 +204,14 @@ class _Translation:
         return sets.members(sets.complement(ranges) if escape[1].isupper() else ranges)
 
     def _property(self, name: str) -> Ranges:
+        r"""Return the characters that Java's `\p{name}` matches with the current flags."""
         if name in _POSIX and "U" not in self._flags:
             return _ranges(_POSIX["Alpha" if "i" in self._flags and name in ("Lower", "Upper") else name])
         name = re.sub("^(Is|java|gc=|general_category=)", "", name)
         return sets.unicode_property(_PROPERTY_ALIASES.get(name.lower(), name))
 
     def _character(self) -> str:
+        """Consume one literal or escaped character of the expression, and return the character that it stands for."""
         if code := self._take(r"\\u([dD][89abAB]\w\w)\\u([dD][c-fC-F]\w\w)"):
             return bytes.fromhex(code[1] + code[2]).decode("utf-16-be")
         if code := self._take(r"\\(?:x\{(\w+)\}|x(\w{2})|u(\w{4})|0([0-3]?[0-7]{1,2}))"):
@@ -219,8 +228,10 @@ class _Translation:
 
 
 def _as_codes(text: str) -> str:
+    """Write every character as a Java hex escape, so that none has a special meaning."""
     return "".join(rf"\x{{{ord(character):x}}}" for character in text)
 
 
 def _ranges(bounds: str) -> Ranges:
+    """Convert pairs of first and last characters, such as "azAZ", to ranges of code points."""
     return sets.union(range(ord(low), ord(high) + 1) for low, high in zip(bounds[::2], bounds[1::2], strict=True))

@@ -22,7 +22,7 @@ def boot_id() -> str:
 
 
 def open_files_max() -> int | None:
-    """Return the kernel's limit on the descriptors of one process, which holds whatever RLIMIT_NOFILE says."""
+    """Return the kernel's limit on the descriptors of one process, which applies regardless of RLIMIT_NOFILE."""
     return int.from_bytes(_sysctl(b"kern.maxfilesperproc"), sys.byteorder) or None
 
 

@@ -6,8 +6,8 @@ import ctypes
 import gc
 from typing import Any
 
-# A young collection costs ten microseconds or so; rarer ones keep long pauses off the data path, whose own objects
-# hold no cycles.
+# A collection of the youngest generation takes about ten microseconds. High thresholds keep the long pauses off the
+# data path, which creates no reference cycles.
 GC_THRESHOLDS = (50_000, 20, 100)
 
 # glibc's numbers of the two settings (malloc.h).
@@ -30,7 +30,10 @@ def keep_freed_memory(libc: Any = None) -> bool:
 
 
 def reduce_gc_frequency() -> None:
-    """Collect less often and freeze existing objects. Otherwise a sink spends half of its CPU on collections."""
+    """Run the garbage collector less often, and exempt all existing objects from it.
+
+    With Python's defaults, a sink connector spends half of its CPU time on collections.
+    """
     gc.collect()
     gc.freeze()
     gc.set_threshold(*GC_THRESHOLDS)

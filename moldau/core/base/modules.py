@@ -1,4 +1,4 @@
-"""Imports the modules of a package that has one for each API, so that no list of them must be kept."""
+"""Imports all modules of a package. Packages with one module per API use this instead of keeping a list."""
 
 from __future__ import annotations
 

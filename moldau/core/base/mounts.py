@@ -6,9 +6,9 @@ import os
 
 
 def file_system_of(path: str) -> str:
-    """The type as the kernel names it (`ext4`, `overlay`, `fuse.sshfs`); empty where it is not known.
+    """Return the type of the file system of `path`, such as `ext4` or `fuse.sshfs`, or "" if it is unknown.
 
-    The kernel names the mount of an open file, so links, bind mounts and hidden mounts do not mislead it.
+    The kernel is asked for the mount of the open file, so the result is right for links, bind mounts and hidden mounts.
     """
     try:
         handle = os.open(path, getattr(os, "O_PATH", os.O_RDONLY) | os.O_CLOEXEC)
@@ -24,7 +24,10 @@ def file_system_of(path: str) -> str:
 
 
 def type_of_mount(table: str, mount: str) -> str:
-    """The type in the row of `mount` (its id) in the text of /proc/PID/mountinfo; empty if there is no such row."""
+    """Return the file system type of the mount with the id `mount`, or "" if it is not listed.
+
+    `table` is the text of /proc/PID/mountinfo.
+    """
     for line in table.splitlines():
         known, separator, rest = line.partition(" - ")
         if separator and known.split(" ", 1)[0] == mount:

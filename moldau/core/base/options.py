@@ -41,12 +41,7 @@ Value = int | float | bool | str | tuple[str, ...]
 
 @dataclass(frozen=True, slots=True)
 class Option:
-    """One row of the table.
-
-    `acted_on=False`: accepted, validated and shown, but without effect. `internal`: shown only where it is set.
-    `nullable`: Kafka shows no value unless it is set. `secret`: its value is never shown. `doubt` returns a warning for
-    a valid but suspicious value. `update`: a broker option's update mode; topic options are always dynamic.
-    """
+    """Declares one setting: its key, type, default, documentation and valid values."""
 
     key: str
     field: str
@@ -57,16 +52,16 @@ class Option:
     at_most: float | None = None
     choices: tuple[str, ...] = ()
     check: Callable[[Any], str | None] | None = None
-    acted_on: bool = True
-    internal: bool = False
-    nullable: bool = False
-    secret: bool = False
-    doubt: Callable[[Any], str | None] | None = None
-    update: str = READ_ONLY
+    acted_on: bool = True  # if False, the setting is validated and shown, but has no effect
+    internal: bool = False  # the setting is listed only if it is set
+    nullable: bool = False  # Kafka shows null instead of a default
+    secret: bool = False  # the value is never shown
+    doubt: Callable[[Any], str | None] | None = None  # returns a warning for a valid but suspicious value
+    update: str = READ_ONLY  # a broker option's update mode; topic options are always dynamic
 
     @property
     def kind(self) -> str:
-        """Kafka's name of the type: SHORT and INT where the upper bound is no larger."""
+        """Kafka's name for the option's type. An integer is a SHORT, INT or LONG, depending on its upper bound."""
         if self.secret:
             return "PASSWORD"
         if self.type is int:
@@ -76,22 +71,22 @@ class Option:
         return {bool: "BOOLEAN", float: "DOUBLE", tuple: "LIST"}.get(self.type, "STRING")
 
     def parse(self, text: str) -> Value:
-        """Parse and validate `text`. Raises ConfigError."""
+        """Convert `text` to the option's type. Raise ConfigError if the value is invalid."""
         value = self._convert(text)
         for shown, problem in self._problems(value):
             raise self._invalid(shown, problem)
         return value
 
     def has_no_effect(self, text: str) -> bool:
-        """Whether `text` sets an option without effect to something other than its default."""
+        """Return whether Moldau ignores this option although `text` differs from its default."""
         return not self.acted_on and self.text(self._convert(text)) != self.text(self.default)
 
     def warning_for(self, text: str) -> str | None:
-        """A warning about a valid value, or None."""
+        """Return a warning if the value is valid but suspicious, or None."""
         return None if self.doubt is None else self.doubt(self._convert(text))
 
     def text(self, value: Value) -> str:
-        """`value` as Kafka writes it in responses and files."""
+        """Format `value` as Kafka does in responses and files."""
         if isinstance(value, bool):
             return "true" if value else "false"
         if isinstance(value, tuple):
@@ -99,6 +94,7 @@ class Option:
         return java_double(value) if isinstance(value, float) else str(value)
 
     def _convert(self, text: str) -> Value:
+        """Convert `text` to the option's type by Kafka's rules, without checking its range or choices."""
         try:
             value = parse_value(text, self.type, self.kind)
         except ValueError as error:
@@ -112,7 +108,10 @@ class Option:
         return value
 
     def _is_java_number(self, text: str) -> bool:
-        """Python also parses underscores, infinities and integers of any size."""
+        """Return whether Java would accept this number.
+
+        Python also accepts underscores, infinities and integers of any size.
+        """
         if self.type is float:
             return math.isfinite(float(text)) and "_" not in text
         bound = _BOUNDS[self.kind]
@@ -123,7 +122,7 @@ class Option:
         return ConfigError(f"Invalid value {shown} for configuration {self.key}: {why}")
 
     def _problems(self, value: Value) -> Iterator[tuple[str, str]]:
-        """The problems of a value of the right type: the part that Kafka shows, and the reason."""
+        """Yield the offending text and the reason for each constraint that `value` violates."""
         for part in value if isinstance(value, tuple) else (value,):
             if problem := violation(part, self.at_least, self.at_most, self.choices):
                 yield self.text(part), problem
@@ -133,7 +132,10 @@ class Option:
 
 
 def parse_value(text: str, kind: type, kind_name: str) -> Value:
-    """`text` as a bool, int, float or tuple; for any other `kind`, as a str. Raises ValueError with the reason."""
+    """Convert a setting's text to a bool, int, float or tuple. For any other `kind`, return the stripped text.
+
+    Raise ValueError with the reason if the text is invalid.
+    """
     text = text.strip()
     if kind is bool:
         if text.lower() not in ("true", "false"):
@@ -151,7 +153,7 @@ def parse_value(text: str, kind: type, kind_name: str) -> Value:
 
 
 def violation(value: object, at_least: float | None, at_most: float | None, choices: Sequence[str]) -> str | None:
-    """Why a value or list item is outside its range or choices; None if it is valid."""
+    """Return an error message if `value` is outside its range or choices, or None if it is valid."""
     if isinstance(value, int | float) and not isinstance(value, bool):
         if at_least is not None and value < at_least:
             return f"Value must be at least {at_least}"
@@ -161,7 +163,7 @@ def violation(value: object, at_least: float | None, at_most: float | None, choi
 
 
 def java_double(value: float) -> str:
-    """A float as Java writes it: 1.0E7 from ten million on, 1.0E-4 below a thousandth."""
+    """Format a float as Java does: with an exponent from 1.0E7 upwards, and below 0.001."""
     if value == 0 or 1e-3 <= abs(value) < 1e7:
         return repr(value)
     from decimal import Decimal
@@ -200,10 +202,13 @@ _tables: dict[type[Any], Mapping[str, Option]] = {}
 
 
 def table(config: type[Any]) -> Mapping[str, Option]:
-    """The rows of a config dataclass by key, in declaration order. Cached, because it takes milliseconds."""
-    found = _tables.get(config)
-    if found is not None:
-        return found
+    """Return the options of a config dataclass by key, in declaration order.
+
+    The result is cached, because building it takes milliseconds.
+    """
+    cached = _tables.get(config)
+    if cached is not None:
+        return cached
     hints = get_type_hints(config)
     rows: dict[str, Option] = {}
     for field in dataclasses.fields(config):

@@ -13,9 +13,10 @@ _POLL_S = 0.05
 
 
 def signal_when_orphaned(parent: int, number: int = signal.SIGTERM) -> bool:
-    """Receive signal `number` when `parent` dies. Returns False if it has died already: then no signal comes.
+    """Arrange for this process to receive the signal `number` when `parent` dies.
 
-    Linux also sends it when the parent's thread that started this process ends. On other systems a thread polls.
+    Return False if the parent is already dead, in which case no signal arrives. Linux also sends the signal when the
+    thread that started this process ends. On other systems, a thread polls for the parent.
     """
     libc = ctypes.CDLL(None)
     if hasattr(libc, "prctl"):

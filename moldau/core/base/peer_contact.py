@@ -1,4 +1,4 @@
-"""When a peer that polls this node is known to have been in contact. Pure: the time is an argument."""
+"""Tracks when a peer that polls this node was last known to be alive. Callers pass in the time."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ BURST_MS = 200  # requests that are read this close together may all have waited
 
 
 class PeerContact:
-    """A request can be much older than the time at which it is read, for example after SIGSTOP.
+    """Tracks the latest time at which a polling peer is proven to have been in contact.
 
-    A peer polls again after each response, so a request proves only that the peer was there when an earlier one was
-    read. That time is `proven_ms`.
+    A request may be read long after it was sent, for example after SIGSTOP. But a peer polls only after it has received
+    a response. So a request proves that the peer was alive when an earlier request was read. That time is `proven_ms`.
     """
 
     __slots__ = ("_read_ms", "proven_ms")
@@ -19,5 +19,6 @@ class PeerContact:
         self.proven_ms = self._read_ms = LONG_AGO_MS
 
     def record_request(self, now_ms: int) -> None:
+        """Record a request from the peer, which proves that it was alive when its earlier request was read."""
         if now_ms - self._read_ms >= BURST_MS:
             self.proven_ms, self._read_ms = self._read_ms, now_ms

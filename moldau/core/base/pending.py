@@ -16,7 +16,7 @@ WEIGHT = 1024
 
 
 class Pending(Generic[T]):
-    """Completed at most once, with at most one listener."""
+    """A response that is completed later. It is completed at most once, and has at most one listener."""
 
     __slots__ = ("_listener", "done", "on_abandoned", "value", "weight")
 
@@ -28,7 +28,7 @@ class Pending(Generic[T]):
         self.on_abandoned = on_abandoned
 
     def complete(self, value: T) -> None:
-        """Set the response. Ignored after `complete` or `abandon`."""
+        """Set the response and call the listener. Do nothing if the response is already completed or abandoned."""
         if self.done:
             return
         self.done = True
@@ -50,13 +50,16 @@ class Pending(Generic[T]):
         self._listener = listener
 
     def map(self, change: Callable[[T], U]) -> Pending[U]:
-        """Completes with `change(response)`. Abandoning the result abandons this one, and skips `change`."""
+        """Return a new `Pending` that completes with `change(response)`.
+
+        Abandoning it also abandons the original, and `change` is then never called.
+        """
         result: Pending[U] = Pending(self.abandon)
         self.then(lambda value: result.complete(change(value)))
         return result
 
     def abandon(self) -> None:
-        """The response is no longer wanted; whatever would complete it may drop its state."""
+        """Mark the response as no longer wanted, and call `on_abandoned` so that its producer can clean up."""
         if self.done:
             return
         self.done = True
@@ -67,7 +70,7 @@ class Pending(Generic[T]):
 
 
 def completed(value: T) -> Pending[T]:
-    """A response that is known at once."""
+    """Return a `Pending` that is already completed with `value`."""
     pending: Pending[T] = Pending()
     pending.complete(value)
     return pending

@@ -1,4 +1,4 @@
-"""Writes Prometheus' text format 0.0.4 for the broker, Connect, streams and the registry. Pure.
+"""Formats metrics in Prometheus' text format 0.0.4, for the broker, Connect, streams and the registry.
 
 Source: https://prometheus.io/docs/instrumenting/exposition_formats/
 """
@@ -15,7 +15,7 @@ _LABEL_ESCAPES = str.maketrans({"\\": r"\\", '"': r"\"", "\n": r"\n"})
 
 
 class Metric(NamedTuple):
-    """One family. `kind` is counter, gauge or histogram; `labels` are the names every line of it carries."""
+    """A metric family. `kind` is counter, gauge or histogram, and `labels` holds the label names of its samples."""
 
     name: str
     kind: str
@@ -26,11 +26,11 @@ class Metric(NamedTuple):
         return f"# HELP {self.name} {self.help}\n# TYPE {self.name} {self.kind}\n"
 
     def line(self, value: float, *labels: object) -> str:
-        """One sample; `labels` are the values, in the order of the names."""
+        """Format one sample. `labels` holds the label values, in the order of their names."""
         return f"{self.name}{labelled(self.labels, labels)} {value}\n"
 
     def alone(self, value: float) -> str:
-        """The whole family where it has one sample and no label."""
+        """Format the header and the only sample of a metric that has no labels."""
         return f"{self.head()}{self.name} {value}\n"
 
 
@@ -43,7 +43,7 @@ def gauge(name: str, help: str, labels: tuple[str, ...] = ()) -> Metric:
 
 
 def labelled(names: tuple[str, ...], values: tuple[object, ...]) -> str:
-    """`{topic="t",partition="0"}`; nothing without names."""
+    """Format labels as in `{topic="t",partition="0"}`. Return "" if there are none."""
     if not names:
         return ""
     pairs = ",".join(f'{name}="{escaped(str(value))}"' for name, value in zip(names, values, strict=True))
@@ -51,7 +51,7 @@ def labelled(names: tuple[str, ...], values: tuple[object, ...]) -> str:
 
 
 def escaped(text: str) -> str:
-    """A label's value. Lone surrogates are replaced: the page is UTF-8."""
+    """Escape a label value. Lone surrogates are replaced, because UTF-8 cannot encode them."""
     return text.translate(_LABEL_ESCAPES).encode("utf-8", "replace").decode()
 
 
@@ -70,6 +70,7 @@ class Gauges:
         self._readers[metric] = read
 
     def text(self) -> str:
+        """Read all gauges and format them for Prometheus."""
         lines = []
         for metric, read in self._readers.items():
             lines.append(metric.head())
@@ -77,8 +78,8 @@ class Gauges:
         return "".join(lines)
 
     def totals(self) -> str:
-        """Each gauge as the sum of its samples, without labels."""
-        return "".join(metric.alone(sum(each.value for each in read())) for metric, read in self._readers.items())
+        """Format each gauge as the sum of its samples, without labels."""
+        return "".join(metric.alone(sum(sample.value for sample in read())) for metric, read in self._readers.items())
 
 
 class Histogram:
@@ -97,7 +98,7 @@ class Histogram:
         self._sum += value
 
     def text(self, metric: Metric) -> str:
-        """The family's lines: cumulative buckets, sum and count."""
+        """Format the histogram's cumulative buckets, sum and count for Prometheus."""
         lines = [metric.head()]
         running = 0
         for bound, count in zip(self._bounds, self._counts, strict=False):

@@ -22,9 +22,9 @@ _PAIR = re.compile(rf"(?P<key>(?:\\.?|[^\\=:{_BLANK}])*)[{_BLANK}]*[=:]?[{_BLANK
 
 
 def decode_properties(content: bytes, name: str) -> str:
-    """Decode like any text file, with Java's Latin-1 as the fallback for invalid UTF-8.
+    """Decode a properties file, falling back to Java's Latin-1 if it is not valid UTF-8.
 
-    `name` appears in the error. Raises TextDecodeError.
+    Raise TextDecodeError, which mentions `name`, if the content is not text.
     """
     try:
         return decode_text(content, name)
@@ -35,7 +35,7 @@ def decode_properties(content: bytes, name: str) -> str:
 
 
 def parse_properties(text: str) -> dict[str, str]:
-    """The key-value pairs; the last of a repeated key wins. Raises ValueError for a malformed \\u escape."""
+    """Parse Java properties. The last value of a repeated key wins. Raise ValueError for a malformed escape."""
     pairs: dict[str, str] = {}
     for line in _logical_lines(text):
         pair = _PAIR.match(line)
@@ -45,7 +45,7 @@ def parse_properties(text: str) -> dict[str, str]:
 
 
 def _logical_lines(text: str) -> Iterator[str]:
-    """Lines with continuations joined, without comments and blank lines."""
+    """Yield the lines with their continuations joined, skipping comments and blank lines."""
     pending: str | None = None
     for raw in text.replace("\r\n", "\n").replace("\r", "\n").split("\n"):
         line = raw.lstrip(_BLANK)

@@ -1,10 +1,10 @@
-"""Sizes and counts as text for people."""
+"""Formats sizes and counts for messages."""
 
 from __future__ import annotations
 
 
 def size_text(size: float) -> str:
-    """Bytes: 1536 -> 1.5 KiB."""
+    """Format a number of bytes with a binary unit, for example 1536 as "1.5 KiB"."""
     for unit in ("B", "KiB", "MiB", "GiB", "TiB", "PiB"):
         if size < 1024 or unit == "PiB":
             break
@@ -13,5 +13,5 @@ def size_text(size: float) -> str:
 
 
 def count_text(count: int, noun: str) -> str:
-    """For a noun with a regular plural: 1 move, 2 moves."""
+    """Format a count with a noun that has a regular plural, as in "1 move" and "2 moves"."""
     return f"{count} {noun}{'' if count == 1 else 's'}"

@@ -1,4 +1,4 @@
-"""What the S3 sink and tiered storage share: how obstore's errors are read, and how a store is addressed.
+"""Classifies the errors of the S3 client obstore and builds its settings, for the S3 sink and tiered storage.
 
 This module needs obstore, so a broker's own process never imports it.
 """
@@ -16,22 +16,24 @@ from urllib.parse import urlsplit
 from obstore import exceptions
 
 ERRORS = (exceptions.BaseError, OSError)
-NO_BODY = {"content-length": "0"}  # obstore leaves it out, and strict stores then respond with 411
+NO_BODY = {"content-length": "0"}  # obstore omits this header, and strict stores then respond with 411
 
 _CODE = re.compile(r"<Code>(\w+)</Code>(?:\s*<Message>([^<]*))?")
 _KEY_CODE = re.compile(r"DeleteObjects request failed for key .*?: (.*) \(code: (\w+)\)")  # in a response with 200
-_CAUSE = re.compile(r'(?:message|error): "([^"]+)"')  # the system's, such as "Connection refused"
+_CAUSE = re.compile(r'(?:message|error): "([^"]+)"')  # the operating system's error, such as "Connection refused"
 _STATUS = re.compile(r"status code: (\d{3})")
 _DURATION = re.compile(r" in [\d.]+[µnm]?s\b")
 _LOGIN = re.compile(r"(?<=://)[^/\s]*@")
 _DIGEST = re.compile(r"content-?md5|checksum", re.IGNORECASE)
-# Errors with a status of 400 to 499 that pass by themselves.
+# Errors that are temporary although their status is between 400 and 499.
 _TRANSIENT_STATUSES = (408, 409, 429, 499)
 _TRANSIENT_CODES = ("RequestTimeout", "ExpiredToken", "TokenRefreshRequired", "IncompleteBody", "BadDigest")
 _REASON_LENGTH_MAX = 500
 
 
 class Kind(Enum):
+    """The category of a failed S3 request."""
+
     NO_BUCKET = auto()
     NO_KEY = auto()
     FOREIGN_404 = auto()  # without S3's error code, as from a proxy whose store is down; the object may exist
@@ -45,7 +47,10 @@ class Kind(Enum):
 
 
 class Failure(NamedTuple):
-    """`status` is 0 without a response. `reason` has no secret, and is the same for each repetition of an error."""
+    """Describes a failed S3 request.
+
+    `status` is 0 if there was no response. `reason` contains no secret, and stays the same when the error repeats.
+    """
 
     kind: Kind
     status: int
@@ -54,14 +59,14 @@ class Failure(NamedTuple):
 
 
 def failure_of(error: Exception) -> Failure:
-    """Classify one of ERRORS. obstore gives the status and the response only as text."""
+    """Classify an exception from obstore. The HTTP status and S3's error code are parsed out of its message."""
     text, _, details = str(error).partition("\n\nDebug source")
-    status = int(found[1]) if (found := _STATUS.search(text)) else 0
+    status = int(match[1]) if (match := _STATUS.search(text)) else 0
     code = message = ""
-    if found := _CODE.search(text):  # the rest of such a response can repeat the session token
-        code, message = found[1], found[2] or ""
-    elif found := _KEY_CODE.search(text):
-        code, message = found[2], found[1]
+    if match := _CODE.search(text):  # the rest of such a response can repeat the session token
+        code, message = match[1], match[2] or ""
+    elif match := _KEY_CODE.search(text):
+        code, message = match[2], match[1]
     elif "error sending request" in text and (cause := _CAUSE.search(details)):
         text += f": {cause[1]}"
     reason = f"{code}: {message}" if message else code or _LOGIN.sub("", _DURATION.sub("", " ".join(text.split())))
@@ -69,6 +74,7 @@ def failure_of(error: Exception) -> Failure:
 
 
 def _kind(error: Exception, status: int, code: str, reason: str) -> Kind:
+    """Return the category of a failed S3 request."""
     is_denied = isinstance(error, exceptions.PermissionDeniedError | exceptions.UnauthenticatedError)
     is_transient = status in _TRANSIENT_STATUSES or code in _TRANSIENT_CODES
     rules = {  # the first that applies
@@ -86,14 +92,17 @@ def _kind(error: Exception, status: int, code: str, reason: str) -> Kind:
 
 
 class Digest(IntEnum):
-    """The checksum of an upload, in the order in which they are tried. Object Lock requires one."""
+    """The kinds of upload checksum, in the order in which they are tried. Object Lock requires a checksum."""
 
     NONE = 0
     SHA256 = 1
     MD5 = 2  # every store supports it, but it takes a new client for each upload
 
     def after_rejection(self, *, asks_for_digest: bool) -> Digest | None:
-        """The one to try next. A store that does not know the header of SHA-256 may reject it with any error."""
+        """Return the checksum to try after a rejected upload, or None to give up.
+
+        MD5 always follows SHA-256, because a store that does not know SHA-256 may reject it with any error.
+        """
         return Digest(self + 1) if self is Digest.SHA256 or (self is Digest.NONE and asks_for_digest) else None
 
 
@@ -102,7 +111,7 @@ def md5_header(content: bytes) -> dict[str, str]:
 
 
 def address_settings(bucket: str, endpoint: str | None, *, path_style: bool) -> tuple[Any, Any]:
-    """obstore's `config` and `client_options` for the server at `endpoint`, or else for Amazon's."""
+    """Return obstore's `config` and `client_options` for `endpoint`, or for Amazon S3 if there is no endpoint."""
     config: dict[str, object] = {"virtual_hosted_style_request": not path_style}
     if not endpoint:
         return config, {}
@@ -116,6 +125,9 @@ def address_settings(bucket: str, endpoint: str | None, *, path_style: bool) -> 
 
 
 def static_credentials(access_key: str | None, secret_key: str, token: str | None = None) -> Any:
-    """A provider replaces the client's whole chain, so nothing comes from the environment or instance metadata."""
+    """Return an obstore credential provider with fixed keys.
+
+    With a provider, obstore takes no credentials from the environment or from instance metadata.
+    """
     credential = {"access_key_id": access_key, "secret_access_key": secret_key, "token": token, "expires_at": None}
     return lambda: credential

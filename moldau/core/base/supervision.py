@@ -19,7 +19,7 @@ from moldau.core.base.backoff import Backoff
 
 
 class RestartBackoff(Backoff):
-    """The delays between restarts. They begin again with `first_s` after a process that ran for `stable_s`."""
+    """Computes the delays between restarts. The delay returns to `first_s` once a process has run for `stable_s`."""
 
     def __init__(self, first_s: float, longest_s: float, stable_s: float, *, jitter: bool = False) -> None:
         super().__init__(first_s, longest_s)
@@ -28,17 +28,17 @@ class RestartBackoff(Backoff):
             self._random = lambda: 0.5
 
     def ended(self, ran_s: float) -> float:
-        """Count the end of a process that ran for `ran_s`, and return the seconds to wait before the next."""
+        """Record the exit of a process that ran for `ran_s`, and return the seconds to wait before restarting it."""
         if ran_s > self._stable_s:
             self.succeeded()
         return self.failed()
 
 
 class ChildProcess:
-    """A process without standard input. Create and await it on one event loop.
+    """Runs a child process without standard input. Create and await it on one event loop.
 
-    `options` are those of `subprocess.Popen`, which unlike uvloop does not copy the memory map of a large parent.
-    Raises OSError.
+    `options` are passed to `subprocess.Popen`. Unlike uvloop, Popen does not copy the memory map of a large parent. The
+    constructor raises OSError if the process cannot start.
     """
 
     def __init__(self, command: Sequence[str], **options: Any) -> None:
@@ -49,8 +49,8 @@ class ChildProcess:
         threading.Thread(target=self._reap, name=f"reap {self._process.pid}", daemon=True).start()
 
     async def until(self, condition: Callable[[], bool] = lambda: False, timeout_s: float | None = None) -> bool:
-        """Wait until `condition` holds or the process has ended. Returns False after the timeout."""
-        # Not `wait_for`, which in Python 3.11 loses a cancellation that arrives together with the result.
+        """Wait until `condition` holds or the process has ended. Return False if the timeout expires first."""
+        # In Python 3.11, `wait_for` would lose a cancellation that arrives together with the result.
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 while self.exit_code is None and not condition():
@@ -60,11 +60,11 @@ class ChildProcess:
         return False
 
     def send_signal(self, number: int) -> None:
-        """Any thread may call this. Does nothing once the process has ended."""
+        """Send a signal to the process if it is still running. Any thread may call this."""
         self._process.send_signal(number)
 
     async def stop(self, timeout_s: float | None) -> bool:
-        """SIGTERM, and SIGKILL after the timeout, if there is one. Returns whether SIGTERM sufficed."""
+        """Stop the process with SIGTERM, and kill it if the timeout expires. Return whether SIGTERM was enough."""
         self._request_stop(signal.SIGTERM)
         self._request_stop(signal.SIGCONT)  # a suspended process handles no signal
         if await self.until(timeout_s=timeout_s):
@@ -73,7 +73,7 @@ class ChildProcess:
         return False
 
     async def kill(self) -> None:
-        """SIGKILL, and wait for its end."""
+        """Send SIGKILL and wait until the process has ended."""
         self.send_signal(signal.SIGKILL)
         await self.until()
 
@@ -81,7 +81,7 @@ class ChildProcess:
         self.send_signal(number)
 
     def _wait(self) -> int:
-        """Block until it has ended, and return its exit code. Runs in a thread of its own."""
+        """Block until the process has ended, and return its exit code. This runs in a separate thread."""
         return self._process.wait()
 
     def _reap(self) -> None:
@@ -95,7 +95,7 @@ class ChildProcess:
 
 
 class ProcessSupervisor(ABC):
-    """Runs one process after another, from `start` to `stop`. `process` is the latest. Use it on one event loop."""
+    """Keeps restarting a child process until `stop` is called. Use it on one event loop."""
 
     process: ChildProcess | None = None
 
@@ -104,11 +104,11 @@ class ProcessSupervisor(ABC):
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
-        """Returns at once."""
+        """Start supervising in a background task, without waiting for the process."""
         self._task = asyncio.create_task(self._keep_running())
 
     async def stop(self, timeout_s: float | None) -> bool:
-        """End the restarts and the process. Returns False if it had to be killed after the timeout."""
+        """Stop the process without restarting it. Return False if it had to be killed after the timeout."""
         if self._task is not None:
             self._task.cancel()
         return self.process is None or await self.process.stop(timeout_s)
@@ -119,7 +119,7 @@ class ProcessSupervisor(ABC):
 
     @abstractmethod
     def _should_restart(self, delay_s: float) -> bool:
-        """Report the end of the process, and decide whether another follows after `delay_s`."""
+        """Report that the process has ended, and return whether to restart it after `delay_s`."""
 
     async def _prepare_restart(self, delay_s: float) -> None:
         await asyncio.sleep(delay_s)

@@ -17,7 +17,7 @@ NEVER = 1 << 62
 
 
 class SyncMethod(NamedTuple):
-    """Use fdatasync for up to `files_max` dirty files, and syncfs for more."""
+    """The decision to use fdatasync for up to `files_max` dirty files and syncfs for more, with its reason."""
 
     files_max: int
     reason: str
@@ -35,7 +35,11 @@ class SyncMethod(NamedTuple):
 def choose_sync_method(
     file_system: str, *, kernel_reports: bool, asked: str = "auto", files_max: int = FILES_MAX
 ) -> SyncMethod:
-    """`file_system` is the type, or empty if unknown. `kernel_reports`: syncfs fails when a page was lost."""
+    """Choose between fdatasync and syncfs. The configured method `asked` is followed only where it is safe.
+
+    `file_system` is the file system's type, or empty if unknown. `kernel_reports` says whether syncfs fails when a page
+    is lost.
+    """
     if asked == "fdatasync":
         return SyncMethod(NEVER, f"{SETTING} says so")
     overruled = asked == "syncfs"

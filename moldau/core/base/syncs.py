@@ -10,12 +10,12 @@ import errno
 import fcntl
 import os
 
-# How a file system without F_FULLFSYNC rejects it, such as some network shares.
+# The errors from file systems that lack F_FULLFSYNC, such as some network shares.
 _UNSUPPORTED = frozenset({errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL})
 
 
 def sync_file(handle: int) -> None:
-    """Make the content and the metadata of a file or directory durable. Raises OSError."""
+    """Make the content and the metadata of a file or directory durable."""
     if hasattr(fcntl, "F_FULLFSYNC"):
         try:
             fcntl.fcntl(handle, fcntl.F_FULLFSYNC)
@@ -26,12 +26,12 @@ def sync_file(handle: int) -> None:
     os.fsync(handle)
 
 
-# Like `sync_file`, but it may leave out timestamps. It is chosen once, because acknowledgements wait for it.
+# This works like `sync_file`, but may skip timestamps. It is chosen at import, to keep acknowledgements fast.
 sync_data = sync_file if hasattr(fcntl, "F_FULLFSYNC") else getattr(os, "fdatasync", sync_file)
 
 
 def sync_each_file(path: str) -> None:
-    """Make a file durable, or a directory with everything in it. Raises OSError."""
+    """Sync a file, or a directory and everything in it."""
     if os.path.isdir(path):
         for entry in list(os.scandir(path)):
             if entry.is_file(follow_symlinks=False) or entry.is_dir(follow_symlinks=False):

@@ -13,7 +13,7 @@ from moldau.core.base.errors import ConfigError
 # The largest record that librdkafka allows (the maximum of message.max.bytes).
 LONGEST_LINE = 1_000_000_000
 
-# UTF-32 before UTF-16: its little-endian mark begins with the one of UTF-16.
+# UTF-32 comes first, because its little-endian mark starts with the mark of UTF-16.
 _MARKS = (
     (codecs.BOM_UTF8, "utf-8"),
     (codecs.BOM_UTF32_LE, "utf-32-le"),
@@ -28,7 +28,7 @@ class TextDecodeError(ConfigError):
 
 
 def decode_text(content: bytes, name: str) -> str:
-    """Decode a file and convert CR LF to LF. `name` appears in the error. Raises TextDecodeError."""
+    """Decode a text file and convert CR LF to LF. Raise TextDecodeError, which mentions `name`, if that fails."""
     encoding, mark = _detect_bom(content) or (_encoding_without_bom(content), b"")
     try:
         text = content[len(mark) :].decode(encoding)
@@ -52,7 +52,7 @@ class LineSplitter:
         self.lines = 0  # returned so far
         self._name = name
         self._longest = longest
-        self._head: bytes | None = b""  # buffered until it is clear whether they are a mark
+        self._head: bytes | None = b""  # the first bytes, buffered until it is clear whether they are a mark
         self._encoding = "utf-8"
         self._decoder: codecs.IncrementalDecoder | None = None
         self._rest: list[bytes] = []  # pieces of a line that has not ended
@@ -64,7 +64,7 @@ class LineSplitter:
         return self._decoder is not None
 
     def feed(self, chunk: bytes) -> list[bytes]:
-        """The lines that `chunk` completes."""
+        """Consume `chunk` and return the lines that it completes."""
         if self._head is not None:
             chunk = self._head + chunk
             if any(len(chunk) < len(mark) and mark.startswith(chunk) for mark, _ in _MARKS):
@@ -74,7 +74,7 @@ class LineSplitter:
         return self._split(self._decoded(chunk))
 
     def end(self) -> list[bytes]:
-        """The last line, if it has no line end."""
+        """Finish the input and return the remaining lines, including a last line without a line ending."""
         left, self._head = self._head or b"", None
         lines = self._split(self._decoded(self._begin(left), final=True))
         if self._rest_bytes:
@@ -83,7 +83,7 @@ class LineSplitter:
         return lines
 
     def _begin(self, content: bytes) -> bytes:
-        """Strip the byte order mark."""
+        """Choose the encoding from the byte order mark, and return `content` without the mark."""
         self._head = None
         marked = _detect_bom(content)
         if marked is None:
@@ -94,6 +94,7 @@ class LineSplitter:
         return content[len(mark) :]
 
     def _decoded(self, chunk: bytes, *, final: bool = False) -> bytes:
+        """Return `chunk` as UTF-8, transcoding it if the input has another encoding."""
         if self._decoder is None:
             return chunk
         try:
@@ -103,6 +104,7 @@ class LineSplitter:
             raise _decode_error(self._name, self.lines + before.count("\n") + 1, self._encoding, error) from None
 
     def _split(self, content: bytes) -> list[bytes]:
+        """Return the lines that `content` completes, and buffer the unfinished rest."""
         end = content.rfind(b"\n")
         if end < 0:
             self._keep(content)
@@ -115,6 +117,7 @@ class LineSplitter:
         return lines
 
     def _keep(self, piece: bytes) -> None:
+        """Buffer a piece of an unfinished line. Raise TextDecodeError if the line gets too long."""
         self._rest_bytes += len(piece)
         if self._rest_bytes > self._longest:
             raise TextDecodeError(
@@ -124,18 +127,22 @@ class LineSplitter:
             self._rest.append(piece)
 
     def _joined(self, last: bytes) -> bytes:
+        """Return the buffered pieces followed by `last`, and empty the buffer."""
         whole = b"".join((*self._rest, last)) if self._rest else last
         self._rest, self._rest_bytes = [], 0
         return whole
 
 
 def _detect_bom(content: bytes) -> tuple[str, bytes] | None:
-    """The (encoding, byte order mark) that `content` starts with, if any."""
+    """Return the encoding and the byte order mark that `content` starts with, or None if it has no mark."""
     return next(((encoding, mark) for mark, encoding in _MARKS if content.startswith(mark)), None)
 
 
 def _encoding_without_bom(content: bytes) -> str:
-    """UTF-8, but UTF-16 where one byte of the first character is zero: no text has a NUL character."""
+    """Guess the encoding of text that has no byte order mark.
+
+    Text contains no NUL characters, so a zero in the first two bytes indicates UTF-16.
+    """
     if len(content) % 2 or content[:2].count(0) != 1:
         return "utf-8"
     return "utf-16-be" if content[0] == 0 else "utf-16-le"

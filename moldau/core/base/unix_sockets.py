@@ -1,4 +1,4 @@
-"""Addresses for Unix sockets. Their length is limited, and only Linux has abstract ones, which need no file."""
+"""Provides Unix socket addresses that fit the system's length limit, and detects support for abstract addresses."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _TMPDIR_MAX = 60  # leaves room for a directory and a socket's name
 
 
 def has_abstract_addresses() -> bool:
-    """Whether an address that starts with a zero byte names a socket without a file."""
+    """Return whether the system supports abstract Unix sockets, which need no file. Only Linux does."""
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as probe:
         try:
             probe.bind(f"\0moldau-{os.urandom(16).hex()}")

@@ -21,17 +21,18 @@ class WindowedStat:
         self._sum += value
 
     def average(self, now_ms: int) -> float:
-        """The mean of the samples, or 0 without any."""
+        """Return the mean of the samples, or 0 if there are none."""
         self._turn(now_ms)
         count = self._count + self._before[0]
         return (self._sum + self._before[1]) / count if count else 0.0
 
     def per_second(self, now_ms: int) -> float:
-        """The sum of the samples divided by the time that the windows cover."""
+        """Return the sum of the samples divided by the seconds that the two windows cover."""
         self._turn(now_ms)
         return (self._sum + self._before[1]) * 1000 / (WINDOW_MS + now_ms % WINDOW_MS)
 
     def _turn(self, now_ms: int) -> None:
+        """Start a new window if `now_ms` is past the current one."""
         window = now_ms // WINDOW_MS
         if window != self._window:
             self._before = (self._count, self._sum) if window == self._window + 1 else (0, 0.0)

@@ -93,6 +93,10 @@ class _ManagedConnection:
         self.used = True  # since the last idle check
 
     def send(self, request: Any, then: Callable[[RequestOutcome], None], timeout_ms: int) -> None:
+        """Send a request, or queue it and connect if no connection is open.
+
+        An idle connection is replaced first if its SASL session is about to expire.
+        """
         self.used = True
         deadline = self._loop.time() + timeout_ms / 1000
         channel = self._channel
@@ -129,16 +133,17 @@ class _ManagedConnection:
         self._expiry = self._loop.call_at(deadline, self._expire)
 
     def _expire(self) -> None:
+        """Fail the queued requests whose deadline has passed, and stop connecting if none is left."""
         self._expiry = None
         now = self._loop.time()
         unsent, self._unsent = self._unsent, deque()
-        for each in unsent:
-            if each.deadline <= now:
-                self._loop.call_soon(each.then, RequestFailure.TIMED_OUT)
+        for request in unsent:
+            if request.deadline <= now:
+                self._loop.call_soon(request.then, RequestFailure.TIMED_OUT)
             else:
-                self._unsent.append(each)
+                self._unsent.append(request)
         if self._unsent:
-            self._expire_at(min(each.deadline for each in self._unsent))
+            self._expire_at(min(request.deadline for request in self._unsent))
         elif self._opening is not None:
             self._opening.cancel()  # no request needs the connection any more
             self._opening = None
@@ -159,6 +164,7 @@ class _ManagedConnection:
     # -- opening
 
     async def _open(self) -> None:
+        """Connect after the backoff and send the queued requests. Fail them all if connecting fails."""
         wait_ms = self._reach.backoff.ready_at_ms - _ms(self._loop.time())
         if wait_ms > 0:
             await asyncio.sleep(wait_ms / 1000)
@@ -185,20 +191,26 @@ class _ManagedConnection:
             channel.send(*request)
 
     async def _connected(self) -> NodeConnection:
-        """Connect, authenticate and fetch the other node's API versions. Raises _ConnectFailed, OSError."""
+        """Connect, authenticate and fetch the other node's API versions.
+
+        Raise _ConnectFailed or OSError if a step fails.
+        """
         channel = await self._connect()
         try:
             if self._login.mechanism:
                 await self._log_in(channel)
-            answer = await self._exchange(channel, ApiVersionsRequest(), 0)
-            channel.versions = {each.api_key: (each.min_version, each.max_version) for each in answer.api_keys}
+            response = await self._exchange(channel, ApiVersionsRequest(), 0)
+            channel.versions = {api.api_key: (api.min_version, api.max_version) for api in response.api_keys}
         except BaseException:
             channel.close()
             raise
         return channel
 
     async def _connect(self) -> NodeConnection:
-        """Try each address of the host. Raises _ConnectFailed, with REFUSED only if all of them refuse."""
+        """Connect to the first address of the host that works.
+
+        Raise _ConnectFailed if none works. Its reason is REFUSED only if every address refused the connection.
+        """
         try:
             context = self._login.tls() if self._login.tls is not None else None
         except ConfigError as error:  # for example, the certificate files are being replaced
@@ -208,7 +220,7 @@ class _ManagedConnection:
             channel = NodeConnection(self._loop, self._client_id, self._lost)
             try:
                 await self._loop.create_connection(
-                    lambda made=channel: made,
+                    lambda protocol=channel: protocol,
                     host,
                     self._to.port,
                     ssl=context,
@@ -224,40 +236,42 @@ class _ManagedConnection:
         raise _ConnectFailed(RequestFailure.REFUSED if refused else RequestFailure.LOST, problem)
 
     async def _addresses(self) -> list[str]:
+        """Resolve the host to its IP addresses."""
         try:
             ipaddress.ip_address(self._to.host)
         except ValueError:
-            found = await self._loop.getaddrinfo(self._to.host, self._to.port, type=socket.SOCK_STREAM)
-            return list(dict.fromkeys(str(each[4][0]) for each in found))
+            entries = await self._loop.getaddrinfo(self._to.host, self._to.port, type=socket.SOCK_STREAM)
+            return list(dict.fromkeys(str(entry[4][0]) for entry in entries))
         return [self._to.host]
 
     async def _log_in(self, channel: NodeConnection) -> None:
+        """Authenticate with SASL, and note when the session must be renewed. Raise _ConnectFailed on failure."""
         login = self._login
-        said = sasl_client.client_messages(
+        messages = sasl_client.client_messages(
             login.mechanism, login.user, login.password, secrets.token_urlsafe(NONCE_BYTES)
         )
-        token = next(said)
-        chosen = await self._exchange(channel, SaslHandshakeRequest(login.mechanism), 1)
-        if chosen.error_code:
-            offered = ", ".join(chosen.mechanisms) or "no mechanism"
+        token = next(messages)
+        handshake = await self._exchange(channel, SaslHandshakeRequest(login.mechanism), 1)
+        if handshake.error_code:
+            offered = ", ".join(handshake.mechanisms) or "no mechanism"
             raise _ConnectFailed(RequestFailure.LOGIN, f"the listener accepts {offered}, not {login.mechanism}")
         while True:
-            answer = await self._exchange(channel, SaslAuthenticateRequest(token), 1)
-            if answer.error_code:
-                text = answer.error_message or ErrorCode(answer.error_code).name
+            response = await self._exchange(channel, SaslAuthenticateRequest(token), 1)
+            if response.error_code:
+                text = response.error_message or ErrorCode(response.error_code).name
                 hint = SCRAM_HINT if login.mechanism.startswith("SCRAM") else ""
                 raise _ConnectFailed(RequestFailure.LOGIN, f"the login of {login.user} failed: {text}{hint}")
             try:
-                token = said.send(answer.auth_bytes)
+                token = messages.send(response.auth_bytes)
             except StopIteration:
-                lifetime_s = answer.session_lifetime_ms / 1000
+                lifetime_s = response.session_lifetime_ms / 1000
                 self._renew_at = self._loop.time() + RENEW_AT * lifetime_s if lifetime_s else 0
                 return
             except AuthenticationFailed as error:
                 raise _ConnectFailed(RequestFailure.LOGIN, str(error)) from None
 
     async def _exchange(self, channel: NodeConnection, request: Any, version: int) -> Any:
-        """Send one request of the connection setup. Raises _ConnectFailed."""
+        """Send one request of the connection setup and return its response. Raise _ConnectFailed if none arrives."""
         answer: asyncio.Future[RequestOutcome] = self._loop.create_future()
 
         def heard(outcome: RequestOutcome) -> None:
@@ -271,12 +285,13 @@ class _ManagedConnection:
         return outcome
 
     def _lost(self) -> None:
+        """Forget the connection once it is closed, so that the next request reconnects."""
         if self._channel is not None and self._channel.closed:
             self._channel = None
 
 
 class NetworkClient:
-    """Implements `NodeClient`. `login_of` returns the security settings for a listener name."""
+    """Sends requests to other nodes over sockets. `login_of` returns the security settings for a listener name."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, client_id: str, login_of: Callable[[str], NodeLogin]) -> None:
         self._loop = loop
@@ -288,7 +303,7 @@ class NetworkClient:
         self._closed = False
 
     def tick(self, now_ms: int) -> None:
-        """Close unused connections: their nodes are gone or have new addresses."""
+        """Close connections that have long been unused, such as those to nodes that are gone or have moved."""
         if self._looked_ms is not None and now_ms - self._looked_ms < IDLE_MS:
             return
         self._looked_ms = now_ms

@@ -41,7 +41,7 @@ class NodeClient(Protocol):
     def send(
         self, to: NodeAddress, request: Any, then: Callable[[RequestOutcome], None], timeout_ms: int, purpose: str = ""
     ) -> None:
-        """Send a request. Never blocks, and never calls `then` before returning.
+        """Send a request without blocking. `then` is never called before this method returns.
 
         Requests with the same purpose share a connection and complete in order, so a long poll (Fetch) needs its own
         purpose. `then` is called exactly once, on the loop, with the decoded response or a RequestFailure. After
@@ -53,7 +53,7 @@ class ControllerChannel(Protocol):
     """Sends requests to the active controller, in this process or on another node."""
 
     def ask(self, request: Any, then: Callable[[RequestOutcome], None], timeout_ms: int) -> None:
-        """Like `NodeClient.send`, but follows controller failovers until the timeout."""
+        """Send a request to the controller and pass the outcome to `then`. Follow failovers until the timeout."""
 
 
 class ReconnectBackoff:

@@ -53,6 +53,7 @@ class _InFlightRequest(NamedTuple):
 
 @cache
 def _negotiated_api(key: int, version: int) -> _NegotiatedApi:
+    """Return the request encoder, the response decoder and the header formats for one version of an API."""
     api = APIS[key]
     encode = fetch_fast_path.encoder(version) if api.request is FetchRequest else encoder(api.request, version)
     flexible = api.flexible_request(version), api.flexible_response(version)
@@ -104,10 +105,10 @@ class NodeConnection(asyncio.BufferedProtocol):
         return not self._in_flight
 
     def send(self, request: Any, then: Callable[[RequestOutcome], None], deadline: float) -> None:
-        """Send with the highest version that both sides support."""
+        """Send a request with the highest version that both sides support."""
         kind = type(request)
-        spoken = self._negotiated.get(kind)
-        if spoken is None:
+        negotiated = self._negotiated.get(kind)
+        if negotiated is None:
             api = APIS[schema_of(kind).key]
             low, high = self.versions.get(api.key, (0, -1))
             version = min(high, api.max_version)
@@ -115,8 +116,8 @@ class NodeConnection(asyncio.BufferedProtocol):
                 log.warning("%s is not supported by the other node", api.name)
                 self._loop.call_soon(then, RequestFailure.UNSUPPORTED)
                 return
-            spoken = self._negotiated[kind] = _negotiated_api(api.key, version)
-        self._send(request, spoken, then, deadline)
+            negotiated = self._negotiated[kind] = _negotiated_api(api.key, version)
+        self._send(request, negotiated, then, deadline)
 
     def send_version(self, request: Any, version: int, then: Callable[[RequestOutcome], None], deadline: float) -> None:
         self._send(request, _negotiated_api(schema_of(type(request)).key, version), then, deadline)
@@ -124,6 +125,7 @@ class NodeConnection(asyncio.BufferedProtocol):
     def _send(
         self, request: Any, spoken: _NegotiatedApi, then: Callable[[RequestOutcome], None], deadline: float
     ) -> None:
+        """Encode and write a request, and register `then` to receive its response or failure."""
         transport = self._transport
         if transport is None or self.closed:
             self._loop.call_soon(then, RequestFailure.LOST)
@@ -143,7 +145,10 @@ class NodeConnection(asyncio.BufferedProtocol):
             self._watch_until(deadline)
 
     def _write(self, transport: asyncio.Transport, frame: bytes) -> None:
-        """Write now: uvloop's transport would wait until the end of the loop turn."""
+        """Write a frame straight to the socket if possible.
+
+        The transport of uvloop would delay the write until the end of the loop turn.
+        """
         if self._descriptor >= 0 and not transport.get_write_buffer_size():
             try:
                 sent = os.write(self._descriptor, frame)
@@ -164,13 +169,14 @@ class NodeConnection(asyncio.BufferedProtocol):
         if self._transport is not None:
             self._transport.abort()
         awaited, self._in_flight = self._in_flight, deque()
-        for each in awaited:
-            self._loop.call_soon(each.then, why)
+        for request in awaited:
+            self._loop.call_soon(request.then, why)
         self._on_closed()
 
     # -- deadlines
 
     def _watch_until(self, deadline: float) -> None:
+        """Set the timer that checks for late responses to `deadline`."""
         if self._watch is not None:
             self._watch.cancel()
         self._watch_deadline = deadline
@@ -182,13 +188,13 @@ class NodeConnection(asyncio.BufferedProtocol):
         if not self._in_flight:
             return
         now = self._loop.time()
-        late = [each for each in self._in_flight if each.deadline <= now]
+        late = [request for request in self._in_flight if request.deadline <= now]
         if not late:
-            self._watch_until(min(each.deadline for each in self._in_flight))
+            self._watch_until(min(request.deadline for request in self._in_flight))
             return
-        for each in late:
-            self._in_flight.remove(each)
-            self._loop.call_soon(each.then, RequestFailure.TIMED_OUT)
+        for request in late:
+            self._in_flight.remove(request)
+            self._loop.call_soon(request.then, RequestFailure.TIMED_OUT)
         self.close()
 
     # -- transport callbacks
@@ -216,7 +222,10 @@ class NodeConnection(asyncio.BufferedProtocol):
             self._receive(frame)
 
     def _split_frames(self) -> None:
-        """Dispatch the complete responses in the buffer. The rest moves to its start, or to a dedicated buffer."""
+        """Dispatch the complete responses in the buffer.
+
+        An incomplete response moves to the start of the buffer, or to a separate buffer if it is too large.
+        """
         start, end = 0, self._filled
         while end - start >= _SIZE.size and not self.closed:
             (size,) = _SIZE.unpack_from(self._buffer, start)
@@ -240,6 +249,7 @@ class NodeConnection(asyncio.BufferedProtocol):
         self._filled = end - start
 
     def _receive(self, frame: bytes | bytearray) -> None:
+        """Decode a response and pass it to the callback of the oldest request in flight."""
         if not self._in_flight:  # the previous response's callback closed the connection
             return
         correlation_id, spoken, then, _ = self._in_flight.popleft()

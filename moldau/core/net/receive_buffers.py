@@ -86,22 +86,25 @@ class ReceivePool:
         self._first: object = None  # the frame that may use the reserved part
 
     def acquire(self, capacity: int) -> bytearray:
-        """A buffer of at least `capacity` bytes, with undefined content."""
+        """Return a buffer of at least `capacity` bytes, with undefined content."""
         if FIRST_BYTES < capacity <= POOLED_BYTES and self._free:
             return self._free.pop()
         return bytearray(capacity)
 
     def release(self, buffer: bytearray) -> None:
-        """Return a buffer. Those of the standard large size are pooled."""
+        """Take back a buffer, and keep it for reuse if it has the standard large size."""
         if len(buffer) == POOLED_BYTES and len(self._free) < POOLED_MAX:
             self._free.append(buffer)
 
     def affords(self, size: int) -> bool:
-        """Whether `size` more bytes fit into the unreserved part of the budget."""
+        """Return whether `size` more bytes fit into the unreserved part of the budget."""
         return self.budget.used + size <= self._common
 
     def take(self, size: int, who: object) -> bool:
-        """Try to take `size` bytes of the budget for the frame `who`."""
+        """Try to take `size` bytes of the budget for the frame `who`, and return whether that succeeded.
+
+        Only one frame at a time may use the reserved part of the budget.
+        """
         if not self.affords(size):
             if self._first is not None and self._first is not who:
                 return False
@@ -110,6 +113,7 @@ class ReceivePool:
         return True
 
     def charge(self, size: int) -> None:
+        """Count `size` bytes against the budget, and switch to small reads if it is exceeded."""
         self.budget.charge(size)
         if self.budget.exceeded:
             self.room = self.small_room
@@ -124,6 +128,8 @@ class ReceivePool:
 
 
 class PartialFrame:
+    """Collects an incomplete frame in a growing buffer that counts against the memory budget."""
+
     __slots__ = ("_buffer", "_charged", "_needed", "_pool", "_seen", "_seen_ms", "filled")
 
     def __init__(self, pool: ReceivePool, start: memoryview) -> None:
@@ -158,7 +164,7 @@ class PartialFrame:
         return memoryview(self._buffer)[SIZE.size : self._needed]
 
     def reserve(self) -> bool:
-        """Grow the buffer if it is full. Returns False if the caller must wait for the budget."""
+        """Grow the buffer if it is full. Return False if the caller must wait for the memory budget."""
         capacity = len(self._buffer)
         if self.filled < capacity or self.filled >= self._needed:
             return True
@@ -177,16 +183,19 @@ class PartialFrame:
         return True
 
     def view(self) -> memoryview:
-        """The buffer for the next read, at most up to the end of this frame."""
+        """Return the space for the next read, which never extends past the end of this frame."""
         return memoryview(self._buffer)[self.filled : min(self._needed, len(self._buffer))]
 
     def received(self, size: int) -> None:
-        """`size` bytes were put into `view`. Raises CorruptData for an impossible frame size."""
+        """Record that `size` bytes were read into `view`. Raise CorruptData for an impossible frame size."""
         self.filled += size
         self._learn_size()
 
     def too_slow(self, now_ms: int, within_ms: int) -> bool:
-        """Whether others wait for memory and too few bytes arrived in `within_ms`. Call it periodically."""
+        """Return whether this frame arrives too slowly while other connections wait for memory.
+
+        Call it periodically. It measures the progress over periods of `within_ms`.
+        """
         if self._seen < 0 or not self._pool.budget.contended:
             self._seen, self._seen_ms = self.filled, now_ms
         elif now_ms - self._seen_ms > within_ms:
@@ -204,12 +213,13 @@ class PartialFrame:
             self._pool.give_back(charged, self)
 
     def _learn_size(self) -> None:
+        """Read the frame's size prefix as soon as it has arrived."""
         if self._needed == SIZE.size and self.filled >= SIZE.size:
             self._needed = SIZE.size + frame_size(self._buffer, 0, self._pool.frame_max)
 
 
 class UnhandledBytes:
-    """What one connection has received and not yet handled, counted against the budget."""
+    """Holds the bytes that one connection has received but not yet handled, and counts them against the budget."""
 
     __slots__ = ("_on_room", "_pool", "backlog", "partial")
 
@@ -232,7 +242,10 @@ class UnhandledBytes:
         self.partial = None
 
     def reserve(self, on_room: Callable[[], None]) -> bool:
-        """Reserve the next bytes of the partial frame. Returns False if they must wait until `on_room` is called."""
+        """Reserve memory for the next bytes of the partial frame.
+
+        If no memory is available, return False and call `on_room` once it has been reserved.
+        """
         if self.partial is None or self.partial.reserve():
             return True
         self._on_room = on_room
@@ -240,6 +253,7 @@ class UnhandledBytes:
         return False
 
     def _retry(self) -> bool:
+        """Try again to reserve memory for the partial frame. On success, call the waiting callback and return True."""
         if self.partial is not None and not self.partial.reserve():
             return False
         on_room, self._on_room = self._on_room, None
@@ -248,7 +262,7 @@ class UnhandledBytes:
         return True
 
     def keep(self, rest: memoryview) -> None:
-        """Keep frames for later. A backlog that is handled in many short turns is not copied at each."""
+        """Keep unhandled frames for later. If `rest` still covers most of an earlier copy, it is not copied again."""
         if rest:
             whole = rest.obj
             self.backlog = rest if type(whole) is bytes and 2 * len(rest) > len(whole) else bytes(rest)
@@ -261,6 +275,7 @@ class UnhandledBytes:
         return backlog
 
     def discard(self) -> None:
+        """Drop all unhandled bytes and return their memory to the budget."""
         if self._on_room is not None:
             self._on_room = None
             self._pool.budget.stop_waiting(self._retry)
@@ -271,7 +286,7 @@ class UnhandledBytes:
 
 
 def frame_size(buffer: bytearray | memoryview, at: int, frame_max: int) -> int:
-    """The declared size of a frame. Raises CorruptData if it is out of range."""
+    """Return the declared size of a frame. Raise CorruptData if it is out of range."""
     size: int = SIZE.unpack_from(buffer, at)[0]
     if not 0 < size <= frame_max:
         raise invalid_frame_size(size, frame_max)

@@ -174,7 +174,7 @@ class SendQueue:
         self._on_drained()
 
     def _send_first(self, chunk: Chunk) -> bool:
-        """Send part of the first chunk. Returns False if it must be read from the disk first."""
+        """Send part of the first chunk. Return False if it must be read from the disk first."""
         left = len(chunk) - self._sent
         if isinstance(chunk, bytes):
             # MSG_MORE keeps the peer from waking up for a header alone.
@@ -203,6 +203,7 @@ class SendQueue:
         return True
 
     def _watch(self) -> None:
+        """Ask the loop to resume sending when the socket is writable."""
         if self._waits_for == "socket":
             return
         try:
@@ -214,7 +215,7 @@ class SendQueue:
         self._loop.add_writer(duplicate.fileno(), self._send_waiting)
 
     def _watchable_socket(self) -> socket.socket:
-        """A duplicate of the connection's socket; the transport owns the original. Raises OSError."""
+        """Return a duplicate of the socket for the loop to watch, because the transport owns the original."""
         if self._duplicate is None:
             self._duplicate = socket.socket(fileno=os.dup(self._descriptor))
         return self._duplicate
@@ -225,13 +226,17 @@ class SendQueue:
             self._waits_for = ""
 
     def _fail(self, error: Exception | None = None) -> None:
+        """Close the queue after a failed send and notify the owner.
+
+        If the peer has closed the connection, the queue is reported as drained instead of broken.
+        """
         is_peer_gone = isinstance(error, BrokenPipeError | ConnectionResetError)
-        notify = self._on_drained if is_peer_gone else self._on_broken  # closing drops them
+        notify = self._on_drained if is_peer_gone else self._on_broken  # `close` resets both callbacks
         self.close()
         notify()
 
     def _read_cold(self, chunk: SendableSlice, position: int) -> None:
-        """Load an uncached range on the cold-read pool, holding a reference to the slice meanwhile."""
+        """Load part of a file slice into the page cache on a worker thread, then resume sending."""
         self._unwatch()
         self._waits_for = "disk"
         chunk.retain()
@@ -264,7 +269,7 @@ class SendQueue:
 
 
 def is_cached(chunk: SendableSlice, position: int) -> bool:
-    """Whether the next range is in the page cache, judged by probing single bytes."""
+    """Return whether the next part of a file slice is in the page cache, judged by probing single bytes."""
     if not NOWAIT:
         return True
     end = min(chunk.position + len(chunk), position + SEND_AT_ONCE)
@@ -304,7 +309,7 @@ def _copy_short(chunks: list[Chunk]) -> list[Chunk]:
 
 
 def _read_warm(chunk: SendableSlice) -> bytes | bytearray | None:
-    """The whole slice, or None if it is uncached or unreadable."""
+    """Read a whole file slice from the page cache. Return None if it is uncached or unreadable."""
     data = bytearray(len(chunk))
     try:
         got = os.preadv(chunk.handle, [data], chunk.position, NOWAIT)
@@ -316,7 +321,10 @@ def _read_warm(chunk: SendableSlice) -> bytes | bytearray | None:
 
 
 def _read_blocking(chunk: SendableSlice) -> bytes | None:
-    """For a file system without RWF_NOWAIT (tmpfs): its pages are memory anyway."""
+    """Read a whole file slice, or return None if that fails.
+
+    This is for file systems without RWF_NOWAIT, such as tmpfs, whose files are in memory anyway.
+    """
     try:
         data = chunk.read()
     except OSError:

@@ -45,6 +45,8 @@ class Encryptor(Protocol):
 
 
 class TlsSendQueue(SendQueue):
+    """A send queue that encrypts its chunks in pieces of limited size."""
+
     __slots__ = ("_encryptor", "_piece_charged", "_piece_chunks", "_piece_in_flight", "_sent_after_piece")
 
     def __init__(
@@ -61,10 +63,11 @@ class TlsSendQueue(SendQueue):
         self._encryptor = encryptor
         self._piece_in_flight = False  # an encrypted piece is not fully sent yet
         self._piece_chunks = 0  # chunks that this piece completes
-        self._sent_after_piece = 0  # bytes of the following chunk that are sent with or before it
+        self._sent_after_piece = 0  # bytes of the following chunk that are sent once this piece is sent
         self._piece_charged = 0  # bytes counted for the piece while it waits
 
     def write(self, data: bytes) -> None:
+        """Encrypt and send `data` after everything that is queued."""
         if self._waits_for == "closed":
             return
         if self.waiting or len(data) > PIECE_BYTES:
@@ -72,11 +75,11 @@ class TlsSendQueue(SendQueue):
             return
         try:
             self._encryptor.encrypt(data)
-            gone = self._encryptor.flush()
+            is_sent = self._encryptor.flush()
         except (OSError, ValueError) as error:
             self._fail(error)
             return
-        if not gone:
+        if not is_sent:
             self._count([data])
             self._piece_in_flight, self._piece_chunks, self._sent_after_piece = True, 1, 0
             self._hold_piece()
@@ -98,6 +101,7 @@ class TlsSendQueue(SendQueue):
             self._send_waiting()
 
     def _count(self, chunks: list[Chunk]) -> None:
+        """Add chunks to the queue and charge their memory to the budget."""
         self.waiting.extend(chunks)
         held = sum(len(chunk) for chunk in chunks if isinstance(chunk, bytes))
         self.waiting_bytes += held
@@ -129,7 +133,7 @@ class TlsSendQueue(SendQueue):
     # -- pieces
 
     def _encrypt_piece(self) -> int:
-        """Assemble and encrypt the next piece. Returns its size, or 0 if it must be read from the disk first."""
+        """Assemble and encrypt the next piece. Return its size, or 0 if it must be read from the disk first."""
         room = self._encryptor.scratch.piece
         filled, whole, sent = 0, 0, self._sent
         for chunk in self.waiting:
@@ -174,18 +178,19 @@ class TlsSendQueue(SendQueue):
         self._watch()
 
     def _release_piece(self) -> None:
+        """Give back the memory budget that was charged for a waiting encrypted piece."""
         if self._piece_charged:
             self.waiting_bytes -= self._piece_charged
             self._budget.give_back(self._piece_charged)
             self._piece_charged = 0
 
     def _watchable_socket(self) -> socket.socket:
-        """No asyncio transport owns a TLS socket, so the loop can watch it directly."""
+        """Return the socket itself. No asyncio transport owns a TLS socket, so the loop can watch it directly."""
         return self._encryptor.get_extra_info("socket")
 
 
 def _read(chunk: SendableSlice, position: int, room: memoryview) -> int:
-    """Read a cached range into `room`. Returns 0 if it is not cached. Raises OSError."""
+    """Read part of a file slice into `room`. Return the number of bytes, or 0 if they are not in the page cache."""
     try:
         got = os.preadv(chunk.handle, [room], position, NOWAIT)
     except BlockingIOError:

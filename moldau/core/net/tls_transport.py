@@ -24,8 +24,8 @@ from moldau.core.net.tls_send_queue import PORTION_BYTES, TlsBuffers, TlsSendQue
 
 log = logging.getLogger("moldau.server")
 
-# Called once: with "" after a successful handshake, otherwise with the reason. Raises PermissionError to reject the
-# peer.
+# This callback is called once: with "" after a successful handshake, otherwise with the reason for the failure. It may
+# raise PermissionError to reject the peer.
 HandshakeEnded = Callable[[str], None]
 CLIENT_DISCONNECTED = "the client disconnected"
 PORTIONS_MAX = 16  # reads per loop turn; a peer may send tiny records that are costly to process
@@ -39,7 +39,10 @@ _NO_TLS = frozenset({"WRONG_VERSION_NUMBER", "HTTP_REQUEST", "HTTPS_PROXY_REQUES
 
 
 class TlsTransport:
-    """Passes decrypted bytes and the end of the connection to `protocol`. The creator calls `connection_made`."""
+    """A server-side TLS transport that passes decrypted bytes to `protocol`.
+
+    The code that creates it must call the protocol's `connection_made`.
+    """
 
     __slots__ = (
         "_closing",
@@ -71,7 +74,10 @@ class TlsTransport:
         scratch: TlsBuffers,
         missing: Callable[[], int] = int,
     ) -> None:
-        """Takes ownership of the non-blocking `connection`. `missing` returns the bytes left of the current frame."""
+        """Take ownership of the non-blocking `connection`.
+
+        `missing` returns how many bytes of the current frame have not arrived yet.
+        """
         self._loop = loop
         self._socket = connection
         self._peer = _address(connection.getpeername)
@@ -99,7 +105,7 @@ class TlsTransport:
     # -- the transport interface
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        """`socket`, `peername` and `sockname` as in asyncio; `outbox` is the factory of the send queue."""
+        """Return `socket`, `peername` or `sockname` as asyncio does. For `outbox`, return a send queue factory."""
         if name == "socket":
             return self._socket
         if name == "outbox":
@@ -141,6 +147,7 @@ class TlsTransport:
             self._loop.call_soon(self._lost)
 
     def _lost(self) -> None:
+        """Tell the protocol that the connection is lost, and free the socket and the TLS state."""
         try:
             self._end_handshake(CLIENT_DISCONNECTED)
         finally:
@@ -150,6 +157,7 @@ class TlsTransport:
             del self.tls, self._incoming, self._outgoing
 
     def _end_handshake(self, problem: str) -> None:
+        """Report the outcome of the handshake, at most once. An empty `problem` means success."""
         on_settled, self._on_settled = self._on_settled, None
         if on_settled is not None:
             on_settled(problem)
@@ -157,13 +165,13 @@ class TlsTransport:
     # -- sending
 
     def encrypt(self, data: bytes | memoryview) -> None:
-        """Encrypt `data` and queue it for sending. Raises OSError."""
+        """Encrypt `data` and queue it for sending."""
         for at in range(0, len(data), PORTION_BYTES):
             self.tls.write(data if len(data) <= PORTION_BYTES else data[at : at + PORTION_BYTES])
             self._unsent.append(self._outgoing.read())
 
     def flush(self) -> bool:
-        """Send the encrypted data. Returns False if the socket is full. Raises OSError."""
+        """Send the encrypted data. Return False if the socket is full, and raise OSError if it is broken."""
         left = self._unsent
         while left:
             try:
@@ -177,20 +185,24 @@ class TlsTransport:
         return True
 
     def _flush_or_abort(self) -> None:
-        """Send OpenSSL's own messages. If the socket is full, they go out with the next response."""
+        """Send OpenSSL's own messages, such as alerts. Abort the connection if sending fails or too many pile up.
+
+        If the socket is full, the messages go out with the next response.
+        """
         if self._outgoing.pending:
             self._unsent.append(self._outgoing.read())
             try:
-                gone = self.flush()
+                is_sent = self.flush()
             except OSError:
-                gone = False
+                is_sent = False
                 self.abort()
-            if not gone and len(self._unsent) > UNSENT_PIECES_MAX:
+            if not is_sent and len(self._unsent) > UNSENT_PIECES_MAX:
                 self.abort()
 
     # -- receiving
 
     def _watch(self, wanted: bool) -> None:
+        """Start or stop watching the socket for incoming bytes."""
         if wanted and not self._reading:
             self._loop.add_reader(self._socket, self._readable)
         elif not wanted and self._reading:
@@ -198,7 +210,10 @@ class TlsTransport:
         self._reading = wanted
 
     def _readable(self) -> None:
-        """Deliver at most one protocol buffer per call, so that other connections get their turn."""
+        """Continue the handshake, or decrypt received bytes and pass them to the protocol.
+
+        Each call fills at most one buffer, so that other connections get their turn.
+        """
         if self._closing:
             return
         if not self.secured:
@@ -222,7 +237,10 @@ class TlsTransport:
             self._loop.call_soon(self._readable)
 
     def _adapt_threshold(self) -> None:
-        """Raise the wake-up threshold while more than that many bytes are certain to arrive."""
+        """Set how many bytes the kernel collects before it wakes the loop.
+
+        The threshold is high only while much of the current request has yet to arrive.
+        """
         threshold = RECEIVE_THRESHOLD_BYTES if self._missing() >= 2 * RECEIVE_THRESHOLD_BYTES else 1
         if threshold == self._receive_threshold or self._closing:
             return
@@ -236,6 +254,7 @@ class TlsTransport:
             self._loop.call_later(POLL_SECONDS, self._poll)
 
     def _poll(self) -> None:
+        """Read periodically while the wake-up threshold is raised, so that a slow sender does not look idle."""
         self._polling = self._receive_threshold > 1 and not self._closing
         if self._polling:
             self._loop.call_later(POLL_SECONDS, self._poll)
@@ -244,13 +263,13 @@ class TlsTransport:
 
     def _handshake(self) -> None:
         """Continue the handshake with the bytes received so far."""
-        there = self._receive()
+        received = self._receive()
         try:
             self.tls.do_handshake()
             self._end_handshake("")
             self.secured = True
         except ssl.SSLWantReadError:
-            if there < 0:
+            if received < 0:
                 self.abort()
         except (OSError, ValueError) as error:
             self._end_handshake(_reason(error))
@@ -264,7 +283,10 @@ class TlsTransport:
         self._flush_or_abort()
 
     def _receive(self) -> int:
-        """Read at most one portion. Returns its size, 0 if nothing is available, or -1 at the end of the stream."""
+        """Read from the socket into OpenSSL's input buffer.
+
+        Return the number of bytes, 0 if none are available, or -1 at the end of the stream.
+        """
         room = self.scratch.received
         try:
             size = self._socket.recv_into(room)
@@ -278,10 +300,13 @@ class TlsTransport:
         return size
 
     def _fill(self, room: memoryview) -> tuple[int, bool]:
-        """Decrypt into `room` until it is full or no input is left. Returns (bytes, whether the stream ended)."""
+        """Decrypt into `room` until it is full or no input is left.
+
+        Return the number of bytes, and whether the stream has ended.
+        """
         read, incoming, wanted = self.tls.read, self._incoming, len(room)
         filled = 0
-        came, portions = PORTION_BYTES, 0
+        received, portions = PORTION_BYTES, 0
         rest = self.tls.pending() > 0  # the rest of a record that did not fit last time
         while filled < wanted:
             if rest or incoming.pending:
@@ -295,25 +320,26 @@ class TlsTransport:
                 if not size:
                     return filled, True
                 filled += size
-            elif came < PORTION_BYTES or portions == PORTIONS_MAX:
+            elif received < PORTION_BYTES or portions == PORTIONS_MAX:
                 return filled, False
             else:
                 portions += 1
-                came = self._receive()
-                if came <= 0:
-                    return filled, came < 0
+                received = self._receive()
+                if received <= 0:
+                    return filled, received < 0
         return filled, False
 
 
 def _address(ask: Callable[[], Any]) -> Any:
+    """Call `getpeername` or `getsockname`, and return None if that fails."""
     try:
         return ask()
     except OSError:
-        return None  # it is gone already
+        return None  # the socket is already disconnected
 
 
 def _reason(error: Exception) -> str:
-    """The reason for a failure, without OpenSSL's source locations."""
+    """Return a readable reason for a TLS failure, without OpenSSL's source locations."""
     reason = str(getattr(error, "reason", None) or error or type(error).__name__)
     return "the client does not use TLS" if reason in _NO_TLS else reason.lower().replace("_", " ")
 

@@ -23,19 +23,22 @@ ProblemCallback = Callable[[str], None]
 
 
 class Dump(NamedTuple):
-    """The rows, and the subset of their columns that a table shows."""
+    """The content of a dumped file as rows. `columns` names the fields to show in a table."""
 
     columns: tuple[str, ...]
     rows: Iterator[dict[str, Any]]
 
 
 def dump_file(path: str, *, records: bool, complain: ProblemCallback) -> Dump:
-    """The content of a file. Raises StorageError for an unknown file type, CorruptData for a corrupt file."""
+    """Return the content of a segment, index, producer snapshot or checkpoint as rows.
+
+    Raise StorageError for any other file, and CorruptData for a corrupt file.
+    """
     name = os.path.basename(path)
     if name.endswith(_BATCH_FILES):
         if records:
             return Dump(("offset", "timestamp", "key", "value", "headers"), _records(path, complain))
-        return Dump(BATCH_COLUMNS, (batch_row(*each) for each in batches_of(path)))
+        return Dump(BATCH_COLUMNS, (batch_row(*entry) for entry in batches_of(path)))
     if name.endswith((".index", ".timeindex")):
         of_index = ("timestamp", "offset") if name.endswith(".timeindex") else ("offset", "position")
         return Dump(of_index, iter(index_entries(path)))
@@ -50,6 +53,7 @@ def dump_file(path: str, *, records: bool, complain: ProblemCallback) -> Dump:
 
 
 def _records(path: str, complain: ProblemCallback) -> Iterator[dict[str, Any]]:
+    """Yield a row for each record in a segment file. Report and skip batches with a wrong checksum."""
     decode = decoder_for(os.path.abspath(path))
     for _, batch, intact in batches_of(path):
         if not intact:
@@ -67,6 +71,7 @@ def _records(path: str, complain: ProblemCallback) -> Iterator[dict[str, Any]]:
 
 
 def _producers(path: str) -> Iterator[dict[str, Any]]:
+    """Yield a row for each producer in a producer snapshot file."""
     states = ProducerStateManager()
     with open(path, "rb") as file:
         states.load_snapshot(file.read())

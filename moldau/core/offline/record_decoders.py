@@ -1,4 +1,4 @@
-"""Decodes records for display: those of internal topics field by field, all others as text."""
+"""Decodes records for display. Records of internal topics are shown field by field, and all others as text."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _SHARE_STATE = "__share_group_state-"
 
 
 def decoder_for(path: str) -> Decode:
-    """The function that decodes the keys and values of records in the file at `path`."""
+    """Return the function that decodes the keys and values of the records in the file at `path`."""
     partition = os.path.basename(os.path.dirname(path))
     if partition.startswith(_METADATA) or path.endswith(".checkpoint"):
         return _metadata
@@ -43,7 +43,7 @@ def decoder_for(path: str) -> Decode:
 
 
 def as_text(content: bytes | None) -> str | None:
-    """Bytes as text if they are UTF-8, otherwise as base64 with the prefix "base64:"."""
+    """Decode bytes as UTF-8. If that fails, return them as base64 with the prefix "base64:"."""
     if content is None:
         return None
     try:
@@ -57,6 +57,7 @@ def _plain(_batch: RecordBatch, record: Record) -> tuple[Any, Any]:
 
 
 def _metadata(batch: RecordBatch, record: Record) -> tuple[Any, Any]:
+    """Return the type name and fields of a metadata record, or its key and value as text if it is undecodable."""
     if batch.is_control or record.value is None:
         return _plain(batch, record)
     try:
@@ -67,7 +68,7 @@ def _metadata(batch: RecordBatch, record: Record) -> tuple[Any, Any]:
 
 
 def _declared(module: ModuleType) -> Decode:
-    """The decoder for the coordinator records that a module declares."""
+    """Build a decoder for the coordinator records that `module` declares."""
     keys, values = declared_in([module], "coordinator-key"), declared_in([module], "coordinator-value")
 
     def decode(batch: RecordBatch, record: Record) -> tuple[Any, Any]:
@@ -87,6 +88,7 @@ _share_group, _share_state = _declared(share_groups), _declared(share_state)
 
 
 def _group(batch: RecordBatch, record: Record) -> tuple[Any, Any]:
+    """Decode the key and value of a `__consumer_offsets` record for display."""
     if record.key is None or batch.is_control:
         return _plain(batch, record)
     try:
@@ -103,6 +105,7 @@ def _group(batch: RecordBatch, record: Record) -> tuple[Any, Any]:
 
 
 def _transaction(batch: RecordBatch, record: Record) -> tuple[Any, Any]:
+    """Decode the key and value of a `__transaction_state` record for display."""
     if record.key is None:
         return _plain(batch, record)
     try:
@@ -117,13 +120,13 @@ def _transaction(batch: RecordBatch, record: Record) -> tuple[Any, Any]:
 
 
 def _to_json(value: Any) -> Any:
-    """Plain values for JSON: structs as objects, 16 bytes as an id, other bytes as text."""
+    """Convert a decoded value for JSON. Structs become objects, 16 bytes a UUID, and other bytes text."""
     if isinstance(value, msgspec.Struct):
         return {name: _to_json(getattr(value, name)) for name in value.__struct_fields__}
     if isinstance(value, dict):
-        return {str(name): _to_json(each) for name, each in value.items()}
+        return {str(name): _to_json(item) for name, item in value.items()}
     if isinstance(value, (list, tuple)):
-        return [_to_json(each) for each in value]
+        return [_to_json(item) for item in value]
     if isinstance(value, (bytes, bytearray, memoryview)):
         return uuid_text(bytes(value)) if len(value) == 16 else as_text(bytes(value))
     return value

@@ -38,13 +38,13 @@ def random_id() -> str:
 
 
 def directories_of(settings: Mapping[str, str]) -> list[str]:
-    """The log directories for these settings, including the metadata directory. Raises ConfigError."""
+    """Return the log directories in a broker's settings, including the metadata directory."""
     paths, metadata_path = log_dir_paths(parse_node_config(settings).broker)
     return list(dict.fromkeys([*paths, metadata_path]))
 
 
 def metadata_directory_of(settings: Mapping[str, str]) -> str:
-    """The directory of the metadata log for these settings. Raises ConfigError."""
+    """Return the directory of the metadata log in a broker's settings."""
     return log_dir_paths(parse_node_config(settings).broker)[1]
 
 
@@ -64,7 +64,7 @@ def format_directories(
     quorum: InitialQuorum | None = None,
     levels: Mapping[str, int] | None = None,
 ) -> None:
-    """Format the unformatted directories. Raises ConfigError, StorageError.
+    """Format the log directories that are not formatted yet. Raise ConfigError or StorageError on failure.
 
     An empty `cluster_id` keeps the existing one. `users` maps initial SCRAM users to passwords; `levels` maps features
     to levels.
@@ -89,6 +89,7 @@ def format_directories(
 
 
 def _with_quorum(formatter: StorageFormatter, config: BrokerConfig, quorum: InitialQuorum) -> StorageFormatter:
+    """Apply the flags for the initial quorum to the formatter. Raise ConfigError if they conflict."""
     if sum(map(bool, quorum)) > 1:
         raise ConfigError("--standalone, --initial-controllers and --no-initial-controllers exclude each other")
     if config.quorum_voters and (quorum.standalone or quorum.initial_controllers):
@@ -105,15 +106,15 @@ def _with_quorum(formatter: StorageFormatter, config: BrokerConfig, quorum: Init
     if quorum.standalone:
         if CONTROLLER not in config.process_roles:
             raise ConfigError("You can only use --standalone on a controller.")
-        here = next(iter(advertised_controllers(config)), None)
-        if here is not None:
-            return formatter._replace(endpoint=VoterEndpoint(here.name, here.host or "localhost", here.port))
+        address = next(iter(advertised_controllers(config)), None)
+        if address is not None:
+            return formatter._replace(endpoint=VoterEndpoint(address.name, address.host or "localhost", address.port))
     return formatter
 
 
 def parse_initial_controllers(text: str, listener: str) -> tuple[Voter, ...]:
-    """Parse comma-separated voters such as 1@host:9093:JEXY6aqzQY-32P5TStzaFg. Raises ConfigError."""
-    found: dict[int, Voter] = {}
+    """Parse comma-separated voters such as 1@host:9093:JEXY6aqzQY-32P5TStzaFg. Raise ConfigError if any is invalid."""
+    voters: dict[int, Voter] = {}
     for part in text.split(","):
         match = _CONTROLLER.fullmatch(part.strip())
         if match is None:
@@ -122,14 +123,14 @@ def parse_initial_controllers(text: str, listener: str) -> tuple[Voter, ...]:
             key = ReplicaKey(int(match["id"]), uuid_from_text(match["directory"]))
         except ValueError as error:
             raise ConfigError(f"{part.strip()!r} is not a controller: {error}") from error
-        if key.id in found or int(match["port"]) > PORT_MAX:
+        if key.id in voters or int(match["port"]) > PORT_MAX:
             raise ConfigError(f"{part.strip()!r} repeats a node id or has an invalid port")
-        found[key.id] = Voter(key, (VoterEndpoint(listener, match["host"].strip("[]"), int(match["port"])),))
-    return tuple(found[id] for id in sorted(found))
+        voters[key.id] = Voter(key, (VoterEndpoint(listener, match["host"].strip("[]"), int(match["port"])),))
+    return tuple(voters[id] for id in sorted(voters))
 
 
 def _credentials(users: Mapping[str, str]) -> list[MetadataRecord]:
-    """Credential records for every SCRAM mechanism, as `kafka-storage format --add-scram` writes them."""
+    """Build the users' credential records for every SCRAM mechanism, as `kafka-storage format --add-scram` does."""
     records: list[MetadataRecord] = []
     for name, password in users.items():
         for mechanism in ScramMechanism:
@@ -145,7 +146,7 @@ def _credentials(users: Mapping[str, str]) -> list[MetadataRecord]:
 
 
 def describe(path: str) -> dict[str, Any]:
-    """A row of COLUMNS for one directory."""
+    """Return a table row with the state, identity and size of a log directory."""
     row: dict[str, Any] = dict.fromkeys(COLUMNS)
     row["path"] = path
     try:

@@ -1,6 +1,7 @@
 """Reads a topic's partition count and settings from the metadata log in log directories and backups.
 
-The partitions' own directories do not tell the count: empty partitions have none, and a node has only some of them.
+Counting partition directories is not enough: an empty partition has no directory, and a node holds only some
+partitions.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ _PLACEMENT = ("replicas", "isr", "directories")
 
 
 class TopicLayout(NamedTuple):
-    """`configs`: the settings that the topic overrides. `replicas`: its replication factor, or 0 if unknown."""
+    """A topic's partition count, config overrides and replication factor. `replicas` is 0 if it is unknown."""
 
     partitions: int
     configs: dict[str, str]
@@ -44,16 +45,17 @@ class _StoredTopic(NamedTuple):
 
 
 def topic_layout(topic: str, roots: Iterable[str]) -> TopicLayout | None:
-    """The layout in the newest copy of the metadata that has the topic; None if there is none."""
+    """Return a topic's layout from the newest metadata log in `roots` that has the topic, or None if none has."""
     stored = _newest(topic, roots)
     if stored is None:
         return None
-    replicas = min(len(partition.replicas) for partition in stored.partitions.values())  # a reassignment adds some
+    # A reassignment adds replicas temporarily.
+    replicas = min(len(partition.replicas) for partition in stored.partitions.values())
     return TopicLayout(max(stored.partitions) + 1, stored.configs, replicas)
 
 
 def held_partitions(topic: str, roots: Sequence[str]) -> set[int]:
-    """The partitions that have an in-sync replica in one of these log directories."""
+    """Return the topic's partitions that have an in-sync replica in one of these log directories."""
     stored = _newest(topic, roots)
     owners: list[MetaProperties] = []
     for root in roots:
@@ -64,17 +66,20 @@ def held_partitions(topic: str, roots: Sequence[str]) -> set[int]:
 
 
 def _holds(owner: MetaProperties, partition: PartitionRecord) -> bool:
+    """Return whether the log directory that `owner` identifies holds an in-sync replica of the partition."""
     directory = dict(zip(partition.replicas, partition.directories, strict=False)).get(owner.node_id, ZERO_UUID)
     is_assigned = any(directory[:8])  # the reserved ids, such as UNASSIGNED, begin with zeros
     return owner.node_id in partition.isr and (directory == owner.directory_id or not is_assigned)
 
 
 def _newest(topic: str, roots: Iterable[str]) -> _StoredTopic | None:
+    """Return a topic's metadata from the longest metadata log in `roots` that has the topic."""
     copies = (_read(topic, Path(root, METADATA_DIRECTORY)) for root in roots)
     return max((copy for copy in copies if copy.partitions), key=lambda copy: copy.end, default=None)
 
 
 def _read(topic: str, directory: Path) -> _StoredTopic:
+    """Replay a metadata log to collect the configs and partitions of one topic."""
     topic_id, end = b"", -1
     configs: dict[str, str] = {}
     partitions: dict[int, PartitionRecord] = {}
@@ -95,12 +100,12 @@ def _read(topic: str, directory: Path) -> _StoredTopic:
                     configs.pop(record.name, None)
                     configs.update({} if record.value is None else {record.name: record.value})
     except (CorruptData, OSError):
-        pass  # a live or damaged log: what came before still holds
+        pass  # the log is being written or is damaged; the records read so far are still valid
     return _StoredTopic(end, configs, partitions)
 
 
 def _values(directory: Path) -> Iterator[tuple[int, bytes]]:
-    """The records of the newest snapshot, which is named for its end offset, and those after it."""
+    """Yield the offset and value of each metadata record in the newest snapshot and in the log after it."""
     snapshots = sorted(directory.glob("[0-9]*.checkpoint"))[-1:]
     start = int(snapshots[0].name.partition("-")[0]) if snapshots else 0
     for path in (*snapshots, *sorted(directory.glob("*.log"))):

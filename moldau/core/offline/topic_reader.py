@@ -82,12 +82,12 @@ class _ReplicaFiles(NamedTuple):
     path: str
     segments: list[int]
     start: int  # records below it were deleted
-    synced: int  # the log reached at least so far
+    synced: int  # the log is known to have reached this offset
     cleaned: int  # offsets below it may have been compacted
 
 
 class _Reach(NamedTuple):
-    """How much a replica has. The greatest is the best."""
+    """How far a replica's log reaches. A better replica compares as greater."""
 
     intact_end: int
     end: int
@@ -100,22 +100,26 @@ class _LazyBatch(NamedTuple):
 
 
 def topic_records(topic: str, directories: Sequence[str], complain: ProblemCallback) -> Iterator[list[OfflineMessage]]:
-    """The records, batch by batch and partition by partition. Raises StorageError if the topic is not found.
+    """Yield a topic's committed records from log directories, batch by batch and partition by partition.
 
-    `complain` is called for each damage that costs records.
+    `complain` is called wherever damage makes records unreadable. Raise StorageError if the topic is not found.
     """
     files = OsFiles()
     layout = topic_layout(topic, _roots(directories))
     is_compacted = layout is None or "compact" in layout.configs.get("cleanup.policy", "")
     for partition, copies in sorted(_copies(files, topic, directories).items()):
-        if is_compacted:  # the cleaner's checkpoint follows its work, so a backup may have an older one
+        if is_compacted:  # the cleaner writes its checkpoint last, so a backup's checkpoint may be out of date
             copies = [copy._replace(cleaned=LONG_MAX) for copy in copies]
         for records in _committed(files, _best(files, copies, complain), complain):
             yield [OfflineMessage(topic, partition, record) for record in records]
 
 
 def stored_layout(topic: str, directories: Sequence[str]) -> TopicLayout:
-    """Without metadata in the directories, the partitions that have records count. Raises StorageError as above."""
+    """Return a topic's partition count and configs from log directories or backups.
+
+    Without a metadata log, the count comes from the partition directories. Raise StorageError if the topic is not
+    found.
+    """
     with_records = max(_copies(OsFiles(), topic, directories)) + 1
     layout = topic_layout(topic, _roots(directories)) or TopicLayout(0, {})
     # With these two, a new topic would continue the original's folder in remote storage.
@@ -124,7 +128,7 @@ def stored_layout(topic: str, directories: Sequence[str]) -> TopicLayout:
 
 
 def remote_offsets(topic: str, directories: Sequence[str], layout: TopicLayout) -> dict[int, range]:
-    """The offsets that `topic_records` leaves out because they are only in remote storage, by partition."""
+    """Return a topic's offsets that are only in remote storage and not in these directories, by partition."""
     files, remote = OsFiles(), {}
     for partition, copies in sorted(_copies(files, topic, directories).items()):
         if is_tiered(layout.configs) or any(files.exists(f"{copy.path}/{REMOTE_START_FILE}") for copy in copies):
@@ -138,9 +142,10 @@ def remote_offsets(topic: str, directories: Sequence[str], layout: TopicLayout) 
 
 
 def missing_partitions(topic: str, directories: Sequence[str], count: int) -> list[int]:
-    """Those of `count` partitions whose records may be in other directories than these.
+    """Return the partitions that are absent from these directories but may have records elsewhere.
 
-    A partition gets its files with its first record. So without files, it is empty if one of these would have them.
+    A partition gets its files with its first record. So an absent partition is merely empty if the metadata places an
+    in-sync replica here and no checkpoint shows a write.
     """
     files, roots = OsFiles(), list(_roots(directories))
     present = {parse_partition_directory(name) for root in roots for name in os.listdir(root)}
@@ -151,6 +156,7 @@ def missing_partitions(topic: str, directories: Sequence[str], count: int) -> li
 
 
 def _copies(files: Files, topic: str, directories: Sequence[str]) -> dict[int, list[_ReplicaFiles]]:
+    """Find the replicas of a topic in the directories, by partition. Raise StorageError if there are none."""
     copies: dict[int, list[_ReplicaFiles]] = {}
     of_tenants: set[str] = set()
     for root in _roots(directories):
@@ -173,14 +179,14 @@ def _copies(files: Files, topic: str, directories: Sequence[str]) -> dict[int, l
 
 
 def _roots(directories: Sequence[str]) -> Iterator[str]:
-    """The given directories, and the numbered log directories of a backup within them."""
+    """Yield each directory, and the numbered log directories inside it if it is a backup."""
     for path in directories:
         yield path
         yield from (f"{path}/{name}" for name in sorted(os.listdir(path)) if name.isdecimal())
 
 
 def _best(files: Files, copies: Sequence[_ReplicaFiles], complain: ProblemCallback) -> _ReplicaFiles:
-    """The replica that reaches furthest without damage."""
+    """Return the replica that reaches furthest without damage. Complain if a damaged replica has later records."""
     if len(copies) == 1:
         return copies[0]
     reaches = [_reach(files, copy) for copy in copies]
@@ -192,6 +198,7 @@ def _best(files: Files, copies: Sequence[_ReplicaFiles], complain: ProblemCallba
 
 
 def _reach(files: Files, copy: _ReplicaFiles) -> _Reach:
+    """Scan a replica to find its end offset, and the offset up to which it is undamaged."""
     problems: list[str] = []
     end = intact_end = copy.segments[0]
     for batch in _batches(files, copy, problems.append):
@@ -203,6 +210,7 @@ def _reach(files: Files, copy: _ReplicaFiles) -> _Reach:
 
 
 def _committed(files: Files, copy: _ReplicaFiles, complain: ProblemCallback) -> Iterator[list[Record]]:
+    """Yield a replica's records batch by batch, without deleted records and aborted or open transactions."""
     left_out = _not_committed(files, copy)
     for header, read in _batches(files, copy, complain):
         offset, producer = header[BASE_OFFSET], header[PRODUCER_ID]
@@ -217,8 +225,8 @@ def _committed(files: Files, copy: _ReplicaFiles, complain: ProblemCallback) -> 
 
 
 def _not_committed(files: Files, copy: _ReplicaFiles) -> dict[int, list[tuple[int, int]]]:
-    """The offset ranges [first, end) of each producer's aborted and open transactions."""
-    found: dict[int, list[tuple[int, int]]] = {}
+    """Return the offset ranges [first, end) of the aborted and open transactions, by producer id."""
+    ranges: dict[int, list[tuple[int, int]]] = {}
     begun: dict[int, int] = {}
     for header, read in _batches(files, copy, lambda _: None):
         offset, producer = header[BASE_OFFSET], header[PRODUCER_ID]
@@ -229,13 +237,14 @@ def _not_committed(files: Files, copy: _ReplicaFiles) -> dict[int, list[tuple[in
             continue
         first = begun.pop(producer, offset)
         if marker_type(bytes(read().data()[HEADER_SIZE:])) == ABORT:
-            found.setdefault(producer, []).append((first, offset))
+            ranges.setdefault(producer, []).append((first, offset))
     for producer, first in begun.items():
-        found.setdefault(producer, []).append((first, LONG_MAX))
-    return found
+        ranges.setdefault(producer, []).append((first, LONG_MAX))
+    return ranges
 
 
 def _batches(files: Files, copy: _ReplicaFiles, complain: ProblemCallback) -> Iterator[_LazyBatch]:
+    """Yield the valid batches of a replica, and call `complain` for damage and for missing offsets."""
     if (damage := load_damage(files, copy.path)) is not None and not damage.expired(copy.start):
         complain(f"{copy.path}: {damage.reason}")
     next_offset = 0
@@ -254,7 +263,7 @@ def _batches(files: Files, copy: _ReplicaFiles, complain: ProblemCallback) -> It
             elif following is None and next_offset < copy.synced:
                 complain(f"{copy.path}: offsets {next_offset} to {copy.synced - 1} are missing")
             elif following is not None and size and max(next_offset, copy.cleaned) < following:
-                # Only compaction leaves gaps, and a repair, which puts an empty segment there.
+                # Only compaction and repairs leave legitimate gaps. A repair marks its gap with an empty segment.
                 complain(f"{copy.path}: offsets {next_offset} to {following - 1} are missing")
 
 

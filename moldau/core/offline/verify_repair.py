@@ -74,7 +74,10 @@ class PartitionReport:
 
 
 class _TransactionIndexCheck:
-    """Compares transaction indexes with the markers, up to the recovery point: a start replays the rest."""
+    """Compares a partition's transaction indexes with the markers in its log.
+
+    Only markers before the recovery point count, because the broker replays the rest at startup.
+    """
 
     def __init__(self, report: PartitionReport, files: Files) -> None:
         root, name = os.path.split(os.path.abspath(report.path))
@@ -87,10 +90,10 @@ class _TransactionIndexCheck:
         self._entries_by_segment = {base: AbortCheck(entries) for base, entries in self._stored.items()}
         self._scan = AbortScan()
         self._derived: dict[int, list[AbortedTransaction]] = {base: [] for base in report.segments}
-        self._problems: dict[int, str] = {}  # the first one of each index that contradicts the log
+        self._problems: dict[int, str] = {}  # by base offset: the first contradiction between index and log
 
     def add(self, base: int, header: BatchHeader, content: Callable[[], bytes]) -> None:
-        """Take the next transactional batch, which is in the segment `base`."""
+        """Check the next transactional batch against the transaction indexes. `base` identifies its segment."""
         marker = self._scan.add(header, content)
         if marker is None:
             return
@@ -104,7 +107,10 @@ class _TransactionIndexCheck:
             self._blame(base, marker)
 
     def _blame(self, base: int, marker: ScannedMarker) -> None:
-        """Find the index that contradicts a marker in the segment `base`. Only that segment's must have its abort."""
+        """Record which segment's transaction index contradicts a marker in the segment `base`.
+
+        An abort needs an entry only in the index of its own segment.
+        """
         elsewhere = marker._replace(first_offset=None) if marker.is_abort else marker
         for suspect in chain([base], self._problems, self._stored):
             if problem := self._entries_by_segment[suspect].problem(marker if suspect == base else elsewhere):
@@ -112,7 +118,10 @@ class _TransactionIndexCheck:
                 return
 
     def finish(self) -> None:
-        """Report the indexes that contradict the log. Intact ones can differ from it too, as after a compaction."""
+        """Report the transaction indexes that contradict the log, and prepare their rebuilt content.
+
+        A mere difference is not reported, because compaction also causes differences.
+        """
         for base, derived in self._derived.items():
             if base in self._problems:
                 self._report.problems.append(FileProblem(self._path(base), self._problems[base], "rebuilt"))
@@ -124,69 +133,75 @@ class _TransactionIndexCheck:
 
 
 def partitions_below(path: str) -> list[str]:
-    """`path` if it is a partition's directory, or those in it. Raises StorageError when there is none."""
+    """Return the partition directories in `path`, or `path` itself if it is one.
+
+    Raise StorageError if there is no partition with segments.
+    """
     path = os.path.normpath(path)
     if segments_of(path):
         return [path]
-    found = sorted(
+    partitions = sorted(
         os.path.join(path, name)
         for name in os.listdir(path)
         if parse_partition_directory(name) is not None and segments_of(os.path.join(path, name))
     )
-    if not found:
+    if not partitions:
         raise StorageError(f"{path} is not a partition directory and contains none with segments")
-    return found
+    return partitions
 
 
 def verify_partition(path: str, files: Files) -> PartitionReport:
-    """Verify the checksums, offset order and indexes of a partition. Changes nothing."""
-    found = PartitionReport(path, segments_of(path))
-    aborts = _TransactionIndexCheck(found, files)
+    """Verify the checksums, offset order and indexes of a partition, without changing it."""
+    report = PartitionReport(path, segments_of(path))
+    aborts = _TransactionIndexCheck(report, files)
     next_offset = 0
-    for number, base in enumerate(found.segments):
-        last = number == len(found.segments) - 1
+    for number, base in enumerate(report.segments):
+        last = number == len(report.segments) - 1
         if number and base < next_offset:
-            found.problems.append(
+            report.problems.append(
                 FileProblem(_file(path, base), f"begins below offset {next_offset}, where the previous ends")
             )
-        next_offset = _check_segment(found, base, max(base, next_offset), files, last=last, aborts=aborts)
-        if found.cut is not None:
+        next_offset = _check_segment(report, base, max(base, next_offset), files, last=last, aborts=aborts)
+        if report.cut is not None:
             break
     aborts.finish()
     damage = load_damage(files, path)
     if damage is not None:
-        found.problems.append(FileProblem(f"{path}/{DAMAGE_FILE}", damage.reason, "the loss is accepted"))
-    found.start = found.segments[0]
-    found.end = next_offset
-    return found
+        report.problems.append(FileProblem(f"{path}/{DAMAGE_FILE}", damage.reason, "the loss is accepted"))
+    report.start = report.segments[0]
+    report.end = next_offset
+    return report
 
 
-def repair_partition(found: PartitionReport, files: Files) -> None:
+def repair_partition(report: PartitionReport, files: Files) -> None:
     """Truncate after the last valid batch, rename later segments to `.damaged`, and rebuild indexes."""
-    if found.cut is not None:
-        base, position = found.cut
-        with writing(files, _file(found.path, base)) as handle:
+    if report.cut is not None:
+        base, position = report.cut
+        with writing(files, _file(report.path, base)) as handle:
             files.truncate(handle, position)
             files.sync_data(handle)
-        for later in found.segments[found.segments.index(base) + 1 :]:
+        for later in report.segments[report.segments.index(base) + 1 :]:
             for suffix in (INDEX_SUFFIX, TIME_INDEX_SUFFIX, LOG_SUFFIX):
-                name = f"{found.path}/{segment_file(later, suffix)}"
+                name = f"{report.path}/{segment_file(later, suffix)}"
                 if files.exists(name):
                     files.rename(name, name + DAMAGED_SUFFIX)
-    if files.exists(f"{found.path}/{DAMAGE_FILE}"):
-        _accept_losses(found.path, files)
-    for path, aborted in found.rebuilt.items():
+    if files.exists(f"{report.path}/{DAMAGE_FILE}"):
+        _accept_losses(report.path, files)
+    for path, aborted in report.rebuilt.items():
         files.write_file(path, encode_aborted(aborted))
-    broken = {problem.path for problem in found.problems if problem.repair}
-    for base in found.segments:
-        names = {_file(found.path, base, suffix) for suffix in (LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX)}
-        if names & broken and files.exists(_file(found.path, base)):
-            _rebuild_indexes(found.path, base, files)
-    files.sync_directory(found.path)
+    broken = {problem.path for problem in report.problems if problem.repair}
+    for base in report.segments:
+        names = {_file(report.path, base, suffix) for suffix in (LOG_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX)}
+        if names & broken and files.exists(_file(report.path, base)):
+            _rebuild_indexes(report.path, base, files)
+    files.sync_directory(report.path)
 
 
 def _accept_losses(path: str, files: Files) -> None:
-    """Fill each gap between segments with an empty segment, which a start does not report, and drop the damage file."""
+    """Mark a partition's lost offsets as accepted, and delete the file that records the damage.
+
+    Each gap gets an empty segment, so that the broker does not report it at startup.
+    """
     for base, following in pairwise(segments_of(path)):
         end = _check_segment(PartitionReport(path, [base]), base, base, files, last=False)
         if base < end < following:
@@ -198,7 +213,7 @@ def _accept_losses(path: str, files: Files) -> None:
 
 
 def lock_log_directory(partition: str, files: Files) -> None:
-    """Lock the log directory that contains `partition`. Raises StorageError if a broker is using it."""
+    """Lock the log directory that contains `partition`. Raise StorageError if a broker is using it."""
     parent = os.path.dirname(os.path.abspath(partition))
     if not files.exists(f"{parent}/meta.properties"):
         return  # a copy outside any log directory
@@ -211,7 +226,10 @@ def lock_log_directory(partition: str, files: Files) -> None:
 
 
 def batches_of(path: str) -> Iterator[tuple[int, RecordBatch, bool]]:
-    """(position, batch, whether its checksum is right) of a segment or snapshot file. Raises CorruptData, OSError."""
+    """Yield (position, batch, whether the checksum is right) for each batch in a segment or snapshot file.
+
+    Raise CorruptData for a malformed batch.
+    """
     with open(path, "rb") as file:
         content = file.read()
     position = 0
@@ -225,7 +243,7 @@ def batches_of(path: str) -> Iterator[tuple[int, RecordBatch, bool]]:
 
 
 def batch_row(position: int, batch: RecordBatch, intact: bool) -> dict[str, Any]:
-    """What `dump` shows of a batch."""
+    """Return the row that the `dump` command shows for a batch."""
     return {
         "position": position,
         "base_offset": batch.base_offset,
@@ -246,7 +264,7 @@ def batch_row(position: int, batch: RecordBatch, intact: bool) -> dict[str, Any]
 
 
 def index_entries(path: str) -> list[dict[str, Any]]:
-    """The entries of an .index or .timeindex file. Raises CorruptData if it is malformed."""
+    """Return the entries of an .index or .timeindex file. Raise CorruptData if it is malformed."""
     parsed = parse_segment_file(os.path.basename(path))
     base = parsed[0] if parsed is not None else 0
     files = OsFiles()
@@ -259,11 +277,11 @@ def index_entries(path: str) -> list[dict[str, Any]]:
 
 
 def segments_of(path: str) -> list[int]:
-    """The base offsets of a partition's segments; empty if `path` is not a partition directory."""
+    """Return the sorted base offsets of a partition's segments, or [] if `path` is not a partition directory."""
     if not os.path.isdir(path):
         return []
     parsed = (parse_segment_file(name) for name in os.listdir(path))
-    return sorted(each[0] for each in parsed if each is not None and each[1] == LOG_SUFFIX)
+    return sorted(file[0] for file in parsed if file is not None and file[1] == LOG_SUFFIX)
 
 
 def _file(path: str, base: int, suffix: str = LOG_SUFFIX) -> str:
@@ -271,7 +289,7 @@ def _file(path: str, base: int, suffix: str = LOG_SUFFIX) -> str:
 
 
 def _check_segment(
-    found: PartitionReport,
+    report: PartitionReport,
     base: int,
     next_offset: int,
     files: Files,
@@ -280,7 +298,7 @@ def _check_segment(
     aborts: _TransactionIndexCheck | None = None,
 ) -> int:
     """Verify one segment and its indexes, and return its end offset."""
-    path = _file(found.path, base)
+    path = _file(report.path, base)
     positions: dict[int, int] = {}  # position of each batch, and its last offset
     newest: dict[int, int] = {}  # last offset of each batch, and the largest timestamp up to it
     largest = -1
@@ -288,28 +306,28 @@ def _check_segment(
         size = files.size(handle)
         scan = BatchScan(files, handle, 0, size, check=True, next_offset=next_offset)
         for position, length, header in scan:
-            found.batches += 1
-            found.records += max(0, header[RECORD_COUNT])
-            found.bytes += length
+            report.batches += 1
+            report.records += max(0, header[RECORD_COUNT])
+            report.bytes += length
             positions[position] = header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]
             largest = max(largest, header[MAX_TIMESTAMP])
             newest[header[BASE_OFFSET] + header[LAST_OFFSET_DELTA]] = largest
             if aborts is not None and header[ATTRIBUTES] & TRANSACTIONAL:
                 aborts.add(base, header, partial(content_at, files, handle, position, length))
-        only_room = scan.problem is not None and last and is_preallocated(files, handle, scan.position, size)
-    if scan.problem is not None and not only_room:
+        only_zeros = scan.problem is not None and last and is_preallocated(files, handle, scan.position, size)
+    if scan.problem is not None and not only_zeros:
         lost = size - scan.position
         what = f"{scan.problem} (position {scan.position}; {lost} bytes from there on)"
         repair_by = "truncated there" if last else "truncated there, later segments renamed to .damaged"
-        found.problems.append(FileProblem(path, what, repair_by))
-        found.cut = (base, scan.position)
-    _check_index(found, OffsetIndex(files, _file(found.path, base, INDEX_SUFFIX), base), positions, may_miss=last)
-    _check_index(found, TimeIndex(files, _file(found.path, base, TIME_INDEX_SUFFIX), base), newest, may_miss=last)
+        report.problems.append(FileProblem(path, what, repair_by))
+        report.cut = (base, scan.position)
+    _check_index(report, OffsetIndex(files, _file(report.path, base, INDEX_SUFFIX), base), positions, may_miss=last)
+    _check_index(report, TimeIndex(files, _file(report.path, base, TIME_INDEX_SUFFIX), base), newest, may_miss=last)
     return scan.next_offset
 
 
 def _stored_aborts(path: str, files: Files) -> list[AbortedTransaction]:
-    """The entries of a transaction index; none if it is missing or malformed."""
+    """Return the entries of a transaction index, or [] if it is missing or malformed."""
     content = files.read_file(path) if files.exists(path) else b""
     entries: list[AbortedTransaction] = []
     with suppress(CorruptData):
@@ -317,20 +335,24 @@ def _stored_aborts(path: str, files: Files) -> list[AbortedTransaction]:
     return list(takewhile(attrgetter("last_offset"), entries))  # a crash may leave zeros
 
 
-def _check_index(found: PartitionReport, index: SparseIndex, known: dict[int, int], *, may_miss: bool) -> None:
-    """Check that each entry matches a batch. `known` maps positions to last offsets, or these to timestamps."""
+def _check_index(report: PartitionReport, index: SparseIndex, known: dict[int, int], *, may_miss: bool) -> None:
+    """Report a problem if an index is unreadable, or has an entry that matches no batch.
+
+    For an offset index, `known` maps positions to last offsets. For a time index, it maps last offsets to timestamps.
+    """
     if may_miss and not os.path.exists(index.path):
         return  # the active segment's indexes are only written at checkpoints
     if not index.load():
-        found.problems.append(FileProblem(index.path, "is missing or malformed", "rebuilt"))
+        report.problems.append(FileProblem(index.path, "is missing or malformed", "rebuilt"))
         return
     for first, second in index.entries():
         if known.get(second) != first:
-            found.problems.append(FileProblem(index.path, f"the entry {first}, {second} matches no batch", "rebuilt"))
+            report.problems.append(FileProblem(index.path, f"the entry {first}, {second} matches no batch", "rebuilt"))
             return
 
 
 def _rebuild_indexes(path: str, base: int, files: Files) -> None:
+    """Rewrite a segment's offset index and time index from its batches."""
     offsets = OffsetIndex(files, _file(path, base, INDEX_SUFFIX), base)
     times = TimeIndex(files, _file(path, base, TIME_INDEX_SUFFIX), base)
     indexed, largest, at = 0, -1, base

@@ -24,7 +24,8 @@ class ListenerKind(Enum):
 class ApiSpec(NamedTuple):
     """One API: its messages, its version range, and its first flexible version.
 
-    `listeners`: where Kafka accepts it. `forwarded`: a broker forwards it to the active controller.
+    `listeners` holds the kinds of listener on which Kafka accepts the API. `forwarded` says whether a broker forwards
+    it to the active controller.
     """
 
     key: int
@@ -42,17 +43,20 @@ class ApiSpec(NamedTuple):
         return self.min_version <= version <= self.max_version
 
     def flexible_request(self, version: int) -> bool:
-        """Whether the request header has tagged fields. Also true for versions above the supported range."""
+        """Return whether the request header has tagged fields. `version` may be above the supported range."""
         return version >= self.flexible_since
 
     def flexible_response(self, version: int) -> bool:
-        """Whether the response header has tagged fields. Never for ApiVersions: the client may not know the version."""
+        """Return whether the response header has tagged fields.
+
+        An ApiVersions response never has them, because the client must parse it before versions are agreed.
+        """
         return version >= self.flexible_since and self.key != API_VERSIONS_KEY
 
 
 # Produce v0 is advertised but not supported: without it, old librdkafka disables gzip, snappy and lz4.
 _ADVERTISED_MIN = {0: 0}
-# Declared, but marked unstable by Kafka 4.3.
+# The highest stable version, by API key. Kafka 4.3 marks later versions as unstable.
 _STABLE_MAX = {22: 5}
 
 _ON_CONTROLLERS_ONLY = frozenset({52, 53, 54, 56, 58, 59, 62, 63, 67, 70, 73, 82})
@@ -63,12 +67,14 @@ _FORWARDED = frozenset({19, 20, 30, 31, 33, 37, 38, 39, 40, 43, 44, 45, 46, 49, 
 
 
 def _listeners(key: int) -> frozenset[ListenerKind]:
+    """Return the kinds of listener that accept the API with this key."""
     if key in _ON_CONTROLLERS_ONLY:
         return frozenset({ListenerKind.CONTROLLER})
     return frozenset(ListenerKind) if key in _ON_BOTH else frozenset({ListenerKind.BROKER})
 
 
 def _api(request: type[Any], response: type[Any]) -> ApiSpec:
+    """Build the description of an API from its request and response classes."""
     schema = schema_of(request)
     low, high = schema.versions
     return ApiSpec(

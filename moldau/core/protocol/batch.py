@@ -105,7 +105,7 @@ class RecordBatch:
     position: int
 
     def __init__(self, buffer: Buffer, position: int = 0) -> None:
-        """Raises CorruptData if no whole version 2 batch starts at `position`."""
+        """Parse the batch header at `position`. Raise CorruptData if no whole version 2 batch starts there."""
         if len(buffer) - position < HEADER_SIZE:
             raise CorruptData("a batch ends before its header does")
         (
@@ -160,15 +160,18 @@ class RecordBatch:
         return self.attributes & CONTROL != 0
 
     def data(self) -> memoryview:
-        """The whole batch."""
+        """Return a view of the whole batch."""
         return memoryview(self.buffer)[self.position : self.position + self.size]
 
     def is_intact(self) -> bool:
-        """Whether the checksum is right."""
+        """Return whether the checksum is right."""
         return checksum(self.data()[CRC_FROM:]) == self.crc
 
     def records(self, max_bytes: int = codecs.MAX_DECOMPRESSED) -> Iterator[Record]:
-        """Its records, decompressed to at most `max_bytes`. Raises CorruptData for a malformed record."""
+        """Decompress the batch and iterate over its records.
+
+        Raise CorruptData if a record is malformed, or if the data expands to more than `max_bytes`.
+        """
         packed = bytes(self.data()[HEADER_SIZE:])
         data = codecs.decompress(self.codec, packed, max_bytes) if self.codec else packed
         if self.count < 0 or self.count * _LEAST_RECORD > len(data):
@@ -176,6 +179,7 @@ class RecordBatch:
         return self._read(data)
 
     def _read(self, data: bytes) -> Iterator[Record]:
+        """Yield the records in the batch's decompressed `data`."""
         position = 0
         for _ in range(self.count):
             try:
@@ -187,6 +191,7 @@ class RecordBatch:
             raise CorruptData("a batch has bytes after its last record")
 
     def _record(self, data: bytes, position: int) -> tuple[Record, int]:
+        """Decode the record at `position`, and return it with the position after it."""
         length, position = read_zigzag(data, position)
         stop = position + length
         if length < 0 or stop > len(data):
@@ -207,6 +212,7 @@ class RecordBatch:
 
 
 def _octets(data: bytes, position: int) -> tuple[bytes | None, int]:
+    """Read a nullable, length-prefixed key or value, and return it with the position after it."""
     length, position = read_zigzag(data, position)
     if length < 0:
         return None, position
@@ -217,6 +223,7 @@ def _octets(data: bytes, position: int) -> tuple[bytes | None, int]:
 
 
 def _headers(data: bytes, position: int, count: int) -> tuple[Headers, int]:
+    """Read `count` record headers, and return them with the position after them."""
     if count < 0 or count * _LEAST_HEADER > len(data) - position:
         raise CorruptData(f"a record cannot hold {count} headers")
     headers: list[tuple[str, bytes | None]] = []
@@ -230,14 +237,14 @@ def _headers(data: bytes, position: int, count: int) -> tuple[Headers, int]:
 
 
 def checksum(data: Buffer) -> int:
-    """CRC-32C, as batches carry it."""
+    """Return the CRC-32C checksum that record batches use."""
     return int(google_crc32c.value(data if isinstance(data, bytes) else bytes(data)))
 
 
 def read_batches(buffer: Buffer, *, cut_tail: bool = False, verify: bool = True) -> Iterator[RecordBatch]:
     """Iterate over consecutive batches in a buffer.
 
-    A partial last batch ends the iteration with `cut_tail` (for Fetch responses), and is corrupt without it.
+    An incomplete last batch raises CorruptData. `cut_tail` ignores it instead, as Fetch responses require.
     """
     position = 0
     while position < len(buffer):
@@ -261,7 +268,7 @@ def build_batch(
     transactional: bool = False,
     control: bool = False,
 ) -> bytes:
-    """One batch of records whose absolute offsets ascend from `base_offset`; CreateTime timestamps."""
+    """Encode records as one batch with CreateTime timestamps. Their offsets must ascend from `base_offset`."""
     if not records:
         raise InvariantBroken("a batch needs at least one record")
     base_timestamp = records[0].timestamp
@@ -298,7 +305,10 @@ def pack_batch(
     transactional: bool = False,
     control: bool = False,
 ) -> bytes:
-    """One batch of `count` encoded records. By default they have one timestamp and consecutive offsets."""
+    """Compress `count` encoded records, and put a batch header before them.
+
+    By default, the header gives them one timestamp and consecutive offsets.
+    """
     codec = codecs.by_name(compression)
     data = codec.compress(records)
     head = HEADER.pack(
@@ -319,6 +329,7 @@ def pack_batch(
 
 
 def _encode(record: Record, timestamp_delta: int, offset_delta: int) -> bytes:
+    """Encode one record of a batch, without its length prefix."""
     parts = [b"\0", zigzag(timestamp_delta), zigzag(offset_delta)]
     for octets in (record.key, record.value):
         parts += (b"\1",) if octets is None else (zigzag(len(octets)), octets)

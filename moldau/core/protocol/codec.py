@@ -25,22 +25,26 @@ T = TypeVar("T")
 
 
 def decoder(cls: type[T], version: int) -> Callable[[Buffer, int, int], tuple[T, int]]:
-    """Reads one message of `version` between two positions of a buffer."""
+    """Return a function that decodes a message of `version` between two positions of a buffer."""
     return cast("Callable[[Buffer, int, int], tuple[T, int]]", _decoder(cast(Hashable, cls), version))
 
 
 def encoder(cls: type[T], version: int) -> Callable[[T], bytes]:
-    """Writes one message as bytes."""
+    """Return a function that encodes a message of `version` as bytes."""
     return cast("Callable[[T], bytes]", _encoder(cast(Hashable, cls), version, chunks=False))
 
 
 def chunk_encoder(cls: type[T], version: int) -> Callable[[T], list[Any]]:
-    """Writes one message as chunks. `records` that are file slices become separate chunks and are not read."""
+    """Return a function that encodes a message as a list of chunks.
+
+    File slices in `records` fields become separate chunks, and are not read.
+    """
     return cast("Callable[[T], list[Any]]", _encoder(cast(Hashable, cls), version, chunks=True))
 
 
 @cache
 def _decoder(cls: Any, version: int) -> Callable[..., Any]:
+    """Generate the fast decoder for a message version, which falls back to the careful decoder when needed."""
     _check(cls, version)
 
     def careful(buffer: Buffer, start: int, end: int) -> Any:
@@ -51,23 +55,24 @@ def _decoder(cls: Any, version: int) -> Callable[..., Any]:
 
 @cache
 def _careful_decoder(cls: Any, version: int) -> Callable[..., Any]:
-    # The fast decoder's fallback for large frames and invalid UTF-8.
+    """Generate the slower decoder that handles large frames and invalid UTF-8."""
     return DecoderSource(cls, version).make()
 
 
 @cache
 def _encoder(cls: Any, version: int, chunks: bool) -> Callable[..., Any]:
+    """Generate the encoder for a message version, with a fallback for strings that UTF-8 cannot encode."""
     _check(cls, version)
 
-    def write_again(made: Any) -> Any:
-        return _lenient_encoder(cls, version, chunks)(made)
+    def write_again(message: Any) -> Any:
+        return _lenient_encoder(cls, version, chunks)(message)
 
     return EncoderSource(cls, version, chunks=chunks, lenient=False, fallback=write_again).make()
 
 
 @cache
 def _lenient_encoder(cls: Any, version: int, chunks: bool) -> Callable[..., Any]:
-    # Only for messages with lone surrogates (a path that is not UTF-8, say); each becomes "?", as in Java.
+    """Generate an encoder that writes lone surrogates as "?", as Java does. They occur in non-UTF-8 paths."""
     return EncoderSource(cls, version, chunks=chunks, lenient=True, fallback=None).make()
 
 

@@ -19,14 +19,14 @@ from moldau.core.protocol.primitives import Buffer
 # The default limit on the decompressed size of a batch.
 MAX_DECOMPRESSED = 64 << 20
 
-LZ4_FAST = 0  # the form that Kafka's clients and brokers use unless a level is asked for; cramjam's own is slower
+LZ4_FAST = 0  # the default level of Kafka's clients and brokers; cramjam's default is slower
 _FIRST_GUESS = 64 << 10
 _GROWTH = 4
 _OUTPUT_FULL = "failed to write whole buffer"
 
 
 class CompressionCodec(NamedTuple):
-    """One codec: its number in a batch's attributes, its name in configs, and both directions."""
+    """A compression codec: its number in a batch's attributes, its name in configs, and its two functions."""
 
     number: int
     name: str
@@ -35,7 +35,10 @@ class CompressionCodec(NamedTuple):
 
 
 def decompress(number: int, data: Buffer, max_bytes: int = MAX_DECOMPRESSED) -> bytes:
-    """Raises CorruptData for malformed data, DecompressedSizeExceeded above `max_bytes`."""
+    """Decompress `data` with the codec `number`.
+
+    Raise CorruptData if it is malformed, and DecompressedSizeExceeded if it expands beyond `max_bytes`.
+    """
     codec = BY_NUMBER.get(number)
     if codec is None:
         raise CorruptData(f"unknown compression codec {number}")
@@ -55,7 +58,7 @@ def compress_at(name: str, level: int | None, data: bytes) -> bytes:
 
 
 def by_name(name: str) -> CompressionCodec:
-    """The codec of a config's name. Raises InvariantBroken: names are checked where configs are read."""
+    """Return the codec with this name. An unknown name is a bug, because configs are validated earlier."""
     codec = _BY_NAME.get(name)
     if codec is None:
         raise InvariantBroken(f"unknown compression codec {name}")
@@ -74,10 +77,12 @@ def _too_large(max_bytes: int) -> DecompressedSizeExceeded:
 
 
 def _same(data: bytes) -> bytes:
+    """Implement compression for the codec "none"."""
     return data
 
 
 def _same_within(data: bytes, max_bytes: int) -> bytes:
+    """Implement decompression for the codec "none", which only checks the size limit."""
     if len(data) > max_bytes:
         raise _too_large(max_bytes)
     return data
@@ -91,6 +96,7 @@ def _gzip(data: bytes, level: int = 6) -> bytes:
 
 
 def _gunzip(data: bytes, max_bytes: int) -> bytes:
+    """Decompress one or more concatenated gzip streams to at most `max_bytes`."""
     parts: list[bytes] = []
     room = max_bytes
     while data:
@@ -127,6 +133,7 @@ def _snappy(data: bytes) -> bytes:
 
 
 def _unsnappy(data: bytes, max_bytes: int) -> bytes:
+    """Decompress snappy data, with or without xerial framing, to at most `max_bytes`."""
     if not data.startswith(_XERIAL_MAGIC):
         return _unsnappy_block(data, max_bytes, max_bytes)
     parts: list[bytes] = []
@@ -179,6 +186,7 @@ def _unzstd(data: bytes, max_bytes: int) -> bytes:
 
 
 def _unpack(into: Callable[[bytes, bytearray], int], name: str, data: bytes, max_bytes: int) -> bytes:
+    """Decompress with the function `into`, retrying with larger output buffers of up to `max_bytes`."""
     if not data:
         raise CorruptData(f"{name} data is empty")
     size = min(max(_FIRST_GUESS, _GROWTH * len(data)), max_bytes)

@@ -16,7 +16,10 @@ TIMEOUT_S = 60.0
 
 
 class BrokerControlClient:
-    """One connection. Raises StorageError if the broker rejects a request, OSError if the connection is lost."""
+    """A connection to the control socket of a running broker.
+
+    Its methods raise StorageError if the broker rejects a request, and OSError if the connection is lost.
+    """
 
     def __init__(self, directory: str, timeout_s: float = TIMEOUT_S) -> None:
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
@@ -55,11 +58,14 @@ class BrokerControlClient:
 
 
 def connect_to_broker(paths: list[str]) -> BrokerControlClient | None:
-    """Connect to the broker that uses one of these directories; None if none is running. Raises PermissionError."""
+    """Connect to the broker that uses one of these directories, or return None if no broker is running.
+
+    Raise PermissionError if this user may not open its control socket.
+    """
     for path in paths:
         if os.path.exists(f"{path}/{CONTROL_FILE}"):
             try:
                 return BrokerControlClient(path)
             except (ConnectionRefusedError, FileNotFoundError):
-                continue  # it was killed
+                continue  # a killed broker left its socket file behind
     return None

@@ -10,8 +10,9 @@ A running broker describes the instant (`BackupSnapshot`) and a `StagingArea` li
 are taken as they are. Closed segments never change, so they are hard-linked from the log directory or from an earlier
 backup where possible. All other files are copied.
 
-Each node of a cluster has its own instant. A share group whose state is newer than its dead-letter topic would lose
-dead letters, so there `__share_group_state` is taken first, and all else once the other nodes have taken theirs too.
+The nodes of a cluster are backed up at slightly different instants. A share group whose state is newer than its
+dead-letter topic would lose dead letters. So each node takes `__share_group_state` first, waits for the other nodes to
+do the same, and then takes everything else.
 """
 
 from __future__ import annotations
@@ -67,10 +68,11 @@ class BackupFolder(msgspec.Struct, frozen=True):
 
 
 class BackupManifest(msgspec.Struct, frozen=True):
-    """The content of `moldau-backup.json`. `taken` is the instant in UTC; `running` is whether the broker ran.
+    """The content of `moldau-backup.json`.
 
-    `unaligned_nodes` are the other brokers of a cluster with share groups whose backups did not start with this one.
-    `tiered_topics` have records that are only in remote storage.
+    `taken` is the time of the backup in UTC, and `running` says whether the broker was running. In a cluster with share
+    groups, `unaligned_nodes` lists the brokers whose backups did not start at the same time. `tiered_topics` lists the
+    topics with records that are only in remote storage.
     """
 
     format: int
@@ -94,7 +96,7 @@ class _LinkedDirectory(NamedTuple):
 def back_up(
     paths: Sequence[str], target: BackupTarget, wait_for_others: Callable[[], float] | None = None
 ) -> BackupManifest:
-    """Back up one node. Raises StorageError, OSError.
+    """Back up one node to `target` and return the manifest. Raise StorageError or OSError on failure.
 
     For a stopped broker `paths` must name all log directories. A running broker reports its own, so one is enough.
     In a cluster with share groups, `wait_for_others` gives the backups of the other nodes time to begin. It returns how
@@ -127,7 +129,10 @@ def _is_cluster_with_share_groups(broker: BrokerControlClient) -> bool:
 
 
 def _with_share_state(directory: _LinkedDirectory, earlier: _LinkedDirectory) -> _LinkedDirectory:
-    """Replace the logs of `__share_group_state` with those of an earlier snapshot. Raises StorageError."""
+    """Return `directory` with its `__share_group_state` logs taken from an earlier snapshot.
+
+    Raise StorageError if these partitions were created or moved in between.
+    """
     logs = {log.name: log for log in earlier.snapshot.partitions if log.topic == SHARE_STATE}
     if logs.keys() != {log.name for log in directory.snapshot.partitions if log.topic == SHARE_STATE}:
         raise StorageError(f"Partitions of {SHARE_STATE} were created or moved meanwhile. Back up all nodes again")
@@ -140,7 +145,10 @@ def _with_share_state(directory: _LinkedDirectory, earlier: _LinkedDirectory) ->
 def _snapshot_and_link(
     broker: BrokerControlClient, known: Sequence[str], stack: ExitStack
 ) -> tuple[float, dict[str, _LinkedDirectory]]:
-    """Take a snapshot and link its files. Retries if partitions were deleted or moved meanwhile."""
+    """Ask the broker for a snapshot and hard-link its files. Return the time and the linked directories.
+
+    Retry if partitions were deleted or moved meanwhile.
+    """
     problem = ""
     for _ in range(ATTEMPTS):
         with ExitStack() as attempt:
@@ -148,17 +156,19 @@ def _snapshot_and_link(
             for staging in stagings.values():
                 staging.take_metadata_snapshots()
             taken = time.time()
-            cut = broker.ask("cut", list[DirectorySnapshot])
+            snapshots = broker.ask("cut", list[DirectorySnapshot])
             missing: list[str] = []
-            for each in cut:
-                if each.path not in stagings:
-                    stagings[each.path] = _staged(each.path, attempt)
-                missing += stagings[each.path].take(each)
+            for snapshot in snapshots:
+                if snapshot.path not in stagings:
+                    stagings[snapshot.path] = _staged(snapshot.path, attempt)
+                missing += stagings[snapshot.path].take(snapshot)
             changed = broker.ask("changed", list[str])
             broker.ask("release")
             if not missing and not changed:
                 stack.push(attempt.pop_all())
-                return taken, {each.path: _LinkedDirectory(each, stagings[each.path].pieces) for each in cut}
+                return taken, {
+                    snapshot.path: _LinkedDirectory(snapshot, stagings[snapshot.path].pieces) for snapshot in snapshots
+                }
             problem = ", ".join([*changed, *missing][:3])
         time.sleep(PAUSE_S)
     raise StorageError(
@@ -168,6 +178,7 @@ def _snapshot_and_link(
 
 
 def _staged(path: str, stack: ExitStack) -> StagingArea:
+    """Create a staging area in the log directory `path`. It is removed when `stack` closes."""
     try:
         staging = StagingArea(path)
     except PermissionError as error:
@@ -176,19 +187,19 @@ def _staged(path: str, stack: ExitStack) -> StagingArea:
     return staging
 
 
-def _checkpoints(cut: DirectorySnapshot) -> dict[str, str]:
-    """The offset checkpoint files as of the snapshot."""
-    keyed = {(each.topic, each.partition): each for each in cut.partitions}
+def _checkpoints(snapshot: DirectorySnapshot) -> dict[str, str]:
+    """Return the content of each offset checkpoint file as of the snapshot, by file name."""
+    logs = {(log.topic, log.partition): log for log in snapshot.partitions}
     offsets = {
-        RECOVERY_POINTS_FILE: {key: each.point for key, each in keyed.items()},
-        START_OFFSETS_FILE: {key: each.start_offset for key, each in keyed.items() if each.start_offset},
-        HIGH_WATERMARKS_FILE: {key: each.watermark for key, each in keyed.items()},
+        RECOVERY_POINTS_FILE: {key: log.point for key, log in logs.items()},
+        START_OFFSETS_FILE: {key: log.start_offset for key, log in logs.items() if log.start_offset},
+        HIGH_WATERMARKS_FILE: {key: log.watermark for key, log in logs.items()},
     }
-    return {name: encode_offsets(each).decode() for name, each in offsets.items()}
+    return {name: encode_offsets(entries).decode() for name, entries in offsets.items()}
 
 
 def _back_up_stopped(known: Sequence[str], target: BackupTarget) -> BackupManifest:
-    """Back up while holding the directory locks, so that no broker can start."""
+    """Back up a stopped broker. Its directories are locked meanwhile, so that it cannot start."""
     files = OsFiles()
     with ExitStack() as locks:
         for path in known:
@@ -204,6 +215,7 @@ def _back_up_stopped(known: Sequence[str], target: BackupTarget) -> BackupManife
 
 
 def _all_files(root: str) -> Iterator[BackupFile]:
+    """Yield the files in a stopped broker's log directory that belong in a backup."""
     watermarks = read_offsets(OsFiles(), root, HIGH_WATERMARKS_FILE)
     for name in sorted(os.listdir(root)):
         path = f"{root}/{name}"
@@ -211,12 +223,13 @@ def _all_files(root: str) -> Iterator[BackupFile]:
             yield BackupFile(name, path)
         elif os.path.isdir(path) and parse_partition_directory(name) is not None and not is_deleted_directory(name):
             settled = _immutable_segments(path, watermarks.get(parse_partition_directory(name) or ("", 0), 0))
-            for each in sorted(os.listdir(path)):
-                if os.path.isfile(f"{path}/{each}"):
-                    yield BackupFile(f"{name}/{each}", f"{path}/{each}", settled=each in settled)
+            for file in sorted(os.listdir(path)):
+                if os.path.isfile(f"{path}/{file}"):
+                    yield BackupFile(f"{name}/{file}", f"{path}/{file}", settled=file in settled)
 
 
 def _immutable_segments(path: str, watermark: int) -> set[str]:
+    """Return the names of the closed segments that lie entirely below the high watermark."""
     segments = sorted(name for name in os.listdir(path) if name.endswith(LOG_SUFFIX))
     return {name for name, following in pairwise(segments) if int(following.removesuffix(LOG_SUFFIX)) <= watermark}
 
@@ -229,6 +242,10 @@ def _write(
     running: bool,
     unaligned: tuple[int, ...] = (),
 ) -> BackupManifest:
+    """Write the files of each log directory to `target`, then write and return the manifest.
+
+    Each of `parts` holds a directory's path, its files, and the text of generated files by name.
+    """
     folders = [
         BackupFolder("" if len(parts) == 1 else str(number), path, _has_metadata(path))
         for number, (path, _, _) in enumerate(parts, 1)
@@ -275,6 +292,7 @@ def _has_metadata(path: str) -> bool:
 
 
 def _identity(path: str) -> tuple[str, int]:
+    """Read the cluster id and the node id of a data directory."""
     try:
         with open(f"{path}/{META_FILE}", "rb") as file:
             meta = decode_meta_properties(file.read())

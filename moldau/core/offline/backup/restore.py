@@ -23,15 +23,16 @@ from moldau.core.offline.backup.creation import BackupFolder, BackupManifest
 from moldau.core.offline.backup.targets import CHUNK, MANIFEST, copy_file, tar_files
 
 _HARMLESS = frozenset(("lost+found", LOCK_FILE))
-_LEFT = frozenset((CLEAN_SHUTDOWN_FILE,))  # `mv *` leaves it; removed so that the restored logs are recovered
+# `mv *` skips this hidden file. It is removed, so that the restored logs go through recovery.
+_LEFT = frozenset((CLEAN_SHUTDOWN_FILE,))
 _PART = ".moldau-restore"
 
 
 def restore_folder(source: str, paths: Sequence[str], metadata_path: str) -> BackupManifest:
-    """Restore a backup folder into these log directories. Raises StorageError, OSError."""
-    several = [name for name in os.listdir(source) if os.path.exists(f"{source}/{name}/{MANIFEST}")]
-    if several:
-        raise StorageError(f"{source} holds {len(several)} backups: name one. The last is {source}/{max(several)}")
+    """Restore a backup folder into empty log directories. Raise StorageError or OSError on failure."""
+    backups = [name for name in os.listdir(source) if os.path.exists(f"{source}/{name}/{MANIFEST}")]
+    if backups:
+        raise StorageError(f"{source} holds {len(backups)} backups: name one. The last is {source}/{max(backups)}")
     manifest = _read(f"{source}/{MANIFEST}", source)
     places = _destinations(manifest, paths, metadata_path)
     with _all_or_nothing(paths):
@@ -47,8 +48,8 @@ def restore_folder(source: str, paths: Sequence[str], metadata_path: str) -> Bac
 
 
 def restore_stream(stream: IO[bytes], paths: Sequence[str], metadata_path: str) -> BackupManifest:
-    """Restore a tar stream into these log directories, in one pass. Raises StorageError, OSError."""
-    part = f"{paths[0]}/{_PART}"  # the manifest, which assigns the files, comes last
+    """Restore a tar stream into empty log directories, in one pass. Raise StorageError or OSError on failure."""
+    part = f"{paths[0]}/{_PART}"  # the manifest, which says where the files belong, comes last
     with _all_or_nothing(paths):
         for name, file in tar_files(stream):
             os.makedirs(os.path.dirname(f"{part}/{name}"), exist_ok=True)
@@ -65,7 +66,7 @@ def restore_stream(stream: IO[bytes], paths: Sequence[str], metadata_path: str) 
 
 @contextmanager
 def _all_or_nothing(paths: Sequence[str]) -> Iterator[None]:
-    """Require empty directories, and empty them again on failure. Raises StorageError."""
+    """Raise StorageError unless the directories are empty, and empty them again if the block fails."""
     for path in paths:
         _check_empty(path)
     for path in paths:
@@ -84,6 +85,7 @@ def _all_or_nothing(paths: Sequence[str]) -> Iterator[None]:
 
 
 def _check_empty(path: str) -> None:
+    """Raise StorageError unless `path` is empty or holds only the remains of an interrupted restore."""
     names = os.listdir(path) if os.path.isdir(path) else []
     was_killed = _PART in names and META_FILE not in names
     if not was_killed and not set(names) <= _HARMLESS | _LEFT:
@@ -91,7 +93,7 @@ def _check_empty(path: str) -> None:
 
 
 def _clear(path: str) -> None:
-    """Remove what a restore put there."""
+    """Empty a log directory, except for its lock file and `lost+found`."""
     for name in set(os.listdir(path)) - _HARMLESS:
         place = f"{path}/{name}"
         shutil.rmtree(place, ignore_errors=True) if os.path.isdir(place) else os.unlink(place)
@@ -124,6 +126,7 @@ def _give_to_owner(path: str) -> None:
 
 
 def _read(path: str, source: str) -> BackupManifest:
+    """Read a backup's manifest. Raise StorageError if it is missing, damaged or in an unknown format."""
     try:
         with open(path, "rb") as file:
             manifest = load_struct(file.read(), BackupManifest)
@@ -137,16 +140,19 @@ def _read(path: str, source: str) -> BackupManifest:
 
 
 def _destinations(manifest: BackupManifest, paths: Sequence[str], metadata_path: str) -> dict[str, str]:
-    """Map backup folders to log directories: the metadata to its directory, the others in order."""
+    """Map each folder of a backup to the log directory that it is restored into.
+
+    The metadata folder goes to `metadata_path`, and the other folders are assigned in order.
+    """
     folders: list[BackupFolder] = manifest.directories
     if len(folders) != len(paths):
-        were = ", ".join(each.path for each in folders)
+        originals = ", ".join(folder.path for folder in folders)
         raise StorageError(
-            f"The backup has {len(folders)} log directories ({were}), the settings name {len(paths)}: name as many in "
+            f"The backup has {len(folders)} log directories ({originals}), the settings name {len(paths)}: name as many in "
             "log.dirs"
         )
     others = iter(path for path in paths if path != metadata_path)
-    return {each.folder: metadata_path if each.metadata else next(others) for each in folders}
+    return {entry.folder: metadata_path if entry.metadata else next(others) for entry in folders}
 
 
 def _files_below(top: str) -> Iterator[str]:

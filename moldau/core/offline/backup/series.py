@@ -20,7 +20,7 @@ _NAME = re.compile(r"\d{4}-\d\d-\d\dT\d{6}Z")
 
 
 class BackupSeries:
-    """The folder, locked while a backup is created in it. Raises StorageError, OSError."""
+    """A folder of periodic backups. It is locked until `close`, so that only one backup runs in it at a time."""
 
     def __init__(self, folder: str) -> None:
         self._folder = folder
@@ -42,6 +42,7 @@ class BackupSeries:
         return max(self._all(), default=None)
 
     def next(self, now_s: float) -> str:
+        """Return the path for a backup that is taken at `now_s`."""
         return f"{self._folder}/{time.strftime(_FORMAT, time.gmtime(now_s))}"
 
     def keep(self, count: int) -> int:

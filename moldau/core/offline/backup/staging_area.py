@@ -49,7 +49,11 @@ _BESIDE_SEGMENTS = (EPOCHS_FILE, PARTITION_FILE, VOTES_FILE, FIRST_COPY_FILE, RE
 
 
 class BackupFile(NamedTuple):
-    """One file of a backup. `name` is relative to the log directory; no `size` means all; `settled` is immutable."""
+    """One file of a backup.
+
+    `name` is relative to the log directory. `size` is the number of bytes to copy, or None for the whole file.
+    `settled` means that the file never changes again.
+    """
 
     name: str
     path: str
@@ -58,7 +62,10 @@ class BackupFile(NamedTuple):
 
 
 class StagingArea:
-    """The links in one log directory. `pieces` lists the linked files."""
+    """A temporary folder of hard links that preserves a log directory's files for a backup.
+
+    `pieces` lists the linked files.
+    """
 
     def __init__(self, root: str) -> None:
         self.root = root
@@ -76,11 +83,14 @@ class StagingArea:
         os.close(self._lock)
 
     def take_metadata_snapshots(self) -> None:
-        """Link the metadata snapshots first: one that the backup needs may be replaced right after its instant."""
+        """Link the metadata snapshots before the backup snapshot is taken.
+
+        Afterwards the broker might already have replaced a metadata snapshot that the backup needs.
+        """
         self._take_snapshots(METADATA_DIRECTORY, None)
 
     def take(self, cut: DirectorySnapshot) -> list[str]:
-        """Link every file of `cut`, and return the paths that were missing."""
+        """Link every file of the snapshot `cut`, and return the paths that were missing."""
         missing: list[str] = []
         for name in _BESIDE_PARTITIONS:
             self._take("", name)
@@ -92,10 +102,11 @@ class StagingArea:
         return missing
 
     def _take_partition(self, partition: LogSnapshot) -> Iterator[str]:
+        """Link a partition's segments, indexes and other files, and yield the paths of missing segments."""
         for segment in partition.segments:
             name = segment_file(segment.base_offset, LOG_SUFFIX)
-            there = self._take(partition.name, name, segment.suffix, segment.size, settled=segment.settled)
-            if not there and segment.size:
+            is_linked = self._take(partition.name, name, segment.suffix, segment.size, settled=segment.settled)
+            if not is_linked and segment.size:
                 yield f"{self.root}/{partition.name}/{name}"
             for suffix in (INDEX_SUFFIX, TIME_INDEX_SUFFIX, TRANSACTION_INDEX_SUFFIX):
                 name = segment_file(segment.base_offset, suffix)
@@ -109,12 +120,13 @@ class StagingArea:
                 if parsed is not None and parsed[1] == SNAPSHOT_SUFFIX and parsed[0] <= partition.end_offset:
                     self._take(partition.name, name)
                 elif (run := parse_stream_run_file(name)) is not None and run[1] <= partition.end_offset:
-                    self._take(partition.name, name)  # if a merge has just deleted it, a start replays its records
+                    # If a merge has just deleted it, the broker rebuilds it at startup.
+                    self._take(partition.name, name)
         if partition.name == METADATA_DIRECTORY:
             self._take_snapshots(partition.name, partition.end_offset)
 
     def _shorten(self, suffix: str, base: int, end: int) -> None:
-        """Exclude entries that the last linked index gained after the instant."""
+        """Leave the entries from offset `end` on out of the backup of the index that was just linked."""
         if suffix not in _INDEXES:
             return  # recovery drops entries that are too new
         kind, field = _INDEXES[suffix]
@@ -144,7 +156,10 @@ class StagingArea:
     def _take(
         self, directory: str, name: str, suffix: str = "", size: int | None = None, *, settled: bool = False
     ) -> bool:
-        """Link one file, even if it has since been renamed."""
+        """Hard-link one file into the staging area, and return whether it exists.
+
+        The file is found even if the broker has changed its suffix since the snapshot.
+        """
         place = f"{directory}/{name}" if directory else name
         target = f"{self.path}/{place}"
         self._make_folder(os.path.dirname(target))
@@ -161,11 +176,13 @@ class StagingArea:
 
 
 def _is_after(piece: BackupFile, end: int) -> bool:
+    """Return whether `piece` is a metadata snapshot that ends after the offset `end`."""
     directory, _, name = piece.name.rpartition("/")
     return directory == METADATA_DIRECTORY and name.endswith(_METADATA_SNAPSHOT) and int(name.partition("-")[0]) > end
 
 
 def remove_stale_staging(root: str) -> None:
+    """Delete the staging folders of backups that are no longer running."""
     for name in os.listdir(root):
         if _OURS.fullmatch(name):
             with opened_directory(f"{root}/{name}") as handle, suppress(BlockingIOError):  # its backup still runs

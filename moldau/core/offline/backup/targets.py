@@ -40,7 +40,10 @@ class BackupTarget(Protocol):
 
 
 class FolderTarget:
-    """A new folder, or an empty one. `previous`: an earlier backup of the same node."""
+    """Writes a backup into a new or empty folder.
+
+    Unchanged segments can be hard-linked from `previous`, an earlier backup of the same node.
+    """
 
     def __init__(self, path: str, previous: str | None = None) -> None:
         self.path = path
@@ -49,10 +52,10 @@ class FolderTarget:
         if previous is not None and not os.path.exists(f"{previous}/{MANIFEST}"):
             raise StorageError(f"{previous} is not a backup: it has no {MANIFEST}")
         self._made = not os.path.isdir(path)
-        found = [] if self._made else os.listdir(path)
-        if MANIFEST in found:
+        names = [] if self._made else os.listdir(path)
+        if MANIFEST in names:
             raise StorageError(f"{path} has a backup already: name a new folder")
-        if found:
+        if names:
             raise StorageError(f"{path} is not empty: name a new folder, or delete it if a backup was killed there")
         try:
             os.makedirs(path, mode=0o700, exist_ok=True)
@@ -60,6 +63,7 @@ class FolderTarget:
             raise StorageError(f"{path} cannot be created: {error.strerror}") from error
 
     def add(self, piece: BackupFile) -> int:
+        """Add a file to the backup and return its size. An immutable file is hard-linked if possible."""
         target = self._place(piece.name)
         state = os.stat(piece.path)
         size = state.st_size if piece.size is None else piece.size
@@ -94,20 +98,21 @@ class FolderTarget:
             os.rmdir(self.path)
 
     def _place(self, name: str) -> str:
+        """Return the full path for a file of the backup, and create its parent folders."""
         path = f"{self.path}/{name}"
         os.makedirs(os.path.dirname(path), mode=0o700, exist_ok=True)
         return path
 
     def _earlier(self, piece: BackupFile, state: os.stat_result) -> str | None:
-        """The same file in the previous backup, recognized by size and modification time."""
+        """Return the path of this file in the previous backup, if its size and modification time are the same."""
         if self._previous is None:
             return None
         path = f"{self._previous}/{piece.name}"
         try:
-            found = os.stat(path)
+            previous = os.stat(path)
         except FileNotFoundError:
             return None
-        return path if (found.st_size, found.st_mtime_ns) == (state.st_size, state.st_mtime_ns) else None
+        return path if (previous.st_size, previous.st_mtime_ns) == (state.st_size, state.st_mtime_ns) else None
 
 
 class _FailOnceStream:
@@ -155,7 +160,7 @@ class TarTarget:
 
 
 def copy_file(source: str, target: str, size: int) -> None:
-    """Copy the first `size` bytes; file systems that can share the blocks do."""
+    """Copy the first `size` bytes of a file, sharing its blocks if the file system supports that."""
     with open(source, "rb") as reading, open(target, "xb") as writing:
         left = size
         while left:
@@ -168,6 +173,7 @@ def copy_file(source: str, target: str, size: int) -> None:
 
 
 def _copy_range(source: int, target: int, size: int) -> int:
+    """Copy up to `size` bytes between two descriptors, and return how many were copied."""
     if hasattr(os, "copy_file_range"):
         try:
             return int(os.copy_file_range(source, target, min(size, 64 * CHUNK)))
@@ -182,7 +188,10 @@ def _copy_range(source: int, target: int, size: int) -> int:
 
 
 def tar_files(stream: IO[bytes]) -> Iterator[tuple[str, IO[bytes]]]:
-    """The files in a tar stream. Raises StorageError for paths that escape the backup."""
+    """Yield the name and content of each file in a tar stream.
+
+    Raise StorageError if the archive is incomplete, or has a link or a path that leads outside the backup.
+    """
     try:
         with tarfile.open(fileobj=stream, mode="r|*") as tar:
             for info in tar:

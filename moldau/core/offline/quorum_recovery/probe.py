@@ -1,7 +1,8 @@
-"""Asks the other nodes whether they have a quorum, or more metadata than the survivor. It changes nothing there.
+"""Checks before a quorum recovery whether other nodes still have a quorum or a longer metadata log.
 
-A controller without a leader describes nothing, but it responds to pre-votes, which bind nobody. A broker's ApiVersions
-response has its metadata offset, as the epoch of the finalized features.
+The checks change nothing on those nodes. A controller without a leader does not describe its state, so it is probed
+with pre-votes, which are not binding. A broker reveals its metadata offset in its ApiVersions response, as the epoch of
+the finalized features.
 """
 
 from __future__ import annotations
@@ -40,11 +41,14 @@ class PeerState(Enum):
     HAS_LEADER = "has a leader"
     AHEAD = "ahead"  # its metadata log is longer
     NOT_AHEAD = "not ahead"
-    UNKNOWN = "unknown"  # it runs, but its response tells nothing
+    UNKNOWN = "unknown"  # the node is running, but its state could not be determined
 
 
 class Peer(NamedTuple):
-    """What one address has said. `id` is -1 for a bootstrap server; `votes`: it is one of the old voters."""
+    """The result of probing another node.
+
+    `id` is -1 for a bootstrap server. `votes` says whether the node is a voter of the old quorum.
+    """
 
     id: int
     address: NodeAddress
@@ -57,11 +61,12 @@ class Peer(NamedTuple):
 
 
 def probe_peers(configs: NodeConfig, stored: StoredLog) -> list[Peer]:
-    """Ask every controller and broker that the settings or the metadata name, with this node's own logins."""
+    """Probe every controller and broker in the settings or the metadata, using this node's credentials."""
     return asyncio.run(_probe_peers(configs, stored))
 
 
 async def _probe_peers(configs: NodeConfig, stored: StoredLog) -> list[Peer]:
+    """Ask all other controllers and brokers concurrently for the state of their metadata."""
     loop, node_id = asyncio.get_running_loop(), configs.broker.node_id
     links = NetworkClient(loop, f"node-{node_id}", inter_node_logins(configs.given, configs.broker, configs.cluster))
 
@@ -85,7 +90,7 @@ async def _probe_peers(configs: NodeConfig, stored: StoredLog) -> list[Peer]:
 
 
 def _controllers(nodes: QuorumNodes, stored: StoredLog, own_id: int) -> dict[NodeAddress, int]:
-    """The addresses of the other controllers, with their ids as far as known."""
+    """Map the addresses of the other controllers to their ids. An unknown id is NO_NODE."""
     endpoints = [
         (record.controller_id, VoterEndpoint(endpoint.name, endpoint.host, endpoint.port))
         for record in registered_controllers(stored.image)
@@ -109,6 +114,7 @@ async def probe_controller(ask: Ask, id: int, address: NodeAddress, stored: Stor
     me = ReplicaKey(stored.meta.node_id, stored.meta.directory_id)
 
     async def pre_vote(epoch: int, end: LogEnd, to: ReplicaKey = _ANYONE) -> Any:
+        """Send a pre-vote that claims the log end `end`, and return the result. Raise _NoResponse on failure."""
         sending = RaftRequest(RaftRequestType.PRE_VOTE, Voter(to), epoch)
         response = await ask(address, raft_messages.election_request(sending, stored.meta.cluster_id, me, end, ()))
         if isinstance(response, RequestFailure):
@@ -120,7 +126,7 @@ async def probe_controller(ask: Ask, id: int, address: NodeAddress, stored: Stor
         return raft_messages.partition_of(response)
 
     try:
-        epoch = (await pre_vote(0, LogEnd(0, 0))).leader_epoch  # a higher epoch than its own would raise that
+        epoch = (await pre_vote(0, LogEnd(0, 0))).leader_epoch  # a higher epoch would advance the peer's epoch
         if not (await pre_vote(epoch, LogEnd(epoch, LONG_MAX))).vote_granted:
             return Peer(id, address, PeerState.HAS_LEADER)
         not_ahead = epoch < stored.end.epoch or (await pre_vote(epoch, stored.end)).vote_granted
@@ -132,7 +138,10 @@ async def probe_controller(ask: Ask, id: int, address: NodeAddress, stored: Stor
 
 
 async def probe_broker(ask: Ask, id: int, address: NodeAddress, stored: StoredLog) -> Peer:
-    """Compare the metadata offset that a broker has applied. A broker that cannot be asked checks that itself later."""
+    """Find out whether a broker has applied more metadata than `stored` contains.
+
+    An unreachable broker makes this comparison itself later.
+    """
     response = await ask(address, ApiVersionsRequest("moldau", "recover-quorum"))
     if isinstance(response, RequestFailure):
         return Peer(id, address, PeerState.ABSENT, detail=response.value)

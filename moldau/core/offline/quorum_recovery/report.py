@@ -1,4 +1,4 @@
-"""Whether a recovery is allowed, what it may lose, and what to do afterwards, as text for the operator. Pure."""
+"""Explains to the operator whether a quorum recovery is allowed, what it may lose, and what to do afterwards."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from moldau.core.server.config.cluster_config import BOOTSTRAP, VOTERS
 
 
 def refusal(me: ReplicaKey, stored: StoredLog, peers: Sequence[Peer]) -> str | None:
-    """Why node `me` must not recover the quorum from this log; None if it may."""
+    """Return the reason why node `me` must not recover the quorum from this log, or None if it may."""
     by_state = {peer.state: peer for peer in reversed(peers)}
     if peer := by_state.get(PeerState.HAS_LEADER):
         return (
@@ -36,8 +36,8 @@ def refusal(me: ReplicaKey, stored: StoredLog, peers: Sequence[Peer]) -> str | N
 
 
 def report(me: ReplicaKey, stored: StoredLog, peers: Sequence[Peer]) -> list[str]:
-    """The lines that the operator reads before confirming."""
-    supplier = stored.meta.node_id  # with --metadata-from another node, which was stopped to copy its log
+    """Return the lines that the operator reads before confirming a quorum recovery."""
+    supplier = stored.meta.node_id  # with --metadata-from, this is another node that was stopped to copy its log
     present = {me.id, supplier} | {peer.id for peer in peers if peer.state is not PeerState.ABSENT}
     absent = {*stored.voters.ids, *stored.image.brokers} - present
     silent = [peer for peer in peers if peer.state is PeerState.ABSENT and peer.id != supplier]
@@ -72,6 +72,7 @@ def _metadata_losses(stored: StoredLog) -> Iterator[str]:
 
 
 def _record_losses(stored: StoredLog, absent: Collection[int]) -> Iterator[str]:
+    """Yield report lines about the partitions that lose records if the `absent` nodes never return."""
     gone: dict[str, list[int]] = {}
     stale: dict[str, list[int]] = {}
     for name, topic in sorted(stored.image.topics_by_name.items()):
@@ -93,6 +94,7 @@ def _record_losses(stored: StoredLog, absent: Collection[int]) -> Iterator[str]:
 
 
 def _next_steps(me: ReplicaKey, stored: StoredLog, absent: Collection[int]) -> Iterator[str]:
+    """Yield the instructions that the operator follows after a quorum recovery."""
     yield f"1. Start node {me.id} and all other surviving nodes. Running brokers find it without a restart, if it was a"
     yield f"   voter or is in their {BOOTSTRAP}."
     yield "2. Every partition elects a leader again: the replica with the newest records. A partition with a replica"

@@ -22,9 +22,10 @@ from moldau.core.quorum.voters import STATIC_VOTERS, Voter, VoterHistory, VoterS
 
 
 class StoredLog(NamedTuple):
-    """All that a data directory has of the metadata, committed or not.
+    """The metadata in a node's data directory, including uncommitted changes.
 
-    `epoch`: the newest that the node has heard of. `damage`: why the files could not be read beyond `end`, or empty.
+    `epoch` is the newest epoch that the node has heard of. If the files could not be read beyond `end`, `damage` gives
+    the reason.
     """
 
     path: str
@@ -41,7 +42,7 @@ class StoredLog(NamedTuple):
 
 
 def read_log(files: Files, path: str, static_voters: tuple[Voter, ...]) -> StoredLog:
-    """Read the metadata in the data directory `path`. Raises StorageError, OSError."""
+    """Read the metadata in the data directory `path`. Raise StorageError if it is missing or unusable."""
     meta, directory = read_meta(files, path), f"{path}/{METADATA_DIRECTORY}"
     if meta is None or not files.is_directory(directory):
         raise StorageError(f"{path} is not a data directory with a metadata log")
@@ -58,6 +59,8 @@ def read_log(files: Files, path: str, static_voters: tuple[Voter, ...]) -> Store
 
 
 class _LogReader:
+    """Replays a metadata snapshot and the log after it, to rebuild the metadata and the voter set."""
+
     def __init__(self, files: Files, directory: str, static_voters: tuple[Voter, ...]) -> None:
         self._files = files
         self._directory = directory
@@ -73,7 +76,7 @@ class _LogReader:
                 self._replay(entry._replace(last_offset=id.offset - 1, epoch=id.epoch))
 
     def read_segments(self) -> str:
-        """Replay the log after the snapshot, up to the first damage. Returns a description of that, or ""."""
+        """Replay the log after the snapshot, up to the first damage. Return a description of the damage, or ""."""
         for name in sorted(self._files.list(self._directory)):
             if name.endswith(LOG_SUFFIX):
                 entries, damage = self._new_entries(self._files.read_file(f"{self._directory}/{name}"))
@@ -84,6 +87,7 @@ class _LogReader:
         return ""
 
     def _new_entries(self, segment: bytes) -> tuple[list[LogEntry], str]:
+        """Return the entries of a segment that have not been replayed yet, and a description of any damage."""
         entries: list[LogEntry] = []
         position, expected = 0, self.end.offset
         try:

@@ -38,7 +38,7 @@ from moldau.core.server.node.log_directories import log_dir_paths
 
 @contextmanager
 def stopped_node(files: Files, configs: NodeConfig) -> Iterator[StoppedNode]:
-    """Lock and read a node's metadata directory. Raises ConfigError, StorageError, OSError."""
+    """Lock and read a node's metadata directory. Raise StorageError if the node is running or not formatted."""
     path = log_dir_paths(configs.broker)[1]
     if read_meta(files, path) is None:
         raise StorageError(f"{path} is not a data directory: pass the same options as to `moldau serve`")
@@ -53,7 +53,10 @@ def stopped_node(files: Files, configs: NodeConfig) -> Iterator[StoppedNode]:
 
 
 class StoppedNode:
-    """A node whose directory is locked. `own` is its metadata log. Methods raise ConfigError, StorageError, OSError."""
+    """A stopped node that can recover the quorum or rejoin a recovered quorum.
+
+    Its directory is locked, and `own` is its metadata log. The methods raise ConfigError, StorageError or OSError.
+    """
 
     def __init__(self, files: Files, configs: NodeConfig, path: str) -> None:
         self._files = files
@@ -69,11 +72,14 @@ class StoppedNode:
 
     @property
     def has_missed_recovery(self) -> bool:
-        """Whether it has heard from a recovered quorum, but has not taken over its metadata."""
+        """Whether this node has heard from a recovered quorum, but has not adopted that quorum's metadata."""
         return recovered_between(self.own.end.epoch, self.own.epoch)
 
     def source(self, other_path: str | None) -> StoredLog:
-        """The log to recover from: its own, or a longer one in a copy of another node's directory."""
+        """Return the metadata log to recover from, or raise an error that says why this node cannot recover.
+
+        `other_path` is a copy of another node's directory. Without it, the node's own log is used.
+        """
         own = self.own
         if CONTROLLER not in self._configs.broker.process_roles or not self._nodes.endpoints:
             raise ConfigError(
@@ -96,10 +102,14 @@ class StoppedNode:
         return source
 
     def recover(self, source: StoredLog, copy_id: bytes) -> str:
-        """Make this node the only voter, with the metadata of `source`. Returns the path of the copy."""
+        """Make this node the only voter, with the metadata of `source`.
+
+        Return the path of a copy of the old metadata directory.
+        """
         copy = self._keep_copy(copy_id)
         marker = f"{self.own.directory}/{self_formatted.FILE}"
-        if self._files.exists(marker):  # or lost nodes that return empty, with another cluster id, would stop this one
+        # With the marker, this node would stop if lost nodes returned empty and with another cluster id.
+        if self._files.exists(marker):
             self._files.unlink(marker)
         id = snapshot.SnapshotId(source.end.offset + OFFSET_JUMP, max(source.epoch, self.own.epoch) + EPOCH_JUMP)
         voters = VoterSet((Voter(self.key, self._nodes.endpoints),))
@@ -114,12 +124,16 @@ class StoppedNode:
             raise StorageError(f"node {self.key.id} has not met a recovered quorum that it must rejoin: start it")
 
     def rejoin(self, copy_id: bytes) -> str:
-        """Allow the node to replace its metadata with the recovered quorum's. Returns the path of the copy."""
+        """Allow the node to replace its metadata with the recovered quorum's.
+
+        Return the path of a copy of the old metadata directory.
+        """
         copy = self._keep_copy(copy_id)
         self._files.write_file(f"{self.own.directory}/{REJOIN_FILE}", encode_rejoin(*self.own.end))
         return copy
 
     def _keep_copy(self, copy_id: bytes) -> str:
+        """Make a durable copy of the metadata directory, and return its path."""
         files, directory = self._files, self.own.directory
         copy = f"{self.own.path}/{stray_directory(METADATA_TOPIC, 0, copy_id)}"
         files.make_directory(copy)

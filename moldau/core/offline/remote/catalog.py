@@ -1,4 +1,7 @@
-"""The owner, topics and manifests of a bucket. Functions block, and raise RemoteError if the store fails."""
+"""Reads the owner, topics and manifests of a tiered storage bucket.
+
+All functions block, and raise RemoteError if the store fails.
+"""
 
 from __future__ import annotations
 
@@ -17,12 +20,12 @@ from moldau.core.server.cluster.join_state import read_joined
 from moldau.core.server.config.node_config import parse_node_config
 from moldau.core.server.remote.open_bucket import open_bucket
 
-MISSING_PARTITIONS_MAX = 10_000  # each is reported; a number that implies more is taken to be wrong
+MISSING_PARTITIONS_MAX = 10_000  # a partition count that implies more missing partitions is treated as damage
 
 
 @dataclass(frozen=True, slots=True)
 class StoredTopic:
-    """One folder of a topic. Each partition is in `manifests`, or has its reason in `problems`."""
+    """A topic's folder in the bucket. Each partition has an entry in either `manifests` or `problems`."""
 
     name: str
     id: str
@@ -39,20 +42,28 @@ class StoredTopic:
 
 @dataclass(frozen=True, slots=True)
 class Owner:
-    """The cluster that may write. `takeover` is the command that makes another one the owner."""
+    """The cluster that may write to the bucket. `takeover` is the command that makes another cluster the owner."""
 
     cluster_id: str
     takeover: str
 
 
 class Catalog:
+    """Lists the contents of the tiered storage bucket."""
+
     def __init__(self, settings: Mapping[str, str]) -> None:
-        """`settings` are a broker's. Sends no request. Raises ConfigError."""
+        """Set up access to the bucket in a broker's `settings`, without sending a request.
+
+        Raise ConfigError if the settings are invalid.
+        """
         self.config = _remote_config(settings)
         self.bucket = open_bucket(self.config)
 
     def owner(self) -> Owner | None:
-        """None if no cluster has written to the prefix. Raises DamagedObject."""
+        """Return the cluster that owns the bucket's prefix, or None if no cluster has written there.
+
+        Raise DamagedObject if the ownership claim is unreadable.
+        """
         stored = self.bucket.store.get(CLAIM)
         claim = None if stored is None else decode(stored.content, Claim, CLAIM)
         return None if claim is None else Owner(claim.cluster_id, takeover_hint(claim.token))
@@ -64,10 +75,14 @@ class Catalog:
         return sorted(self.bucket.store.folders(f"{TOPICS}/{name}"))
 
     def topics(self, name: str) -> list[StoredTopic]:
-        """One for each id. A name has several if clusters, or a topic that is not purged yet, have shared it."""
+        """Return the stored topics with this name, one for each topic id.
+
+        There are several if different clusters used the name, or a deleted topic is not purged yet.
+        """
         return [self._topic(name, topic_id) for topic_id in self.ids(name)]
 
     def _topic(self, name: str, topic_id: str) -> StoredTopic:
+        """Load the manifests of a topic's partitions, and note which are missing or damaged."""
         topic = StoredTopic(name, topic_id, {}, {})
         folders = self.bucket.store.folders(f"{TOPICS}/{name}/{topic_id}")
         partitions_max = len(folders) + MISSING_PARTITIONS_MAX
@@ -86,14 +101,17 @@ class Catalog:
 
 
 def key_names(manifest: Manifest, abandoned: Iterable[Manifest] = ()) -> list[str]:
-    """The master keys that are needed to read a partition, and its kept segments."""
+    """Return the names of the master keys that are needed to read a partition.
+
+    This includes the keys of the segments that were kept from `abandoned` manifests.
+    """
     keys = {*(segment.key for segment in manifest.segments), *(run.key for run in manifest.runs)}
-    keys.update(segment.key for each in abandoned for segment in each.segments if segment.name in manifest.kept)
+    keys.update(segment.key for old in abandoned for segment in old.segments if segment.name in manifest.kept)
     return sorted({key.partition(":")[0] for key in keys if key})
 
 
 def _load(bucket: Bucket, partitions_max: int, path: str) -> Manifest | str | None:
-    """The manifest, why it is unusable, or None if there is none."""
+    """Return a partition's manifest, an error message if it is unusable, or None if it is missing."""
     try:
         stored = bucket.manifest(path)
     except DamagedObject as error:
@@ -104,6 +122,7 @@ def _load(bucket: Bucket, partitions_max: int, path: str) -> Manifest | str | No
 
 
 def _remote_config(settings: Mapping[str, str]) -> RemoteConfig:
+    """Return a broker's tiered storage config. Raise ConfigError if it has no URL."""
     config = parse_node_config(settings).remote
     if not config.url:  # a node that was started with --join has stored the cluster's settings
         directory = settings.get("metadata.log.dir") or settings["log.dirs"].split(",")[0].strip()

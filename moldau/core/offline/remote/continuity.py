@@ -1,4 +1,4 @@
-"""Finds the offsets that a partition's manifest should list, but does not. The cluster may be running."""
+"""Finds offsets that are missing from a partition's manifest in tiered storage. The cluster may be running."""
 
 from __future__ import annotations
 
@@ -12,16 +12,18 @@ from moldau.core.log.remote.object_store import DamagedObject
 
 
 class Findings(NamedTuple):
-    """`doubt` is a sign of a problem that only the leader's log can confirm or rule out; empty if there is none."""
+    """The problems found in a manifest. `doubt` describes a possible problem that only the leader's log can confirm."""
 
     problems: list[str]
     doubt: str = ""
 
 
 def check_continuity(bucket: Bucket, path: str, only_remote: range | None) -> Findings:
-    """`only_remote`: the offsets before the leader's local log, as of before this call; None if they are unknown.
+    """Check that a partition's manifest has no gaps and lists all uploaded segments.
 
-    The manifest is read last, so it lists whatever a leader had uploaded and deleted locally. Raises RemoteError.
+    `only_remote` holds the offsets before the leader's local log, or None if they are unknown. The manifest is read
+    last, so it must list everything that the leader had deleted locally before this call. Raise RemoteError if the
+    store fails.
     """
     folders = bucket.store.folders(path)
     try:
@@ -37,7 +39,7 @@ def check_continuity(bucket: Bucket, path: str, only_remote: range | None) -> Fi
             f"{key} does not list offsets {max(manifest.end_offset, only_remote.start)} to {only_remote.stop - 1}, "
             "and the leader's local log begins after them"
         )
-    # A leader lists each segment before it uploads the next. So a running or crashed one leaves at most one.
+    # A leader adds each segment to the manifest before it uploads the next, so at most one may be unlisted.
     unlisted = list(islice(_unlisted_offsets(bucket, path, manifest, folders), 2))
     if len(unlisted) > 1:
         problems.append(
@@ -54,6 +56,7 @@ def check_continuity(bucket: Bucket, path: str, only_remote: range | None) -> Fi
 
 
 def _gaps(manifest: Manifest) -> Iterator[range]:
+    """Yield the offset ranges within the manifest that no segment covers."""
     end_offset = manifest.start_offset
     for segment in manifest.segments:
         if segment.base_offset > end_offset:
@@ -62,15 +65,16 @@ def _gaps(manifest: Manifest) -> Iterator[range]:
 
 
 def _unlisted_offsets(bucket: Bucket, path: str, manifest: Manifest, folders: Iterable[str]) -> Iterator[int]:
-    """The distinct base offsets of the finished uploads after the manifest's end, the highest first."""
+    """Yield the distinct base offsets of the finished uploads after the manifest's end, the highest first."""
     listed = {*manifest.kept, *(segment.name for segment in manifest.segments)}
     latest = None
     for name in sorted(set(folders) - listed, reverse=True):
         writer = writer_of(name)
-        if writer is None or writer < (manifest.generation, manifest.leader_epoch):  # fenced: it was never listed
+        if writer is None or writer < (manifest.generation, manifest.leader_epoch):  # a fenced leader's upload
             continue
         offset = int(name.partition("-")[0])
-        # The index follows the chunks. Its presence must do, because its key may be in the later manifest.
+        # The index is uploaded last, so it marks a finished upload. It is not decoded, because its encryption key may
+        # be only in a later manifest.
         if manifest.end_offset <= offset != latest and bucket.store.get(f"{path}/{name}/{INDEX}") is not None:
             latest = offset
             yield offset

@@ -1,8 +1,11 @@
-"""Sorts the kept segments of a topic into histories, each of which is one log without overlapping offsets.
+"""Groups the remote segments that were kept after a takeover into histories.
 
-A history is named after the generation of the claim under which it was last written. All partitions share that, and a
-takeover ends it. Segments that no stored manifest describes are in `lost-GENERATION`, after their folder's name.
-Functions block, and raise RemoteError if the store fails.
+A history is one earlier version of a topic's log, without overlapping offsets. It is named after the generation of the
+bucket's ownership claim under which it was last written. All partitions share a generation, and a takeover by another
+cluster ends it. Segments that no stored manifest describes go into `lost-GENERATION`, with the generation from their
+folder's name.
+
+All functions block, and raise RemoteError if the store fails.
 """
 
 from __future__ import annotations
@@ -24,7 +27,9 @@ from moldau.core.protocol.batch import NO_TIMESTAMP
 
 @dataclass(frozen=True, slots=True)
 class History:
-    """`segments`, by partition, are narrowed to the offsets that no later manifest lists under the same name.
+    """An earlier version of a topic's log in remote storage.
+
+    `segments` holds its segments by partition. If a later manifest lists part of a segment, that part is left out.
 
     `problems` describes the folders that cannot be read.
     """
@@ -35,8 +40,12 @@ class History:
 
 
 def kept_histories(bucket: Bucket, topic: StoredTopic) -> list[History]:
-    """The oldest first. Raises DamagedObject if the copy of an abandoned manifest is damaged."""
-    # By generation and rank. Its abandoned manifest has rank 0, and its lost segments 1 and, if they overlap, more.
+    """Group a topic's kept segments into histories, the earlier versions of its log, and return them oldest first.
+
+    Raise DamagedObject if the copy of an abandoned manifest is damaged.
+    """
+    # The key is (generation, -rank). A generation's abandoned manifest has rank 0. Segments without a manifest have
+    # rank 1, or a higher rank if they would overlap.
     histories: dict[tuple[int, int], History] = {}
 
     def history(generation: int, rank: int) -> History:
@@ -65,13 +74,17 @@ def kept_histories(bucket: Bucket, topic: StoredTopic) -> list[History]:
 
 
 def starting_at(segments: Iterable[RemoteSegment], offset: int) -> list[RemoteSegment]:
-    """The parts of the segments from `offset` on."""
+    """Return the segments trimmed to the offsets from `offset` on."""
     remaining = (segment for segment in segments if segment.end_offset > offset)
     return [replace(segment, base_offset=max(segment.base_offset, offset)) for segment in remaining]
 
 
 def _abandoned_segments(manifest: Manifest, abandoned: list[Manifest]) -> dict[int, list[RemoteSegment]]:
-    """By generation. A takeover can split a segment: the next manifest then lists it with an earlier end."""
+    """Return the segments that were kept from abandoned manifests, by generation.
+
+    A takeover can split a segment, so that the next manifest lists only its first part. Only the remaining part is
+    returned then.
+    """
     kept = set(manifest.kept)  # the others have expired, or are in the log
     listed_ends = {segment.name: segment.end_offset for segment in manifest.segments}
     by_generation: dict[int, list[RemoteSegment]] = defaultdict(list)
@@ -85,7 +98,11 @@ def _abandoned_segments(manifest: Manifest, abandoned: list[Manifest]) -> dict[i
 
 
 def _lost_segment(bucket: Bucket, path: str, name: str) -> RemoteSegment | None:
-    """None for a stream index, or an upload that did not finish. Raises DamagedObject."""
+    """Rebuild the description of a segment that no manifest lists, from its index.
+
+    Return None if the folder holds a stream index or an unfinished upload. Raise DamagedObject if the index is
+    unreadable.
+    """
     stored = bucket.store.get(f"{path}/{name}/{INDEX}")
     if stored is None or not (chunks := decode_json(stored.content, SegmentIndex, f"{path}/{name}/{INDEX}").chunks):
         return None
@@ -101,7 +118,7 @@ def _lost_segment(bucket: Bucket, path: str, name: str) -> RemoteSegment | None:
 
 
 def _append(history: History, partition: int, segment: RemoteSegment) -> bool:
-    """Returns False if the history already has its offsets."""
+    """Append a segment to the history. Return False instead if it overlaps the partition's last segment."""
     segments = history.segments.setdefault(partition, [])
     if segments and segments[-1].end_offset > segment.base_offset:
         return False

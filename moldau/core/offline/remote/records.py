@@ -15,7 +15,10 @@ from moldau.core.protocol.batch import Record, RecordBatch, read_batches
 
 
 def listed_records(bucket: Bucket, path: str, manifest: Manifest, complain: ProblemCallback) -> Iterator[list[Record]]:
-    """Those of the log, batch by batch. `complain` is called for each damaged object. Raises RemoteError."""
+    """Yield the committed records of the segments that a manifest lists, batch by batch.
+
+    `complain` is called for each damaged object. Raise RemoteError if the store fails.
+    """
     return _records(bucket, path, starting_at(manifest.segments, manifest.start_offset), complain)
 
 
@@ -27,10 +30,13 @@ def kept_records(
     complain: ProblemCallback,
     warn: ProblemCallback,
 ) -> Iterator[list[Record]]:
-    """Those of the first history that neither the log nor one of the other, later histories has.
+    """Yield, batch by batch, the committed records that exist only in an abandoned version of a partition's log.
 
-    A takeover keeps everything from the local start offset on, and the log uploads its local records again. So the
-    records are compared. `warn` is called if the log has not uploaded them yet. Otherwise like `listed_records`.
+    That version is the first of `histories`. A takeover keeps all segments from the local start offset on, and the
+    broker uploads its local records again. So each record is compared with the current log and the later histories.
+
+    `warn` is called if the current log has not uploaded the offsets to compare yet. `complain` is called for each
+    damaged object.
     """
     path, manifest, (history, *later) = topic.path(partition), topic.manifests[partition], histories
     for problem in history.problems.get(partition, ()):
@@ -59,7 +65,10 @@ def kept_records(
 
 
 class _OtherLog:
-    """Looks records up in the order of their offsets. Logs that differ at one offset share nothing after it."""
+    """Checks whether another version of a log has the same records.
+
+    Once two logs differ at an offset, they share no later record.
+    """
 
     def __init__(self, batches: Iterable[list[Record]]) -> None:
         self._records = chain.from_iterable(batches)
@@ -67,6 +76,7 @@ class _OtherLog:
         self.has_diverged = False
 
     def has(self, record: Record) -> bool:
+        """Return whether this log contains `record`. Calls must come in ascending order of offsets."""
         while self._current is not None and self._current.offset < record.offset:
             self._current = next(self._records, None)
         if self._current is not None and self._current.offset == record.offset and self._current != record:
@@ -77,6 +87,7 @@ class _OtherLog:
 def _records(
     bucket: Bucket, path: str, segments: Iterable[RemoteSegment], complain: ProblemCallback
 ) -> Iterator[list[Record]]:
+    """Yield the committed records of remote segments batch by batch, reporting and skipping damaged objects."""
     for segment in segments:
         offsets = range(segment.base_offset, segment.end_offset)
         try:
@@ -90,13 +101,14 @@ def _records(
 def _committed(
     bucket: Bucket, folder: str, key: str, index: SegmentIndex, offsets: range, complain: ProblemCallback
 ) -> Iterator[list[Record]]:
+    """Yield one remote segment's records within `offsets`, without control batches and aborted transactions."""
     aborted: dict[int, list[range]] = {}
     for transaction in index.aborted:
         aborted.setdefault(transaction.producer_id, []).append(range(transaction.first_offset, transaction.last_offset))
 
     def is_committed(batch: RecordBatch) -> bool:
         ranges = aborted.get(batch.producer_id, ()) if batch.is_transactional else ()
-        return not batch.is_control and not any(batch.base_offset in each for each in ranges)
+        return not batch.is_control and not any(batch.base_offset in span for span in ranges)
 
     for chunk in index.chunks:
         if chunk.end_offset <= offsets.start or chunk.base_offset >= offsets.stop:

@@ -1,4 +1,4 @@
-"""The settings of a topic that continues a folder of the bucket, and what its retention would delete. Pure."""
+"""Plans the restore of a topic from tiered storage: its configs, and how much retention would delete at once."""
 
 from __future__ import annotations
 
@@ -19,14 +19,21 @@ _THROTTLES = ("leader.replication.throttled.", "follower.replication.throttled."
 
 
 class RestoreConfigs(NamedTuple):
-    """`disputed`: the configs that differ between the manifests, because a change had not reached all of them."""
+    """The configs for a restored topic.
+
+    `disputed` names the configs on which the manifests disagree, because a change had not reached them all.
+    """
 
     values: dict[str, str]
     disputed: list[str]
 
 
 def restore_configs(topic: StoredTopic) -> RestoreConfigs:
-    """The configs that most manifests have, and those that make the leaders adopt the remote records."""
+    """Return the configs for restoring a topic from tiered storage.
+
+    They come from the most common version among its manifests, plus settings that make the leaders adopt the remote
+    records.
+    """
     manifests = topic.manifests.values()
     versions = Counter(
         frozenset(entry for entry in manifest.configs.items() if not entry[0].startswith(_THROTTLES))
@@ -40,7 +47,7 @@ def restore_configs(topic: StoredTopic) -> RestoreConfigs:
 
 
 def expiring_offsets(manifest: Manifest, retention_ms: int, retention_bytes: int, now_ms: int) -> int:
-    """How many offsets of a partition its leader would delete at once."""
+    """Return how many offsets of a restored partition these retention settings would delete at once."""
     offset, size = manifest.start_offset, sum(segment.size for segment in manifest.segments)
     for segment in manifest.segments:
         size -= segment.size

@@ -1,4 +1,4 @@
-"""Downloads and checks the objects that a manifest lists. The cluster may be running."""
+"""Downloads and checks the objects that a tiered storage manifest lists. The cluster may be running."""
 
 from __future__ import annotations
 
@@ -15,13 +15,16 @@ from moldau.core.offline.remote.catalog import Catalog
 
 
 def damaged_objects(catalog: Catalog, path: str, manifest: Manifest) -> list[str]:
-    """What is wrong with the objects of one partition. Raises RemoteError if the store fails."""
+    """Download a partition's objects and return a message for each damaged one.
+
+    Raise RemoteError if the store fails.
+    """
     checks = {segment.name: _check(catalog.bucket, path, segment) for segment in manifest.segments}
     checks |= {run.name: _check_run(catalog.bucket, path, run) for run in manifest.runs}
     with ThreadPoolExecutor(catalog.config.reader_threads) as pool:
         results: Iterator[list[str]] = pool.map(list, checks.values())
         damaged = {name: problems for name, problems in zip(checks, results, strict=True) if problems}
-    # Segments may have expired meanwhile, and runs may have been merged.
+    # Ignore objects that were deleted meanwhile: segments expire, and the runs of the stream index are merged.
     if damaged and (latest := catalog.bucket.manifest(path)) is not None:
         listed = {*(segment.name for segment in latest.manifest.segments), *(run.name for run in latest.manifest.runs)}
         damaged = {name: problems for name, problems in damaged.items() if name in listed}
@@ -29,6 +32,7 @@ def damaged_objects(catalog: Catalog, path: str, manifest: Manifest) -> list[str
 
 
 def _check(bucket: Bucket, path: str, segment: RemoteSegment) -> Iterator[str]:
+    """Download a segment's index, chunks and producer state, and yield a message for each damaged object."""
     folder = f"{path}/{segment.name}"
     try:
         index = bucket.index(path, segment)
@@ -51,6 +55,7 @@ def _check(bucket: Bucket, path: str, segment: RemoteSegment) -> Iterator[str]:
 
 
 def _check_run(bucket: Bucket, path: str, run: RemoteRun) -> Iterator[str]:
+    """Download the pieces of a stream index file, and yield a message for each damaged piece."""
     for number, checksum in enumerate(run.checksums):
         try:
             bucket.get(f"{path}/{run.name}", run_piece(number), run.key, checksum)
@@ -59,6 +64,7 @@ def _check_run(bucket: Bucket, path: str, run: RemoteRun) -> Iterator[str]:
 
 
 def _load_producers(bucket: Bucket, folder: str, segment: RemoteSegment) -> None:
+    """Download a segment's producer snapshot, and raise DamagedObject if it cannot be decoded."""
     try:
         ProducerStateManager().load_snapshot(bucket.get(folder, PRODUCERS, segment.key, None))
     except CorruptData as error:
