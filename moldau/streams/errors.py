@@ -52,7 +52,7 @@ class StateMismatch(MoldauError):
         self.table = table
         super().__init__(
             f"the stored state of table {table!r} does not fit the program: {reason}. "
-            "Compute it again with `moldau streams run PACKAGE:APP --rebuild`, "
+            "Run the earlier version, compute the state again with `moldau streams run PACKAGE:APP --rebuild`, "
             "or delete all state with `moldau streams reset PACKAGE:APP`"
         )
 

@@ -62,7 +62,8 @@ class Version:
         if not (revert or (self.number > live if row is None else row.position is not None)):
             raise Superseded(
                 f"version {self.number} of the view {self._view} was superseded: version {live} is live. Run that "
-                f"version, or go back to version {self.number} with revert=True or --revert"
+                f"version, give corrected code a higher version, or go back to version {self.number} with "
+                "revert=True or --revert"
             )
 
     def record(self, connection: Connection, topic: str | None = None, position: str | None = None) -> None:

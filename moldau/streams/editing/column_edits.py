@@ -7,8 +7,8 @@ These edits of columns need a rebuild:
 
 - A name gets another aggregate, or a SQL query both gains and loses aggregates.
 - A column is added to an aggregation of updated rows, such as those of a table.
-- An expression filters by the new column, as HAVING does, or combines it with an old one. Without history, add the
-  column first, and use it once it has counted long enough.
+- An expression filters by the new column, as HAVING does, or combines it with an old one. This is checked only
+  when the column is added. Without history, compute a ratio from two new columns, which have counted the same records.
 - An aggregation of a stream gets its first `count_distinct`, `quantile` or `collect`, or loses its last one. Sessions,
   sliding windows and `emit="record"` allow that.
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from enum import Enum
 
 from moldau.core.base.errors import MoldauError
+from moldau.streams.dsl.topology import Step
 from moldau.streams.editing.differences import Comparison
 from moldau.streams.editing.errors import HistoryMissing, OffsetsLost, ProgramChanged, by_text
 from moldau.streams.editing.rebuild import Rebuild
@@ -92,19 +93,23 @@ class Decision:
             self.rebuild = Rebuild(self.comparison, self._storage, severity, self._resources)
         except HistoryMissing as error:
             losses = "" if severity is Severity.UNUSABLE else kept_losses(self.comparison)
+            if not self.comparison.at_least(Severity.MEANING):
+                losses = "the edit applies from now on, as it does in a start without an option"
             may_keep = bool(losses) or not self.comparison.at_least(Severity.UNUSABLE)
             self.rebuild_less(HistoryMissing(error.reason, losses, may_keep=may_keep))
 
 
 def kept_losses(comparison: Comparison) -> str:
     """Say what `--keep-state` would lose. Return an empty string if it cannot start the program, or is not needed."""
-    stopping = comparison.at_least(Severity.MEANING)
-    if comparison.at_least(Severity.UNUSABLE):
-        scope = after_kept_tables(comparison)
-        stopping = (
-            {} if scope is None else comparison.at_least(Severity.MEANING, {*scope.replaced, *scope.table_outputs})
-        )
-    return by_text({name: difference.loss for name, difference in stopping.items()})
+    scope = after_kept_tables(comparison)
+    rebuilt: set[Step | str] = {*scope.replaced, *scope.table_outputs} if scope else set()
+    if (comparison.at_least(Severity.UNUSABLE) and not scope) or not comparison.at_least(Severity.MEANING, rebuilt):
+        return ""
+    kept = comparison.at_least(Severity.FORWARD, rebuilt)
+    losses = {name: difference.loss for name, difference in kept.items() if difference.loss}
+    for topic in sorted(scope.table_outputs) if scope else ():
+        losses[f"output {topic!r}"] = "its rows are replaced by the results of the kept state"
+    return by_text(losses)
 
 
 def after_kept_tables(comparison: Comparison) -> RebuildScope | None:

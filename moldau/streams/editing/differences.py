@@ -20,6 +20,7 @@ Edits that are not in the introduction follow these rules:
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterable, Mapping
 
 from msgspec.msgpack import decode
@@ -59,11 +60,13 @@ from moldau.streams.state.formats.shuffle_format import ShuffleChunk
 Progress = Mapping[tuple[str, int], TaskProgress]
 
 
+_INTEGERS = ("TINYINT", "SMALLINT", "INTEGER", "BIGINT", "HUGEINT")
+_DECIMAL = re.compile(r"DECIMAL\((?P<digits>\d+),(?P<scale>\d+)\)")
 _REMOVED = "removed"  # in place of a fingerprint
 RECREATED = Difference(Severity.FORWARD, "it was deleted, with the rows that it had")
 EDITED_STREAM = (
     "its query or its steps have changed, but the rows that were written stay. For only the new version's rows, "
-    "delete the topic or write to another one, and rebuild"
+    "write to a new topic and rebuild. That topic then lacks the results of expired records"
 )
 DOWNGRADED = "it lacks the records that an earlier release has read meanwhile"
 _UNKNOWN = Difference(Severity.UNKNOWN, "it has no fingerprint yet")
@@ -348,7 +351,7 @@ class Comparison:
         is_query_edited = old.query not in ("", new.query) and bool(new.query)
         if old.meaning != new.meaning and is_query_edited:
             return Difference(Severity.UNUSABLE, "its query has changed, so its rows could not be updated")
-        retyped = [column for column, kind in old.column_types.items() if new.column_types.get(column, kind) != kind]
+        retyped = [field for field, kind in old.column_types.items() if not _fits(kind, new.column_types.get(field))]
         if retyped and old.logic != new.logic:  # stored values would neither equal new ones, nor sort among them
             return Difference(Severity.UNUSABLE, f"the type of the column {retyped[0]} has changed")
         if old.columns and new.columns and old.columns != new.columns and old.logic != new.logic:
@@ -520,8 +523,17 @@ def _of_sql_columns(step: Step, old: set[str], new: set[str]) -> Difference:
     """Describe an edit of stored columns. Only a table can keep its rows: other steps may identify them by content."""
     gained = ", ".join(sorted(new - old))
     loss = f"its rows have NULL in {gained} until they change" if gained else "its rows keep their other columns"
-    severity = Severity.MEANING if stores_topic_rows(step) else Severity.UNUSABLE
+    severity = Severity.MEANING if stores_topic_rows(step, or_versions=True) else Severity.UNUSABLE
     return Difference(severity, "its stored rows have other columns", loss)
+
+
+def _fits(old: str, new: str | None) -> bool:
+    """Return whether the stored values of a SQL column are valid for its new type. None means that it was removed."""
+    if old in _INTEGERS and new in _INTEGERS:
+        return _INTEGERS.index(old) <= _INTEGERS.index(new)
+    if (was := _DECIMAL.fullmatch(old)) and (now := _DECIMAL.fullmatch(new or "")):
+        return int(was["digits"]) <= int(now["digits"]) and was["scale"] == now["scale"]
+    return new in (old, None)
 
 
 def _may_start_empty(step: Step) -> bool:

@@ -36,6 +36,7 @@ class ProgramEditor:
         self.graph = ProgramGraph(plan)
         self._prints = ProgramFingerprints(self.graph)
         self.manifest = program_manifest(self.graph, self._prints)
+        self._assumed: set[str] = set()  # the stages whose stored state had no fingerprints
 
     def compare(self, storage: ProgramStorage) -> Comparison:
         """Compare the program with its stored state, and let the plan use the topics of renamed steps."""
@@ -46,8 +47,9 @@ class ProgramEditor:
     def prepare(self, storage: ProgramStorage, mode: OnEdit, resources: ReplayResources) -> Manifest:
         """Create the program's topics, and store and return its manifest. Raises StateMismatch and TaskFailed."""
         first, keeps = self.compare(storage), mode is OnEdit.KEEP_STATE
+        self._assumed |= {name for name, stage in first.stored.stages.items() if not stage.shape}
         for topic in first.interrupted_streams:
-            logger.warning("output %r: %s. For all rows, delete the topic and rebuild", topic, DOWNGRADED)
+            logger.warning("output %r: %s. For all rows, write to a new topic and rebuild", topic, DOWNGRADED)
         decision = Decision(first, storage, mode, resources)
         if keeps and first.has_lost_offsets():
             _warn_of_repartitioned_records(self.graph.plan, storage)
@@ -91,16 +93,19 @@ class ProgramEditor:
         return manifest
 
     def distrust(self, storage: ProgramStorage, name: str) -> None:
-        """A step has rejected its state, so this program has not computed it. Its earlier version may start again."""
+        """Record that a step has rejected its state, so that a rebuild includes it.
+
+        Fingerprints that this start has only assumed are removed, so that the earlier version can start again.
+        """
         manifest = storage.manifest()
         later = self.graph.after(step for step in self.graph.stages if step.label == name)
         if manifest is None or not later:
             return
         for label in manifest.stages.keys() & {step.label for step in later}:
-            old = manifest.stages[label]  # without an edited layout, no version could read its state
-            manifest.stages[label] = replace(old, meaning="") if old.layout.is_edited else StoredStage(old.topics)
+            old = manifest.stages[label]
+            manifest.stages[label] = StoredStage(old.topics) if label in self._assumed else replace(old, is_mixed=True)
         for topic in manifest.outputs.keys() & self.graph.sinks.keys():
-            if later.intersection(self.graph.table_sinks(topic)):
+            if name in self._assumed and later.intersection(self.graph.table_sinks(topic)):
                 manifest.outputs[topic] = replace(manifest.outputs[topic], meaning="")
         storage.save(manifest)
 

@@ -68,7 +68,7 @@ class FieldEdits:
             old, new = stored.stages[step.label], self._current.stages[step.label]
             rows = zip(old.rows, new.rows, strict=False)
             is_retyped = any(was[path] != now[path] for was, now in rows for path in was.keys() & now.keys())
-            has_same_rows = old.columns == new.columns or stores_topic_rows(step)
+            has_same_rows = old.columns == new.columns or stores_topic_rows(step, or_versions=True)
             if old.used[0] == new.used[0] and has_same_rows and not is_retyped:
                 is_same = old.used == new.used and not self._skips_records([step])
                 stored.stages[step.label] = replace(old, meaning=new.meaning, logic=(new if is_same else old).logic)

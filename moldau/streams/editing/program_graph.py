@@ -8,6 +8,7 @@ from moldau.streams.dsl.async_steps import AsyncNode
 from moldau.streams.dsl.captured_tables import CapturedRowsNode
 from moldau.streams.dsl.merging import MergeNode
 from moldau.streams.dsl.plan import ExecutionPlan, JoinPlan, OperatorPlan, TablePlan
+from moldau.streams.dsl.row_versions import TopicVersionsNode
 from moldau.streams.dsl.stateless import RouteNode
 from moldau.streams.dsl.table_lookups import TableLookupNode
 from moldau.streams.dsl.tables import LatestRowsNode
@@ -95,9 +96,10 @@ def topic_read_by(step: Step) -> str:
     return step.what.topic if isinstance(step.what, SourceNode) else ""
 
 
-def stores_topic_rows(step: Step) -> bool:
-    """Return whether a step stores the current row of each key in an input topic."""
-    return isinstance(step.what, LatestRowsNode | CapturedRowsNode)
+def stores_topic_rows(step: Step, *, or_versions: bool = False) -> bool:
+    """Return whether a step stores the current row of each key in an input topic, or optionally its versions."""
+    is_versioned = or_versions and isinstance(step.what, TopicVersionsNode)
+    return is_versioned or isinstance(step.what, LatestRowsNode | CapturedRowsNode)
 
 
 def is_updated(step: Step) -> bool:

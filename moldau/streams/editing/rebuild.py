@@ -24,7 +24,7 @@ from moldau.streams.editing.due_results import due_since, inexact_results, is_se
 from moldau.streams.editing.errors import HistoryMissing
 from moldau.streams.editing.expired_windows import incomplete_until, reached_time
 from moldau.streams.editing.program_graph import ANY_TOPIC, topic_read_by
-from moldau.streams.editing.rebuild_inputs import History, find_history
+from moldau.streams.editing.rebuild_inputs import History, find_history, reads_table
 from moldau.streams.editing.replay import Replay, ReplayResources, first_time
 from moldau.streams.editing.replay_store import ReplayPosition, ReplayStore
 from moldau.streams.editing.scope import RebuildScope
@@ -72,11 +72,16 @@ class Rebuild:
             yield "written windows stay, but queries and new outputs lack the closed ones whose records have expired"
         if not self.scope.has_versions:
             yield "a table's topic has lost its history, so older records look up the rows that it has now"
+        tables = {topic_read_by(step) for step in self.scope.graph.inputs if reads_table(step)} - {""}
+        known = {topic for topic, _ in self._comparison.progress}.union(self._comparison.stored.inputs)
+        for topic in filter(self._has_lost_rows, sorted(tables - known)):
+            yield (
+                f"retention has deleted records of the new table {topic}, so a join drops the results that need those "
+                "rows. Write its rows again, as capture does after a snapshot signal"
+            )
         routed = self._storage.routed_topics() if ANY_TOPIC in self.scope.table_outputs else set()
         for topic in sorted(self.scope.table_outputs - {ANY_TOPIC} | routed):
-            if any(
-                held.start for held in self._storage.extent(topic).partitions
-            ) and not self._storage.is_only_compacted(topic):
+            if self._has_lost_rows(topic):
                 yield (
                     f"retention has deleted records of {topic}. If one of those rows is gone now, it gets no tombstone "
                     "and stays in the topic's copies, such as a SQL table. For a correct copy, write to a new topic "
@@ -115,6 +120,11 @@ class Rebuild:
                 self._switch()
         logger.info("the rebuild is complete")
         return True
+
+    def _has_lost_rows(self, topic: str) -> bool:
+        """Return whether retention may have deleted current rows from a table's topic."""
+        is_trimmed = any(offsets.start for offsets in self._storage.extent(topic).partitions)
+        return is_trimmed and not self._storage.is_only_compacted(topic)
 
     def _continued_streams(self) -> list[str]:
         return sorted(

@@ -67,7 +67,7 @@ def find_history(
     _reject_clocks(scope)
     lookups = graph.before(step for step in needed if isinstance(step.what, JoinNode | TableLookupNode))
     for step in sorted(filter(topic_read_by, scope.running), key=lambda each: each.number):
-        topic, is_table = topic_read_by(step), _reads_table(step)
+        topic, is_table = topic_read_by(step), reads_table(step)
         extent, known = storage.extent(topic), comparison.input(topic)
         is_needed = step in needed or (step in scope.replaced and graph.plan.joins[step.label].copied)
         if is_needed and (known.was_recreated or known.id != extent.id):
@@ -98,7 +98,7 @@ def find_history(
     return history
 
 
-def _reads_table(step: Step) -> bool:
+def reads_table(step: Step) -> bool:
     return isinstance(step.what, JoinNode) or step.is_table
 
 

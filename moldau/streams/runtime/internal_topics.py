@@ -56,14 +56,18 @@ def planned_partitions(cluster: Admin, plan: ExecutionPlan, deleted: Collection[
     """What `prepare_topics` would return or raise once these topics are deleted. Changes nothing."""
     kept = set(plan.internal_topics).difference(deleted)
     counts = cluster.partition_counts(kept) if kept else {}
-    return _partition_counts(cluster, plan, lambda topic, partitions, _: counts.setdefault(topic, partitions))
+    missing = [topic for topic in plan.created_outputs if not cluster.has_topic(topic)]  # `diff` creates no topics
+    return _partition_counts(cluster, plan, lambda topic, count, _: counts.setdefault(topic, count), missing)
 
 
-def _partition_counts(cluster: Admin, plan: ExecutionPlan, ensure: EnsureTopic) -> dict[str, int]:
+def _partition_counts(
+    cluster: Admin, plan: ExecutionPlan, ensure: EnsureTopic, missing_outputs: Collection[str] = ()
+) -> dict[str, int]:
     partitions = {
         topic: _partitions(cluster, topic) for topic in [*plan.sources, *plan.table_sources, *plan.global_topics]
     }
-    partitions |= {topic: len(cluster.new_topics([topic])[0].partitions) for topic in plan.ordered_outputs}
+    for topic in plan.ordered_outputs:
+        partitions[topic] = 1 if topic in missing_outputs else len(cluster.new_topics([topic])[0].partitions)
     for stage in plan.stages:
         if isinstance(stage, JoinPlan):
             partitions.update(_prepare_join(cluster, stage, partitions, plan.internal_topics, ensure))

@@ -24,6 +24,7 @@ from moldau.streams.editing.errors import ProgramIsRunning
 from moldau.streams.runtime.edits.cluster_storage import ClusterStorage
 from moldau.streams.runtime.edits.edit_guard import EditPolicy
 from moldau.streams.runtime.edits.manifest_topic import ManifestTopic
+from moldau.streams.runtime.internal_topics import planned_partitions
 from moldau.streams.runtime.worker import StreamWorker
 from moldau.worker.shutdown import ShutdownFlag
 from tests.streams.brokers import small_broker
@@ -279,3 +280,11 @@ def test_stored_results_of_functions_are_dropped_after_a_release_that_ignores_th
     cluster.put(b=("x", 1))
     cluster.run(app)
     assert cluster.output("cents")[-1] == ("all", 300)
+
+
+def test_a_rebuild_can_be_planned_before_its_new_output_exists(cluster) -> None:
+    app = App("test")
+    app.sql("""CREATE TABLE t (bank TEXT) WITH (topic = 'in'); CREATE MATERIALIZED VIEW v AS
+        SELECT bank, window_start, count(*) AS n FROM tumble(t, _timestamp, INTERVAL '1 minute') GROUP BY ALL""")
+    assert planned_partitions(cluster.admin, app.plan(), ()).items() >= {"in": 2, "v": 1}.items()
+    assert not cluster.admin.has_topic("v")

@@ -7,6 +7,8 @@ import pytest
 from moldau.streams import App, StateMismatch, TestDriver, col, count, hopping, session, sliding, sum, tumbling
 from moldau.streams.dsl.plan import ExecutionPlan
 from moldau.streams.editing.decision import OnEdit
+from moldau.streams.editing.editor import ProgramEditor
+from moldau.streams.editing.memory_storage import MemoryStorage
 from tests.streams.editing.interruptions import diff, expired
 from tests.streams.editing.test_edits import MINUTE, START, Account, large, started, totals, written
 
@@ -259,3 +261,23 @@ def test_an_aggregate_that_counts_from_now_on_is_not_used_in_a_formula_or_filter
     driver.restart(view(", count(*) * 2 AS n FROM t GROUP BY 1"), keep_state=True)
     driver.send("in", Account("x", 5))
     assert driver.read("out")[-1].json() == {"bank": "x", "c": 215, "n": 2}
+
+
+def test_edits_are_still_detected_after_a_step_has_rejected_a_stored_value():
+    driver = started(large(0), partitions=1)
+    driver.restart(large(0))
+    storage = MemoryStorage(1, driver._log, None, None, {}, set(), driver._manifest, ())
+    ProgramEditor(large(0).plan()).distrust(storage, "in-table")
+    with expired(START + 1):
+        driver.restart(large(0), rebuild=True)
+        with pytest.raises(StateMismatch, match="step 'large'"):
+            driver.restart(large(100))
+
+
+def test_a_rebuild_warns_of_a_new_table_whose_rows_have_expired():
+    driver, app = started(large(0), partitions=1), App("test")
+    driver.put("banks", Account("x", 1), key="x")
+    app.table("in", value=Account).join(app.table("banks", value=Account), on="bank", prefix="b_").to("out")
+    assert "new table banks" not in " ".join(diff(driver, app).notes)
+    with expired(START + 1, ["banks"]):
+        assert "new table banks" in " ".join(diff(driver, app).notes)

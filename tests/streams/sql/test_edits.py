@@ -269,3 +269,27 @@ def test_a_rebuild_warns_of_an_output_that_python_reads_again(caplog):
     assert "reads its own output" not in caplog.text
     driver.restart(program(SCRIPT.replace("> 0", "> 5")), rebuild=True)
     assert "reads its own output totals" in caplog.text
+
+
+@pytest.mark.parametrize(("narrow", "wide"), [("INTEGER", "BIGINT"), ("DECIMAL(8,2)", "DECIMAL(12,2)")])
+def test_a_column_can_keep_its_totals_with_a_wider_type_but_not_with_a_narrower_one(narrow, wide):
+    script = SCRIPT.replace(" * 2", "")
+    driver = started(script.replace("BIGINT", narrow))
+    driver.restart(app_of(script.replace("BIGINT", wide)), keep_state=True)
+    assert list(map(float, totals(driver))) == [111]
+    with pytest.raises(StateMismatch, match="the type of the column"):
+        driver.restart(app_of(script.replace("BIGINT", narrow)), keep_state=True)
+
+
+def test_the_table_of_an_asof_join_gains_an_unused_column():
+    script = """CREATE TABLE o (g TEXT, t BIGINT) WITH (timestamp = 't');
+        CREATE TABLE p (id TEXT PRIMARY KEY, {} t BIGINT) WITH (timestamp = 't');
+        CREATE MATERIALIZED VIEW v AS SELECT p.t FROM o ASOF JOIN p ON g = id AND o.t >= p.t"""
+    driver = TestDriver(app_of(script.format("")))
+    driver.send("p", {"id": "a", "t": 10}, key="a")
+    driver.restart(app_of(script.format("note TEXT,")))
+    driver.send("p", {"id": "a", "t": 20, "note": "new"}, key="a")
+    for time in 11, 21:
+        driver.send("o", {"g": "a", "t": time})
+    driver.advance(timedelta(minutes=1))
+    assert [record.json()["t"] for record in driver.read("v")] == [10, 20]
