@@ -51,3 +51,8 @@ def test_only_a_schema_of_json_converter_is_removed() -> None:
     assert unwrapped_key({"schema": {"type": "struct"}, "payload": ROW}) == ROW
     assert unwrapped_key({"schema": None, "payload": ROW}) == ROW
     assert unwrapped_key({"schema": "public", "id": 1}) == {"schema": "public", "id": 1}
+
+
+def test_a_topic_that_is_declared_to_hold_changes_needs_no_rows_or_connector_in_an_envelope() -> None:
+    assert is_envelope({"op": "t", "source": {}}, is_expected=True)
+    assert not is_envelope({"op": "t", "source": "web"}, is_expected=True)

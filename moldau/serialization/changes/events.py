@@ -96,7 +96,7 @@ class ChangeEventReader:
         if not isinstance(value, dict):
             raise TypeError(f"a change event must be an envelope or a row, not a {type(value).__name__}")
         types = effective_type(types, headers.value_type)
-        if is_envelope(value):
+        if is_envelope(value, is_expected=True):
             return self._of_envelope(value, types.of("after"), headers, time)
         changed_ms = _valid_time(value.get("__source_ts_ms"))
         if value.pop(_DELETED, None) in ("true", True) or value.get("__op") == "d":

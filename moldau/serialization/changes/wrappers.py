@@ -35,14 +35,15 @@ def unwrapped_key(key: Any) -> Any:
     return key["payload"] if isinstance(key, dict) and key.keys() == {"schema", "payload"} else key
 
 
-def is_envelope(value: Any) -> bool:
+def is_envelope(value: Any, *, is_expected: bool = False) -> bool:
     """Whether a value is an event in Debezium's envelope.
 
     An envelope has a string `op`, an object `source`, and at least one of `before`, `after` and `source.connector`.
+    With `is_expected`, the user has declared that the topic holds change events, so `op` and `source` are enough.
     """
     if not (isinstance(value, dict) and isinstance(value.get("source"), dict) and isinstance(value.get("op"), str)):
         return False
-    return "before" in value or "after" in value or "connector" in value["source"]
+    return is_expected or "before" in value or "after" in value or "connector" in value["source"]
 
 
 def is_table_change(value: Any) -> bool:
