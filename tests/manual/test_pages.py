@@ -46,8 +46,8 @@ def test_generated_text_is_replaced_and_not_counted(tmp_path):
     assert word_count(page) == 3
 
 
-def test_a_docstring_keeps_its_placeholders_and_hides_its_implementation():
-    docstring = "Read <topic> or `<id>`.\n\nArgs:\n    n: The\n        count.\n\nImplementation:\n    A heap."
+def test_a_docstring_keeps_its_placeholders():
+    docstring = "Read <topic> or `<id>`.\n\nArgs:\n    n: The\n        count."
     assert as_markdown(docstring) == "Read &lt;topic> or `<id>`.\n\n**Arguments:**\n\n- `n`: The count."
 
 

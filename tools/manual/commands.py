@@ -11,7 +11,7 @@ import click
 
 from tools.manual.docstrings import escaped, markdown_table
 
-SHARED_BY = 12  # an option of this many commands is explained once
+SHARED_BY = 4  # an option of this many commands is explained once
 
 
 def command_reference(root: click.Group) -> str:
@@ -19,16 +19,17 @@ def command_reference(root: click.Group) -> str:
     commands = list(_subcommands(click.Context(root, info_name="moldau")))
     counts = Counter(option for context in commands for option in _options(context))
     # Of two meanings of one flag, the more common one is shared.
-    meanings = dict(option for option, count in reversed(counts.most_common()) if count >= SHARED_BY)
-    shared = sorted(meanings.items())
+    common = (option for option, count in reversed(counts.most_common()) if count >= SHARED_BY)
+    shared = sorted({_short_form(option[0]): option for option in common}.values())
     parts = ["## Shared options", markdown_table(("Option", "Meaning"), shared)]
     for context in commands:
         command, path, options = context.command, context.command_path, _options(context)
         parts.append(f"{'##' if path.count(' ') == 1 else '###'} {path}")
-        parts.append(f"```text\n{path} {' '.join(command.collect_usage_pieces(context))}\n```")
+        if any(isinstance(parameter, click.Argument) for parameter in command.params):
+            parts.append(f"`{path} {' '.join(command.collect_usage_pieces(context))}`")
         parts += [*_paragraphs(command.help), *_paragraphs(command.epilog)]
         parts.append(markdown_table(("Option", "Meaning"), (option for option in options if option not in shared)))
-        if flags := [option[0] for option in options if option in shared]:
+        if flags := [_short_form(option[0]) for option in options if option in shared]:
             parts.append(f"[Shared options](#shared-options): {', '.join(flags)}.")
     return "\n\n".join(filter(None, parts))
 
@@ -48,6 +49,11 @@ def _options(context: click.Context) -> list[tuple[str, str]]:
     records = filter(None, (parameter.get_help_record(context) for parameter in context.command.params))
     # A bar in a table's code span needs an escape on GitHub, which the site would show.
     return [(f"`{flags.replace('|', ' / ')}`", meaning) for flags, meaning in records]
+
+
+def _short_form(flags: str) -> str:
+    """Return an option's first flag, without its value."""
+    return f"`{flags.split()[0].strip('`,')}`"
 
 
 def _paragraphs(help_text: str | None) -> Iterator[str]:

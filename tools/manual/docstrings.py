@@ -31,8 +31,8 @@ def docstring_text(owner: object) -> str:
 
 
 def as_markdown(docstring: str) -> str:
-    """Convert Google style. What follows `Implementation:` is for Moldau's developers and is left out."""
-    text = SECTION.sub(_section, docstring.partition("\nImplementation:")[0])
+    """Convert a docstring in Google style to Markdown."""
+    text = SECTION.sub(_section, docstring)
     return escaped(_DOCTEST.sub(lambda match: f"```pycon\n{textwrap.dedent(match[0])}\n```", text)).strip()
 
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import inspect
 import re
-from collections.abc import Iterator
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
 from functools import cached_property
 from types import ModuleType
 from typing import Any
@@ -13,6 +14,7 @@ from tests.support.public_objects import INTERNAL, NOT_CONSTRUCTED, is_fixture, 
 from tools.manual.docstrings import as_markdown, docstring_text
 
 LINE_LENGTH = 80
+_ENTRIES = re.compile(r"^- `[\w*]+`: .*(?:\n- `[\w*]+`: .*)*", re.MULTILINE)
 
 
 def api_reference(subject: Any) -> str:
@@ -22,7 +24,31 @@ def api_reference(subject: Any) -> str:
     homes = {value: module or value.__module__ for value, module in public_objects().items()}
     values = [value for value, home in homes.items() if home.startswith(subject.__name__)]
     values.sort(key=lambda value: value.__name__.lower())
-    return "\n\n".join([docstring_text(subject), *(part for value in values for part in _section(value))])
+    parts = _without_repeats(part for value in values for part in _section(value))
+    return "\n\n".join([docstring_text(subject), *parts])
+
+
+def _without_repeats(parts: Iterable[str]) -> Iterator[str]:
+    """Link to the arguments and exceptions that a method of the same name has explained, as in `SyncStore`."""
+    first_sections: dict[tuple[str, str], str] = {}
+    section = ""
+
+    def shortened(block: re.Match[str]) -> str:
+        lines, repeated = [], defaultdict[str, list[str]](list)
+        for line in block[0].split("\n"):
+            first = first_sections.setdefault((section.rpartition(".")[2], line), section)
+            if first == section:
+                lines.append(line)
+            else:
+                repeated[first].append(line.removeprefix("- ").partition(": ")[0])
+        for first, names in repeated.items():
+            lines.append(f"- {', '.join(names)}: see [`{first}`](#{first.lower().replace('.', '')}).")
+        return "\n".join(lines)
+
+    for part in parts:
+        if part.startswith("##"):
+            section = part.strip("#` ")
+        yield _ENTRIES.sub(shortened, part)
 
 
 def _section(value: Any) -> Iterator[str]:

@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from moldau.streams.sql.values import catalog
+from tools.manual.docstrings import markdown_table
 
 # Internals, descriptions of the database, and functions of types that no column can have.
 _UNLISTED = re.compile(
@@ -51,17 +52,20 @@ def function_names(names: Iterable[str]) -> str:
 
 
 def scalar_functions() -> str:
-    """Return a section with a table for each subject."""
-    rows = defaultdict[str, list[str]](list)
+    """Return a section with a table for each subject. Functions with the same signature share a row."""
+    subjects: dict[str, dict[tuple[str, str], list[str]]] = defaultdict(lambda: defaultdict(list))
     for name, overloads in sorted(_overloads().items()):
         categories = sorted({category for overload in overloads for category in overload.categories})
         types = [kind for overload in overloads for kind in (*overload.parameters, overload.result)]
         traits = " ".join([name, *categories, *types])
         subject = next(subject for subject, pattern in _SUBJECTS.items() if re.search(pattern, traits))
         results = _alternatives(overload.result for overload in overloads)
-        rows[subject].append(f"| `{name}` | {_arguments(overloads)} | {results} |")
-    header = "| Function | Arguments | Result |\n|---|---|---|"
-    return "\n\n".join("\n".join([f"### {subject}\n", header, *rows[subject]]) for subject in sorted(rows))
+        subjects[subject][_arguments(overloads), results].append(f"`{name}`")
+    sections = []
+    for subject, functions in sorted(subjects.items()):
+        rows = ((", ".join(names), *signature) for signature, names in functions.items())
+        sections += [f"### {subject}", markdown_table(("Functions", "Arguments", "Result"), rows)]
+    return "\n\n".join(sections)
 
 
 def _overloads() -> dict[str, list[_Overload]]:
