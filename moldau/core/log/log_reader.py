@@ -38,7 +38,9 @@ OUT_OF_RANGE = Refusal(ErrorCode.OFFSET_OUT_OF_RANGE)
 
 
 class LogReader:
-    """The segments in order, and three end offsets: assigned, written and synced. All are batch boundaries.
+    """Reads a partition's log from its segments.
+
+    It tracks three end offsets, which are all batch boundaries: assigned, written and synced.
 
     `start_offset` is where the local records begin. Clients see `earliest_offset`, which is lower if older records are
     in remote storage.
@@ -80,18 +82,20 @@ class LogReader:
         self.gaps: tuple[tuple[int, int], ...] = ()
 
     def mark_damaged(self, reason: str, below: int | None = None) -> None:
-        """A batch below that offset (default: the log end) cannot be read. May be called on any thread."""
+        """Record that a batch below the offset `below`, by default the log end, is unreadable. This is thread-safe."""
         if self.damage is None:
             self.damage = Damage(
                 DamageKind.CORRUPT, self.start_offset, self.end_offset if below is None else below, reason
             )
 
     def mark_missing(self, damage: Damage) -> None:
-        """Records are missing. This is remembered across restarts, and several losses count as one range. Blocks."""
+        """Record on the disk that records are missing. Several losses are merged into one range. This blocks."""
         known = self.damage
         if known is not None and known.kind is not DamageKind.CORRUPT:
             kind = next(
-                each for each in (DamageKind.TAIL, DamageKind.HEAD, DamageKind.GAP) if each in (known.kind, damage.kind)
+                worst
+                for worst in (DamageKind.TAIL, DamageKind.HEAD, DamageKind.GAP)
+                if worst in (known.kind, damage.kind)
             )
             damage = Damage(kind, min(known.start, damage.start), max(known.end, damage.end), known.reason)
         if damage != known:
@@ -99,20 +103,20 @@ class LogReader:
             save_damage(self.files, self.directory, damage)
 
     def restore_damage(self) -> None:
-        """Load the losses that an earlier run recorded. Raises OSError."""
+        """Load the record losses that were saved before the broker restarted."""
         self.damage = load_damage(self.files, self.directory)
 
     def add_gap(self, start: int, end: int) -> None:
         self.gaps += ((start, end),)
 
     def resolve_gaps(self, *, compacted: bool) -> None:
-        """Count the gaps found at startup as missing records, unless compaction explains them. Blocks."""
+        """Count the offset gaps found at startup as missing records, unless the topic is compacted. This blocks."""
         gaps, self.gaps = self.gaps, ()
         for start, end in () if compacted else gaps:
             self.mark_missing(missing_records(DamageKind.GAP, start, end))
 
     def forget_expired_damage(self) -> None:
-        """The log is healthy again once the damaged offsets are deleted."""
+        """Mark the log as healthy again if all damaged offsets have been deleted."""
         if self.damage is not None and self.damage.expired(self.start_offset):
             self.clear_damage()
 
@@ -131,9 +135,10 @@ class LogReader:
             raise
 
     def verify_before_serving(self, offset: int, leader_epoch: int, *, again: bool) -> None:
-        """Have the segment with `offset` checked before it is served; with `again`, even if it was checked before.
+        """Require the segment that holds `offset` to be verified before it is served.
 
-        Followers reject a batch of a later epoch than `leader_epoch`, so that counts as damage too.
+        `again` repeats an earlier verification. A batch with an epoch above `leader_epoch` counts as damage too,
+        because followers reject it.
         """
         segment = self.segment_of(offset)
         proof = segment.verification
@@ -143,7 +148,7 @@ class LogReader:
 
     @property
     def size(self) -> int:
-        """Bytes that are written, in all segments."""
+        """The total size of the written segments, in bytes."""
         return sum(segment.size for segment in self.segments)
 
     @property
@@ -151,7 +156,10 @@ class LogReader:
         return self.segments[-1].base_offset, self.segments[-1].size
 
     def bytes_since(self, mark: EndMark) -> int:
-        """How much was written since `end_mark` had this value. It spares appends a counter."""
+        """Return how many bytes were written since `end_mark` was equal to `mark`.
+
+        Computing this from the segment sizes saves a counter in the append path.
+        """
         base_offset, size = mark
         later = self.segments[bisect_right(self.segments, base_offset, key=_base_offset) :]
         marked = self.segment_of(base_offset)
@@ -159,11 +167,14 @@ class LogReader:
         return grown + sum(segment.size for segment in later)
 
     def read(self, offset: int, max_bytes: int, *, upto: int, at_least_one: bool) -> FileSlice | Refusal | None:
-        """A slice of one segment, from the batch that contains `offset` up to at most `upto`.
+        """Return a slice of one segment, from the batch that contains `offset` up to at most `upto`.
 
-        `upto` must be a written batch boundary. The slice may end within a batch at `max_bytes`, but its first batch is
-        complete: if that alone is larger, it is returned only with `at_least_one`. Returns None if there is nothing to
-        read. The caller releases the slice. Raises OSError, CorruptData.
+        `upto` must be a written batch boundary. The slice may be cut within a batch at `max_bytes`, but its first batch
+        is always complete. A first batch larger than `max_bytes` is returned only if `at_least_one` is set. The caller
+        must release the slice.
+
+        Return None if there is nothing to read, and a Refusal if `offset` is out of range. Raise OSError or CorruptData
+        if the segment cannot be read.
         """
         if offset >= upto:
             return None if offset <= self.end_offset else OUT_OF_RANGE
@@ -198,9 +209,9 @@ class LogReader:
     def _checked_slice(
         self, segment: LogSegment, proof: SegmentVerification, piece: FileSlice, offset: int
     ) -> FileSlice:
-        """Shorten a slice of old bytes at known corruption, and mark it if it needs verification.
+        """Cut a slice before known corruption, and attach a check to it if its bytes are not verified yet.
 
-        Raises CorruptData if nothing is left.
+        Raise CorruptData if nothing is left of the slice.
         """
         if proof.broken_at is not None:
             piece.end_before(proof.broken_at, segment.path())
@@ -218,14 +229,15 @@ class LogReader:
         return piece
 
     def batches(self, from_offset: int, upto: int) -> Iterator[bytes]:
-        """Whole stored batches, from the one that holds `from_offset` on and below `upto`.
+        """Yield the stored batches, from the batch that holds `from_offset` up to the offset `upto`.
 
-        Raises CorruptData when one does not match its checksum, OSError when it cannot be read.
+        Raise CorruptData if a batch is damaged, and OSError if the log cannot be read.
         """
         with self.recording_damage():
             yield from self._batches(from_offset, upto)
 
     def _batches(self, from_offset: int, upto: int) -> Iterator[bytes]:
+        """Yield the batches from `from_offset` to `upto`, checking their checksums and the order of their offsets."""
         offset = max(from_offset, self.start_offset)
         while offset < upto:
             piece = self.read(offset, REPLAY_CHUNK, upto=upto, at_least_one=True)
@@ -254,16 +266,22 @@ class LogReader:
                 raise DamagedSegment(f"{self.directory}: no complete batch at offset {offset}")
 
     def end_offset_for(self, epoch: int, current: int) -> tuple[int, int]:
-        """The result for OffsetForLeaderEpoch. `current` is the leader's epoch."""
+        """Return the epoch and end offset that answer an OffsetForLeaderEpoch request.
+
+        `current` is the leader's epoch.
+        """
         return self.leader_epochs.end_offset_for(epoch, self.end_offset, current)
 
     def segment_of(self, offset: int) -> LogSegment:
-        """The segment whose range holds `offset`: the first one for anything below, the last for anything beyond."""
+        """Return the segment that holds `offset`, or the nearest segment if `offset` is outside the log."""
         index = bisect_right(self.segments, offset, key=_base_offset) - 1
         return self.segments[max(index, 0)]
 
     def position_of(self, offset: int) -> LogPosition:
-        """Where the batch that holds `offset` begins, or the end of its segment. Raises OSError, CorruptData."""
+        """Return the segment and file position of the batch that holds `offset`.
+
+        If the segment has no such batch, the position is its end. May raise OSError or CorruptData.
+        """
         segment = self.segment_of(offset)
         if offset <= segment.base_offset:
             return segment, 0
@@ -272,7 +290,7 @@ class LogReader:
         return segment, segment.size if position is None else position
 
     def batch_start(self, offset: int) -> int:
-        """The base offset of the batch that holds `offset`, or `offset` when none does. Raises OSError."""
+        """Return the base offset of the batch that holds `offset`, or `offset` itself if no batch holds it."""
         segment, position = self.position_of(offset)
         if position >= segment.size:
             return offset
@@ -280,10 +298,11 @@ class LogReader:
         return min(int(base), offset)
 
     def mark_synced(self, offset: int, place: LogPosition) -> None:
-        """Everything below `offset`, which is at `place`, is on the disk."""
+        """Record that the log is synced up to `offset`, whose file position is `place`."""
         self.synced_offset, self.synced_at = offset, place
 
     def _relocate(self, directory: str) -> None:
+        """Point all segments at a complete, synced copy of the log in `directory`."""
         for segment in self.segments:
             segment.relocate(directory)
         self._opened = ()
@@ -291,13 +310,13 @@ class LogReader:
         self.mark_synced(self.written_offset, self.written_at)
 
     def _forget_below(self, offset: int) -> None:
-        """Advance the earliest offset."""
+        """Advance the earliest offset that clients can read, and drop the leader epochs before it."""
         if offset > self.earliest_offset:
             self.earliest_offset = offset
             self.leader_epochs.advance_start(offset)
 
     def _begin_at(self, offset: int) -> list[LogSegment]:
-        """Advance the local start offset. Removes and returns the segments entirely below it."""
+        """Advance the local start offset. Remove and return the segments that are entirely below it."""
         self.start_offset = max(self.start_offset, offset)
         gone: list[LogSegment] = []
         while len(self.segments) > 1 and self.segments[1].base_offset <= min(offset, self.written_offset):
@@ -318,7 +337,7 @@ class LogReader:
         first = self.segments.index(old[0])
         self.segments[first : first + len(old)] = [new]
         if new.size and any(segment.verification is not None for segment in old):
-            # Compaction copies transactions whose markers it does not reach, so those are still to be compared.
+            # Compaction copies some transactions without reading their markers, so they still need verification.
             new.verification = SegmentVerification(new.size, self.mark_damaged)
         following = self.segments[first + 1]
         if self.synced_at[0] in old:
@@ -333,6 +352,7 @@ class LogReader:
         self._positions = {at: place for at, place in self._positions.items() if place[0] not in gone}
 
     def _boundary(self, upto: int) -> LogPosition:
+        """Return the segment and file position of the batch boundary `upto`, from memory if possible."""
         if upto == self.synced_offset:
             return self.synced_at
         if upto == self.written_offset:
@@ -348,26 +368,28 @@ class LogReader:
         return size
 
     def _remember(self, offset: int, segment: LogSegment, position: int) -> None:
+        """Cache the file position of `offset`, evicting the oldest entry if the cache is full."""
         positions = self._positions
         if len(positions) >= POSITIONS_MAX:
             del positions[next(iter(positions))]
         positions[offset] = (segment, position)
 
     def opened(self, segment: LogSegment) -> OpenFile:
-        """The segment's file. Only the few most recently opened inactive segments stay open."""
+        """Return the segment's open file. Only the few most recently opened inactive segments stay open."""
         if segment.file is None and segment is not self.segments[-1]:
             self._keep_open(segment)
             self._check_size(segment)
         return segment.opened()
 
     def _check_size(self, segment: LogSegment) -> None:
-        """Notice a closed segment that was removed or truncated while the broker runs. Raises OSError."""
+        """Mark the log as damaged if a closed segment was removed or truncated while the broker was running."""
         if self.files.size(segment.opened().handle) < segment.size and segment in self.segments:
             segment.verification = SegmentVerification(segment.size)
             segment.verification.broken_at = 0
             self.mark_damaged(f"{segment.path()} is missing or truncated", self._following(segment).base_offset)
 
     def _keep_open(self, segment: LogSegment) -> None:
+        """Count an inactive segment as open, and close the oldest open segment if there are too many."""
         self._opened += (segment,)
         if len(self._opened) > SEALED_OPEN_MAX:
             self._opened[0].close()

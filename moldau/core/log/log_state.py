@@ -1,4 +1,4 @@
-"""The parts of a partition log's state that the writer, the checkpoints and replication change. No I/O.
+"""Holds the parts of a partition log's state that the writer, the checkpoints and replication change.
 
 Any module may read their attributes. Only their own methods change them, on the loop.
 """
@@ -15,16 +15,16 @@ from moldau.core.log.write_path.pending_write import PendingWrite
 
 @dataclass(slots=True)
 class WriteState:
-    """What the log's buffer waits for, and how much was written since the log was opened."""
+    """Tracks whether a log's buffered appends must wait, and how much was written since the log was opened."""
 
     in_flight: PendingWrite | None = None  # the write that the write thread has
-    held: bool = False  # it waits for a sync round or a checkpoint
+    held: bool = False  # writing waits for a sync round or a checkpoint
     batches: int = 0
     size: int = 0
     _rolled: bool = False
 
     def begin(self, run: PendingWrite) -> None:
-        """Keep later appends in the buffer until `end`."""
+        """Mark a write as in flight. Later appends stay in the buffer until `end` is called."""
         self.in_flight = run
 
     def end(self) -> None:
@@ -40,7 +40,7 @@ class WriteState:
         self._rolled = True
 
     def count(self, size: int, batches: int) -> bool:
-        """Count a completed write. Returns whether a segment was rolled since the previous one."""
+        """Count a completed write, and return whether a segment was rolled since the previous write."""
         self.size += size
         self.batches += batches
         rolled, self._rolled = self._rolled, False
@@ -49,13 +49,13 @@ class WriteState:
 
 @dataclass(slots=True)
 class CheckpointState:
-    """Which index entries and producer snapshots are still to be written, and which snapshots exist."""
+    """Tracks a log's unwritten index entries and producer snapshots, and its existing snapshot files."""
 
     unindexed: dict[LogSegment, None] = field(default_factory=dict)  # segments with unwritten index entries
     # Tuples, because empty lists would cost each idle partition memory.
     captured: tuple[LogSegment, ...] = ()  # segments whose indexes a checkpoint is writing
     snapshots: tuple[tuple[int, bytes], ...] = ()  # unwritten snapshots, with their offsets
-    snapshot_offsets: dict[int, bool] = field(default_factory=dict)  # existing ones: whether known to be valid
+    snapshot_offsets: dict[int, bool] = field(default_factory=dict)  # by offset: whether the file is known to be valid
     blockers: int = 0  # background jobs during which no checkpoint may touch the log's files
 
     def block(self) -> None:
@@ -72,13 +72,16 @@ class CheckpointState:
             self.unindexed.pop(segment, None)
 
     def capture(self, offset: int) -> list[LogSegment]:
-        """Take the segments whose indexes a checkpoint at `offset` writes. `complete` or `postpone` follows."""
+        """Return the segments whose indexes a checkpoint at `offset` must write.
+
+        The caller calls `complete` or `postpone` afterwards.
+        """
         self.captured = tuple(segment for segment in self.unindexed if segment.base_offset < offset)
         self.unindexed.clear()
         return list(self.captured)
 
     def complete(self, snapshot_offsets: Collection[int]) -> None:
-        """The captured indexes and these snapshots were written."""
+        """Record that the captured indexes and the snapshots at `snapshot_offsets` were written."""
         self.captured = ()
         self.snapshot_offsets.update(dict.fromkeys(snapshot_offsets, True))
         self.snapshots = tuple(snapshot for snapshot in self.snapshots if snapshot[0] not in snapshot_offsets)
@@ -110,7 +113,7 @@ class CheckpointState:
 
 @dataclass(slots=True)
 class ReplicaState:
-    """What replication knows about the log. It outlasts the replica's role as a leader or a follower."""
+    """The replication state of a log, which is kept when the replica changes between leader and follower."""
 
     replicated_offset: int = LONG_MAX  # the end offset of all in-sync replicas; unlimited if alone
     under_replicated: bool = False  # an assigned replica is out of sync: compaction keeps tombstones and markers

@@ -72,30 +72,30 @@ class LogListener(Protocol):
     """Receives the events of a partition's log, on the loop."""
 
     def on_written(self) -> None:
-        """`written_offset` moved."""
+        """Handle an advance of the log's `written_offset`."""
 
     def on_synced(self) -> None:
-        """`synced_offset` moved."""
+        """Handle an advance of the log's `synced_offset`."""
 
     def on_start_moved(self) -> None:
-        """`start_offset` moved: older records are gone."""
+        """Handle an advance of the log's `start_offset`, after older records were deleted."""
 
     def on_failed(self, error: ErrorCode) -> None:
-        """Appends at or after the rolled-back `end_offset` failed. If the log is `offline`, all waiting ones did."""
+        """Fail the appends at or after the rolled-back `end_offset`, or all waiting appends if the log is offline."""
 
 
 class RunningTruncation(Protocol):
     """A truncation that continues in the background."""
 
     def finish(self) -> None:
-        """Complete or cancel it now."""
+        """Complete or cancel the truncation now."""
 
 
 class StartPreparer(Protocol):
     """The part of a tiered log's `LocalStart` that retention uses."""
 
     def prepare(self, offset: int, retry: Callable[[], None]) -> int:
-        """The offset up to which local segments may be deleted now. `retry` is called once more may be."""
+        """Return the offset up to which local segments may be deleted now. Call `retry` when more may be deleted."""
 
 
 class StreamIndex(Protocol):
@@ -105,16 +105,19 @@ class StreamIndex(Protocol):
 
     @property
     def last_marker(self) -> int:
-        """No deletion marker that the index has seen is after this offset; -1 if it has seen none."""
+        """An upper bound for the offsets of the indexed deletion markers, or -1 if there are none."""
 
     def can_trim(self, offset: int, retry: Callable[[], None]) -> bool:
-        """See `PartitionLog.can_trim`."""
+        """Return whether the index allows deleting the records below `offset`. If not, call `retry` later."""
 
     def committed_runs(self, offset: int) -> list[str]:
-        """The index files, once they have all entries below `offset` and only committed ones. Starts storing them."""
+        """Return the index files if they have all entries below `offset` and cover only committed records.
+
+        Otherwise start storing the missing entries, and return an empty list.
+        """
 
     def discard_run(self, path: str, reason: str) -> None:
-        """Have a damaged file rebuilt."""
+        """Discard the damaged index file at `path`, so that it is rebuilt from the log."""
 
 
 class DirectoryWriter(Protocol):
@@ -123,10 +126,10 @@ class DirectoryWriter(Protocol):
     newest: LastWrite | None
 
     def remember(self, newest: LastWrite | None) -> None:
-        """Replace `newest`."""
+        """Keep the latest small write in memory for followers, or forget it if `newest` is None."""
 
     def mark_dirty(self, log: PartitionLog) -> None:
-        """`log` has buffered appends."""
+        """Schedule writing the buffered appends of `log`."""
 
     def write_at_once(self, append: Callable[[], T]) -> T:
         """Call `append` and write its batches immediately."""
@@ -141,10 +144,10 @@ class DirectoryWriter(Protocol):
         """Truncate `log` without blocking the loop for long."""
 
     def start_moved(self, log: PartitionLog, gone: list[LogSegment]) -> None:
-        """The log start offset advanced; delete the files of `gone`."""
+        """Persist the advanced start offset of `log`, and delete the files of the segments `gone`."""
 
     def refusal(self, log: PartitionLog) -> Refusal | None:
-        """The rejection for appends while the disk is full or too slow."""
+        """Return the rejection for appends if the disk is full or too slow, or else None."""
 
     def mark_offline(self, problem: str) -> None:
         """Take the log directory offline."""
@@ -218,7 +221,7 @@ class PartitionLog(LogReader):
         self.stream_index: StreamIndex | None = None
         self.remote: RemoteLog | None = None  # set by the task of a tiered replica
         self.local_start: StartPreparer | None = None  # set with `remote`
-        self.has_remote_start = False  # its file stores `earliest_offset`
+        self.has_remote_start = False  # whether `earliest_offset` is stored in the remote start file
         self._hold: Refusal | None = None
         self.offline = False
         self.deleted = False
@@ -252,14 +255,14 @@ class PartitionLog(LogReader):
         self.stream_index = index
 
     def identify(self, topic_id: bytes, *, written: bool = False) -> None:
-        """Set the topic id of a loaded log. `written`: it comes from partition.metadata."""
+        """Set the topic id of a loaded log. `written` means that the id is already stored in partition.metadata."""
         self.topic_id = topic_id
         self.topic_id_written |= written
 
     def adopt(
         self, segments: list[LogSegment], start: int, end: int, epochs: LeaderEpochCache, *, clean: bool = False
     ) -> None:
-        """Take over the state that recovery loaded; `clean` after a clean shutdown."""
+        """Take over the segments, offsets and epochs that recovery loaded. `clean` is true after a clean shutdown."""
         self._closed_cleanly = clean
         self.writer.remember(None)  # its offsets may be reused
         self.segments = segments
@@ -281,7 +284,7 @@ class PartitionLog(LogReader):
         self._limit_stable_offsets()
 
     def _limit_stable_offsets(self) -> None:
-        """Bound the last stable offsets in transaction indexes that were just read from files."""
+        """Cap the last stable offsets in transaction indexes that were just loaded, in case a file is damaged."""
         first_open = self.producers.first_open()
         limit = self.end_offset if first_open is None else first_open
         for segment in reversed(self.segments):
@@ -305,7 +308,7 @@ class PartitionLog(LogReader):
         return self.fencing.exclusive()
 
     def move_to(self, directory: str, writer: DirectoryWriter) -> None:
-        """Continue in a complete, synced copy in the log directory of `writer`. Readers keep their open files."""
+        """Switch the log to its complete, synced copy in `directory`. Readers keep their open files."""
         self._relocate(directory)
         self.writer = writer
         self.unsynced.clear()
@@ -404,7 +407,10 @@ class PartitionLog(LogReader):
         return offset
 
     def append_checked(self, header: BatchHeader, head: bytes, tail: bytes) -> Refusal | None:
-        """Append a leader's batch unchanged, after `append_replicated` verified it. `tail` is the CRC-covered part."""
+        """Append a leader's batch unchanged, after `append_replicated` has verified it.
+
+        `tail` is the part of the batch that the CRC covers, and `head` is the part before it.
+        """
         if self._refusal is not None:
             return self._refusal
         base, _, epoch, _, _, _, delta, _, max_timestamp, producer_id, _, _, _ = header
@@ -446,33 +452,33 @@ class PartitionLog(LogReader):
         )
 
     def make_file(self) -> None:
-        """Create the segment file of an empty log now: only its name tells the next start where the log begins.
+        """Schedule creating the file of the empty active segment, whose name preserves the offset across a restart.
 
-        `file_pending` is cleared when that has succeeded or failed.
+        `file_pending` is cleared when the creation has succeeded or failed.
         """
         self.file_pending = True
         self._begin(0)
 
     def offset_for_timestamp(self, timestamp: int, upto: int) -> TimestampAndOffset | None:
-        """The first record below `upto` that is not older than `timestamp`. Raises OSError, CorruptData."""
+        """Find the first record below `upto` that is not older than `timestamp`. May raise OSError or CorruptData."""
         with self.recording_damage():
             return timestamp_lookup.find_by_timestamp(self, timestamp, upto)
 
     def max_timestamp(self, upto: int) -> TimestampAndOffset | None:
-        """The first record below `upto` with the largest timestamp. Raises OSError, CorruptData."""
+        """Find the first record below `upto` with the largest timestamp. May raise OSError or CorruptData."""
         with self.recording_damage():
             return timestamp_lookup.find_max_timestamp(self, upto)
 
     def truncate_async(self, offset: int) -> None:
-        """Like `truncate_to`, but a slow truncation continues in the background while `truncation` is set.
+        """Truncate the log at `offset`, in the background if that is slow. May raise OSError.
 
-        Nothing may be read after `offset` any more. Raises OSError.
+        `truncation` is set while the work continues. The caller must not read after `offset` any more.
         """
         if offset < self.end_offset and self.truncation is None:
             self.writer.truncate_async(self, offset)
 
     def track_truncation(self, truncation: RunningTruncation | None) -> None:
-        """A background truncation begins, or with None, has ended."""
+        """Record the running background truncation, or None when it has ended."""
         self.truncation = truncation
 
     def finish_truncation(self) -> None:
@@ -481,7 +487,7 @@ class PartitionLog(LogReader):
             self.truncation.finish()
 
     def truncate_to(self, offset: int) -> None:
-        """Remove the batch that contains `offset` and all later ones. Blocks. Raises OSError.
+        """Remove the batch that contains `offset` and all later batches. This blocks and may raise OSError.
 
         No write may be pending: the caller waits until `written_offset` equals `end_offset`.
         """
@@ -491,9 +497,9 @@ class PartitionLog(LogReader):
             self.writer.truncate(self, max(offset, self.start_offset))
 
     def can_trim(self, offset: int, retry: Callable[[], None]) -> bool:
-        """Whether the records below `offset` may be deleted now. If not, `retry` is called soon, to ask again.
+        """Return whether the records below `offset` may be deleted now. If not, `retry` is called soon.
 
-        An event topic first stores their index entries, from which it knows the versions of their streams afterwards.
+        An event topic must store its stream index first, so that the versions of the trimmed streams are not lost.
         """
         return self.stream_index is None or offset <= self.earliest_offset or self.stream_index.can_trim(offset, retry)
 
@@ -507,14 +513,14 @@ class PartitionLog(LogReader):
         self._drop(self._begin_at(offset))
 
     def drop_segments(self, count: int) -> None:
-        """Delete the `count` oldest segments, which must be fully written. Rolls first if that is all of them."""
+        """Delete the `count` oldest segments, which must be fully written. If none would remain, roll first."""
         if count == len(self.segments):
             self._roll(self.end_offset)
         self._forget_below(self.segments[count].base_offset)
         self.drop_local_copies(count)
 
     def drop_local_copies(self, count: int) -> None:
-        """Delete the `count` oldest segments, which are closed. Their records stay part of the log, as remote ones."""
+        """Delete the local files of the `count` oldest segments, which must be closed. Remote copies stay readable."""
         self._drop(self._begin_at(self.segments[count].base_offset))
 
     @property
@@ -523,7 +529,7 @@ class PartitionLog(LogReader):
         return self.remote is not None and self.remote.is_searching
 
     def attach_remote(self, remote: RemoteLog) -> RemoteLog:
-        """Give the log a remote part, unless it has one. Returns the one that it has now."""
+        """Attach `remote` if the log has no remote part yet, and return the log's remote part."""
         self.remote = self.remote or remote
         return self.remote
 
@@ -532,11 +538,15 @@ class PartitionLog(LogReader):
         self.local_start = preparer
 
     def extend_to_remote(self, earliest_offset: int, *, is_stored: bool) -> None:
-        """The records from this offset to the local ones are in remote storage. `is_stored`: its file says so."""
+        """Record that remote storage has the records from `earliest_offset` up to the local start offset.
+
+        `is_stored` tells whether `earliest_offset` is already saved in the remote start file.
+        """
         self.earliest_offset = min(earliest_offset, self.start_offset)
         self.has_remote_start = is_stored
 
     def _drop(self, gone: list[LogSegment]) -> None:
+        """Stop tracking the removed segments `gone`, and have the writer delete them and save the start offset."""
         for segment in gone:
             self.unsynced.pop(segment, None)
         self.checkpoint.drop_segments(gone)
@@ -546,7 +556,7 @@ class PartitionLog(LogReader):
 
     @property
     def index_id(self) -> bytes:
-        """The topic id in its stream index. A restored topic uses the original's, whose index it continues."""
+        """The topic id that the stream index uses. A restored topic keeps the id of the original topic."""
         original = self.config.remote_restore_id
         return uuid_from_text(original) if original else self.topic_id
 
@@ -557,7 +567,7 @@ class PartitionLog(LogReader):
 
     @property
     def untouched(self) -> bool:
-        """Whether its files are unchanged since a clean shutdown, so that the next one need not write them."""
+        """Whether the files are unchanged since a clean shutdown, so that the next shutdown can skip them."""
         unwritten = self.unsynced or self.checkpoint.unindexed or self.checkpoint.snapshots
         return self._closed_cleanly and not (self.writes.batches or self.fencing.generation or unwritten)
 
@@ -571,17 +581,19 @@ class PartitionLog(LogReader):
 
     @property
     def creates_file(self) -> bool:
+        """Whether the next write has to create the file of the active segment."""
         segment = self._active
         return segment.file is None and segment.size == 0
 
     def _refuse(self, batch: Buffer, *, internal: bool) -> Refusal:
-        found = batch_validator.validate_batch(
+        """Return the rejection that explains why `batch` is invalid."""
+        verdict = batch_validator.validate_batch(
             batch, self.config.max_message_bytes, self.config.segment_size, internal=internal
         )
-        return found if isinstance(found, Refusal) else Refusal(ErrorCode.INVALID_RECORD)
+        return verdict if isinstance(verdict, Refusal) else Refusal(ErrorCode.INVALID_RECORD)
 
     def segment_for(self, size: int) -> LogSegment:
-        """The segment for a one-record batch of `size` bytes, rolling if necessary."""
+        """Return the segment for a one-record batch of `size` bytes, rolling if necessary."""
         if self._position + size > self._roll_at or self.end_offset > self._last_allowed:
             self._roll(self.end_offset)
         return self._active
@@ -589,7 +601,10 @@ class PartitionLog(LogReader):
     def _append_slow_path(
         self, batch: Buffer, *, internal: bool, transactional: bool
     ) -> Refusal | tuple[int, int, int, Buffer]:
-        """The slow path of `append`: returns a rejection, or the (length, CRC, max timestamp, tail) to append."""
+        """Fully validate a batch that failed the quick checks of `append`, and apply the topic's timestamp type.
+
+        Return a Refusal, or the length, CRC, max timestamp and CRC-covered bytes to append.
+        """
         if self._refusal is not None:
             return self._refusal
         config = self.config
@@ -616,7 +631,10 @@ class PartitionLog(LogReader):
         return size - LENGTH_FROM, crc, max_timestamp, tail
 
     def _renew_time_limit(self, max_timestamp: int) -> None:
-        """Set the largest timestamp that needs no check against the clock or the segment's age."""
+        """Recompute the largest timestamp that appends accept without checks, and request a roll if one is due.
+
+        Batches above this limit are compared with the clock and with the age of the active segment.
+        """
         config = self.config
         first = self._active.first_timestamp
         segment_ms = self._active.roll_ms(config)
@@ -637,7 +655,7 @@ class PartitionLog(LogReader):
             self.writer.mark_dirty(self)
 
     def _index(self, position: int, last_offset: int, max_timestamp: int) -> None:
-        """Add index entries, and run the checks that need not run for every batch."""
+        """Add index entries for the batch at `position` if they are due, and check the index and buffer limits."""
         segment, config = self._active, self.config
         if position == 0:
             segment.first_timestamp = max_timestamp
@@ -667,7 +685,7 @@ class PartitionLog(LogReader):
             self.make_file()
 
     def _roll(self, offset: int) -> int:
-        """Roll a new segment at `offset`, unless the active one is empty. Returns the position to append at."""
+        """Start a new segment at `offset`, unless the active segment is empty. Return the position to append at."""
         if self._position == 0:
             self._roll_at = self.config.segment_size
             return 0
@@ -711,7 +729,7 @@ class PartitionLog(LogReader):
             self._index_at = indexed + min(self.config.index_interval_bytes, BUFFER_CHECK_BYTES) + 1
 
     def last_write_from(self, offset: int) -> list[Buffer] | None:
-        """The buffers of the last write, if it covers exactly the records from `offset` on."""
+        """Return the buffers of the last write if it has exactly the records from `offset` on, or else None."""
         newest = self.writer.newest
         if (
             newest is None
@@ -726,10 +744,10 @@ class PartitionLog(LogReader):
     # Called by the writer.
 
     def write_buffered(self) -> int:
-        """Fast path: write the buffer with one call if the file is open and there was no roll.
+        """Write the buffered appends with one system call, if the file is open and no segment was rolled.
 
-        Returns the number of batches, or 0 if nothing changed. Raises OSError; the caller must then roll back the
-        buffer.
+        Return the number of batches written, or 0 if the caller must use the slow path. After an OSError, the caller
+        must roll back the buffer.
         """
         segment, gather = self._active, self._buffered
         file, pieces = segment.file, len(gather)
@@ -756,6 +774,7 @@ class PartitionLog(LogReader):
         return pieces // _ONE_BATCH
 
     def source(self) -> WriteTarget:
+        """Return what a write on another thread needs to know about this log."""
         return WriteTarget(self.fencing.files, self.topic_id, empty=not self.segments[0].size)
 
     def take_pending_write(self) -> PendingWrite:
@@ -817,10 +836,10 @@ class PartitionLog(LogReader):
             self.writer.mark_offline(f"{segment.path()} cannot be trimmed to its content: {error}")
             return
         segment.preallocation = None
-        self.unsynced[segment] = None  # or a power loss could restore zeros in the middle of the log
+        self.unsynced[segment] = None  # without a sync, a power loss could restore zeros in the middle of the log
 
     def flush_ms_due(self, now_ms: int) -> bool:
-        """Whether flush.ms requires a sync: something was unsynced that long, as seen from call to call."""
+        """Return whether the log has been unsynced for `flush.ms`, counted from the first call that noticed it."""
         if self.durable or not self.unsynced or self.config.flush_ms == LONG_MAX:
             self._unsynced_since_ms = None
             return False
@@ -829,17 +848,17 @@ class PartitionLog(LogReader):
         return now_ms - self._unsynced_since_ms >= self.config.flush_ms
 
     def reject_appends(self, refusal: Refusal | None) -> None:
-        """Reject all appends with `refusal`, or accept them again for None. An offline log is unaffected."""
+        """Reject all appends with `refusal`. Passing None accepts them again. An offline log is unaffected."""
         if not self.offline:
             self._refusal = refusal or self._hold
 
     def hold_appends(self, refusal: Refusal | None) -> None:
-        """Like `reject_appends`, but only this method ends it."""
+        """Reject appends with `refusal` until this method is called with None. `reject_appends` cannot lift this."""
         self._hold = refusal
         self.reject_appends(self.writer.refusal(self))
 
     def go_offline(self) -> None:
-        """After a disk failure: reject all appends permanently and drop the buffer."""
+        """Reject all further appends and drop the buffer, because the disk has failed."""
         self._refusal = Refusal(ErrorCode.KAFKA_STORAGE_ERROR)
         self.offline = True
         self._buffered, self._parts = [], []

@@ -1,8 +1,8 @@
-"""Finds the aborted transactions for a read_committed fetch, and confirms them where they come from an earlier run.
+"""Finds the aborted transactions for a read_committed fetch, and verifies index entries from before a restart.
 
-A transaction index has no checksum, and a missing file looks like a segment without aborts. So the rule is: a
-transactional record from an earlier run is sent only after its marker was read and the indexes agree with it. The
-marker may be in any later segment. Like the other verification, this runs once per range, on the cold-read pool.
+A transaction index has no checksum, and a missing file looks like a segment without aborts. So a transactional record
+from before the broker started is sent only after its marker was read and the indexes agree with it. The marker may be
+in any later segment. This check runs once per range, on the thread pool for cold reads.
 """
 
 from __future__ import annotations
@@ -36,10 +36,11 @@ _base_offset = attrgetter("base_offset")
 def collect_aborted_transactions(
     log: PartitionLog, offset: int, piece: FileSlice, upto: int
 ) -> list[AbortedTransaction]:
-    """The aborted transactions for a Fetch of `piece`, from `offset` to below the stable offset `upto`.
+    """Return the aborted transactions for a Fetch of `piece`, from `offset` to the stable offset `upto`.
 
-    They are in marker order, and may include some that start later in the same segment. If they are not confirmed yet,
-    `piece` becomes unverified. If they are known to be wrong, it is shortened, or released with CorruptData.
+    They are in marker order, and may include transactions that start later in the same segment. If the index is not
+    verified yet, a check is attached to `piece`. If the index is known to be wrong, `piece` is cut before that point.
+    If nothing would remain, `piece` is released and CorruptData is raised.
     """
     segments = log.segments
     start = number = max(0, bisect_right(segments, offset, key=_base_offset) - 1)
@@ -59,7 +60,7 @@ def collect_aborted_transactions(
 
 
 def _aborted_between(segments: list[LogSegment], offset: int, upto: int) -> list[AbortedTransaction]:
-    """The index entries that overlap the offsets [offset, upto)."""
+    """Return the aborted transactions that overlap the offsets [offset, upto)."""
     aborted: list[AbortedTransaction] = []
     for segment in segments:
         for entry in segment.aborted.since(offset):
@@ -90,7 +91,10 @@ class _OutcomeCheck:
         self._unreadable: str | None = None
 
     def check(self, files: Files, handle: int) -> None:
-        """Verify the slice's batches if necessary, and then their outcomes. Blocks. Raises CorruptData, OSError."""
+        """Verify the slice's batches, and then compare their markers with the transaction indexes.
+
+        This blocks. Raise CorruptData if either check fails, and OSError if the log cannot be read.
+        """
         if self._batch_check is not None:
             self._batch_check.check(files, handle)
         outcomes, path = self._proof.outcomes, self._segments[0].path()
@@ -110,9 +114,11 @@ class _OutcomeCheck:
             outcomes.fail(path, self._start, problem, self._log.end_offset, readers="read_committed consumers")
 
     def _is_outdated(self) -> bool:
+        """Return whether the segments were truncated, deleted or compacted after this check was created."""
         return self._files.gone or not set(self._segments).issubset(self._log.segments)
 
     def _first_problem(self) -> str | None:
+        """Return a message about the first marker that contradicts the indexes or cannot be read, or None."""
         with closing(self._markers()) as scan:
             while markers := list(islice(scan, MARKERS_AT_ONCE)):
                 first_offsets = [marker.first_offset for marker in markers if marker.first_offset is not None]
@@ -123,7 +129,11 @@ class _OutcomeCheck:
         return self._unreadable
 
     def _markers(self) -> Generator[ScannedMarker, None, None]:
-        """Scan until the slice's transactions have ended, and as far again, which keeps the total work linear."""
+        """Yield the markers from the start of the slice until all its transactions have ended.
+
+        The scan then continues for as many bytes as it has gone past the slice. This confirms later slices too, and
+        keeps the total work linear.
+        """
         transactions = AbortScan(self._offset)
         passed, start, stop = 0, self._start, None
         for segment in self._segments:

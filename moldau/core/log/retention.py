@@ -4,10 +4,12 @@ As in Kafka, only committed segments of topics with `delete` in their cleanup po
 by age. A segment is deleted if the rest of the log still has `retention.bytes`, or if its largest timestamp is older
 than `retention.ms`. A non-empty active segment is replaced by an empty one.
 
-A tiered log deletes local segments only after their upload, by `local.retention.*`. Its task calls for that.
+A tiered log deletes local segments only after their upload, according to `local.retention.*`. The partition's upload
+task triggers that.
 
-Producers choose the timestamps. A record dated far in the future blocks the deletion of its segment and all later ones,
-which is logged once per segment. Local copies lose nothing, so their file's time counts instead.
+Producers choose the timestamps. A record dated far in the future blocks the deletion of its segment and all later
+segments, which is logged once per segment. For the local copy of an uploaded segment, the file's modification time is
+used instead of such a timestamp, because deleting the copy loses nothing.
 """
 
 from __future__ import annotations
@@ -36,7 +38,7 @@ NAMED = 10
 
 
 def delete_old_segments(log: PartitionLog, now_ms: int) -> int:
-    """Drop the segments of `log` that are beyond its retention; returns how many. Raises OSError."""
+    """Delete the segments of `log` that are beyond its retention, and return their number. May raise OSError."""
     config = log.config
     if "delete" not in config.cleanup_policy or log.offline or _awaits_upload(log):
         return 0
@@ -66,14 +68,14 @@ def delete_old_segments(log: PartitionLog, now_ms: int) -> int:
 
 
 def _awaits_upload(log: PartitionLog) -> bool:
-    """Whether segments may be deleted only as local copies. Without uploads, the remote ones expire first."""
+    """Return whether ordinary retention must skip the log, because it uploads segments or has remote records."""
     config = log.config
     is_tiered = config.remote_storage_enable and not config.remote_log_copy_disable
     return is_tiered or log.earliest_offset < log.start_offset
 
 
 def _local_limits(config: LogConfig) -> tuple[int, int]:
-    """The bytes and milliseconds of local retention."""
+    """Return the local retention limits in bytes and in milliseconds, where -1 means no limit."""
     size, age_ms = config.local_retention_bytes, config.local_retention_ms
     deletes = "delete" in config.cleanup_policy
     if size == AS_TOTAL_RETENTION:
@@ -84,7 +86,7 @@ def _local_limits(config: LogConfig) -> tuple[int, int]:
 
 
 def expired_local_copies(log: PartitionLog, now_ms: int) -> int:
-    """The number of segments of a tiered log that are beyond its local retention, uploaded or not. Raises OSError."""
+    """Return how many segments of a tiered log are beyond its local retention, whether uploaded or not."""
     if log.config.remote_log_copy_disable:
         return 0
     size, age_ms = _local_limits(log.config)
@@ -93,13 +95,16 @@ def expired_local_copies(log: PartitionLog, now_ms: int) -> int:
 
 
 def roll_expired_segment(log: PartitionLog, now_ms: int) -> None:
-    """Close a tiered log's only segment if it is beyond the local retention, so that it is uploaded. Raises OSError."""
+    """Close a tiered log's only segment if it is beyond the local retention, so that it can be uploaded."""
     if len(log.segments) == 1 and expired_local_copies(log, now_ms):
         log.roll_soon()
 
 
 def delete_local_copies(log: PartitionLog, uploaded_offset: int, now_ms: int, retry: Callable[[], None]) -> None:
-    """Apply the local retention to the segments below `uploaded_offset`. `retry`: see `can_trim`. Raises OSError."""
+    """Delete the local segments below `uploaded_offset` that are beyond the local retention.
+
+    If state must be saved before the deletion, `retry` is called afterwards. May raise OSError.
+    """
     uploaded = sum(segment.base_offset <= uploaded_offset for segment in log.segments[1:])
     count = min(uploaded, expired_local_copies(log, now_ms))
     if not count or log.local_start is None or not log.can_trim(log.segments[count].base_offset, retry):
@@ -111,6 +116,7 @@ def delete_local_copies(log: PartitionLog, uploaded_offset: int, now_ms: int, re
 
 
 def _check_log(log: PartitionLog, now_ms: int) -> None:
+    """Apply retention to one log. An I/O error is logged, and the next check tries again."""
     try:
         delete_old_segments(log, now_ms)
     except OSError as error:
@@ -118,6 +124,7 @@ def _check_log(log: PartitionLog, now_ms: int) -> None:
 
 
 def _beyond_size(log: PartitionLog, retention_bytes: int) -> int:
+    """Return how many of the oldest segments can be deleted while the log still keeps `retention_bytes`."""
     if retention_bytes < 0:
         return 0
     excess, count = log.size - retention_bytes, 0
@@ -130,6 +137,10 @@ def _beyond_size(log: PartitionLog, retention_bytes: int) -> int:
 
 
 def _beyond_age(log: PartitionLog, retention_ms: int, now_ms: int, skip: int, *, are_copies: bool = False) -> int:
+    """Return how many consecutive segments, after the first `skip`, are older than `retention_ms`.
+
+    With `are_copies`, a timestamp far in the future is replaced by the file's modification time.
+    """
     if retention_ms < 0:
         return 0
     count = 0
@@ -144,7 +155,7 @@ def _beyond_age(log: PartitionLog, retention_ms: int, now_ms: int, skip: int, *,
 
 
 def _deletable_segments(log: PartitionLog, skip: int) -> Iterator[LogSegment]:
-    """The fully committed segments, oldest first, except an empty active one."""
+    """Yield the fully committed segments after the first `skip`, except an empty active segment."""
     segments = log.segments
     committed = log.committed_offset
     for index in range(skip, len(segments)):
@@ -156,7 +167,7 @@ def _deletable_segments(log: PartitionLog, skip: int) -> Iterator[LogSegment]:
 
 
 def segment_with_future_timestamp(log: PartitionLog, now_ms: int) -> LogSegment | None:
-    """The segment that `retention.ms` cannot delete, since its newest record is dated far in the future."""
+    """Return the oldest segment if a timestamp far in the future keeps `retention.ms` from deleting it."""
     oldest = log.segments[0]
     bounded = log.config.retention_ms >= 0 and "delete" in log.config.cleanup_policy
     return oldest if bounded and oldest.size and oldest.max_timestamp - now_ms > FAR_MS else None
@@ -179,6 +190,7 @@ class RetentionChecker:
             self._check_slice(now_ms)
 
     def _check_slice(self, now_ms: int) -> None:
+        """Apply retention to the next few logs, and schedule the rest for the next loop turn."""
         part, self._todo = self._todo[:SLICE], self._todo[SLICE:]
         for log in part:
             _check_log(log, now_ms)
@@ -191,7 +203,7 @@ class RetentionChecker:
             self._report_held()
 
     def _report_held(self) -> None:
-        """Log the segments that future timestamps block, unless the last check did."""
+        """Warn about logs whose retention is blocked by a future timestamp, once per blocked segment."""
         news = [log for log, base in self._held.items() if self._held_before.get(log) != base]
         for log in news[:NAMED]:
             segment = log.segments[0]

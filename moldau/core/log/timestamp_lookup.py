@@ -35,7 +35,10 @@ class TimestampAndOffset(NamedTuple):
 
 
 def find_by_timestamp(log: LogReader, timestamp: int, upto: int, since: int = 0) -> TimestampAndOffset | None:
-    """The first record in [since, upto) that is not older than `timestamp`. Raises OSError, CorruptData."""
+    """Return the first record in the offsets [since, upto) that is not older than `timestamp`, or None.
+
+    Raise OSError or CorruptData if the log cannot be read.
+    """
     since = max(since, log.start_offset)
     for segment in log.segments:
         if segment.base_offset >= upto:
@@ -43,16 +46,17 @@ def find_by_timestamp(log: LogReader, timestamp: int, upto: int, since: int = 0)
         if segment.max_timestamp < timestamp:
             continue
         start = max(_start(log, segment, timestamp), since)
-        found = _search(log, segment, start, timestamp, upto, since)
-        if found is not None:
-            return found
+        record = _search(log, segment, start, timestamp, upto, since)
+        if record is not None:
+            return record
     return None
 
 
 def find_max_timestamp(log: LogReader, upto: int) -> TimestampAndOffset | None:
-    """The first record below `upto` with the largest timestamp. Raises OSError, CorruptData.
+    """Return the first record below `upto` with the largest timestamp, or None.
 
-    As in Kafka, it may be below the log start offset while its segment exists: finding the next could take seconds.
+    As in Kafka, the record may be below the log start offset, because finding the next largest could take seconds.
+    Raise OSError or CorruptData if the log cannot be read.
     """
     best: tuple[int, LogSegment, int] | None = None
     for segment in log.segments:
@@ -67,9 +71,9 @@ def find_max_timestamp(log: LogReader, upto: int) -> TimestampAndOffset | None:
 
 
 def timestamp_at_offset(log: LogReader, offset: int) -> int | None:
-    """The first timestamp of the batch at or after `offset`, or None. Closed files stay closed.
+    """Return the first timestamp of the batch at or after `offset`, or None.
 
-    Raises OSError, CorruptData.
+    Closed segments are not kept open. Raise OSError or CorruptData if the log cannot be read.
     """
     first = log.segments.index(log.segment_of(offset))
     for segment in log.segments[first:]:
@@ -92,7 +96,7 @@ def timestamp_at_offset(log: LogReader, offset: int) -> int | None:
 
 
 def _start(log: LogReader, segment: LogSegment, timestamp: int) -> int:
-    """The offset at which to start searching the segment; all earlier records are older."""
+    """Return the offset at which to start searching a segment for `timestamp`. All earlier records are older."""
     entry = segment.times.floor(timestamp)
     if entry is not None and entry[1] >= log.written_offset:  # its batch is not written yet
         entry = segment.times.last_below(log.written_offset, 1)
@@ -107,7 +111,7 @@ def _start(log: LogReader, segment: LogSegment, timestamp: int) -> int:
 
 
 def _newest_below(log: LogReader, segment: LogSegment, upto: int) -> tuple[int, int]:
-    """The largest timestamp below `upto` and the last offset of its batch, if the segment's largest is later."""
+    """Return the segment's largest timestamp below the offset `upto`, and the last offset of its batch."""
     timestamp, offset, start = NO_TIMESTAMP, segment.base_offset, 0
     known = segment.times.last_below(upto, 1)
     if known is not None:
@@ -124,7 +128,7 @@ def _newest_below(log: LogReader, segment: LogSegment, upto: int) -> tuple[int, 
 def _search(
     log: LogReader, segment: LogSegment, start_offset: int, timestamp: int, upto: int, since: int
 ) -> TimestampAndOffset | None:
-    """The first record in [since, upto) that is not older, in the batches from `start_offset` on."""
+    """Search a segment from `start_offset` for the first record in [since, upto) not older than `timestamp`."""
     start = log.position_of(max(start_offset, segment.base_offset))
     if start[0] is not segment:
         return None
@@ -132,15 +136,16 @@ def _search(
         if header[BASE_OFFSET] >= upto:
             return None
         if header[MAX_TIMESTAMP] >= timestamp:
-            found = _in_batch(log, segment, (position, size), header, timestamp, since)
-            if found is not None:
-                return found
+            record = _in_batch(log, segment, (position, size), header, timestamp, since)
+            if record is not None:
+                return record
     return None
 
 
 def _in_batch(
     log: LogReader, segment: LogSegment, place: tuple[int, int], header: BatchHeader, timestamp: int, since: int
 ) -> TimestampAndOffset | None:
+    """Return the first record of a batch with at least this `timestamp` and at least the offset `since`, or None."""
     if header[ATTRIBUTES] & APPEND_TIME:
         return TimestampAndOffset(max(header[BASE_OFFSET], since), header[MAX_TIMESTAMP], header[LEADER_EPOCH])
     position, size = place

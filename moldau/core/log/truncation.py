@@ -14,7 +14,7 @@ from moldau.core.log.recovery.checkpoint_files import encode_epochs, write_at
 
 
 def truncate_files(files: Files, log: PartitionLog, offset: int) -> None:
-    """Truncate the files of `log` at `offset`, or at the start of the batch that contains it. Raises OSError."""
+    """Truncate the files of `log` at the start of the batch that contains `offset`. May raise OSError."""
     segment, position = log.position_of(offset)
     for later in reversed(log.segments):
         if later.base_offset > segment.base_offset:
@@ -31,7 +31,7 @@ def truncate_files(files: Files, log: PartitionLog, offset: int) -> None:
         if parsed is not None and parsed[1] == SNAPSHOT_SUFFIX and parsed[0] > offset:
             files.unlink(f"{log.directory}/{name}")
     versions = f"{log.directory}/{VERSIONS_FILE}"
-    if files.exists(versions):  # an earlier release would trust it; runs are checked when they are opened
+    if files.exists(versions):  # the stream index of earlier releases, which would trust it after a downgrade
         files.unlink(versions)
         files.sync_directory(log.directory)
     log.leader_epochs.truncate_to(offset)
@@ -39,7 +39,7 @@ def truncate_files(files: Files, log: PartitionLog, offset: int) -> None:
 
 
 def _flush_indexes(files: Files, log: PartitionLog, last: int) -> None:
-    """Write the in-memory index entries of the segments up to `last`: the reload reads them from the files."""
+    """Write the in-memory index entries of the segments up to base offset `last`, so that a reload finds them."""
     for segment in log.checkpoint.unindexed:
         if segment.base_offset <= last:
             for index in (segment.offsets, segment.times, segment.aborted):

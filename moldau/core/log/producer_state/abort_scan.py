@@ -1,6 +1,6 @@
-"""Derives the outcomes of transactions from a log's batches, to check its transaction indexes, which have no checksum.
+"""Checks a log's transaction indexes against the markers in its batches, because the indexes have no checksum.
 
-No I/O. Fetches, compaction and `moldau log verify` all use it.
+Fetches, compaction and `moldau log verify` all use this module. It does no I/O.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from moldau.core.protocol.batch import CONTROL
 
 
 class ScannedMarker(NamedTuple):
-    """A commit or abort marker. `first_offset` is that of its transaction's first scanned record, if there is one."""
+    """A commit or abort marker, with the offset of the first scanned record of its transaction, if any."""
 
     producer_id: int
     offset: int
@@ -34,14 +34,17 @@ class ScannedMarker(NamedTuple):
 
 
 class OpenTransaction(NamedTuple):
-    """Where the first scanned batch of a transaction is."""
+    """The offset and file position of the first scanned batch of a transaction."""
 
     offset: int
     position: int
 
 
 class AbortScan:
-    """Takes intact transactional batches in offset order. It ignores those that end below `start_offset`."""
+    """Pairs transactions with their markers, given intact transactional batches in offset order.
+
+    Batches that end below `start_offset` are ignored.
+    """
 
     def __init__(self, start_offset: int = 0) -> None:
         self._since = start_offset
@@ -53,7 +56,10 @@ class AbortScan:
         return next(iter(self._open.values()), None)
 
     def add(self, header: BatchHeader, content: Callable[[], bytes], position: int = 0) -> ScannedMarker | None:
-        """Return the batch if it is a marker. `content` reads the bytes after its header. Raises CorruptData."""
+        """Track one transactional batch. Return a ScannedMarker if it is a commit or abort, or else None.
+
+        `content` reads the bytes after the header. Raise CorruptData if a marker is malformed.
+        """
         offset, producer_id = header[BASE_OFFSET], header[PRODUCER_ID]
         if offset + header[LAST_OFFSET_DELTA] < self._since:
             return None
@@ -69,13 +75,16 @@ class AbortScan:
 
 
 class AbortCheck:
-    """Compares index entries with markers. An entry may begin before the scan did, or outlive its records."""
+    """Compares the entries of transaction indexes with scanned markers.
+
+    It is no error if an entry begins before the scanned range, or if its records have been removed.
+    """
 
     def __init__(self, entries: Iterable[AbortedTransaction]) -> None:
         ordered = sorted(entries, key=attrgetter("last_offset"))
         self._by_marker = {entry.last_offset: entry for entry in ordered}
         self._marker_offsets = list(self._by_marker)
-        # By producer id: each entry's last offset, and the lowest first offset of it and the later ones.
+        # By producer id: each entry's last offset, and the lowest first offset among that entry and all later entries.
         self._hidden: dict[int, list[tuple[int, int]]] = {}
         for entry in reversed(ordered):
             spans = self._hidden.setdefault(entry.producer_id, [])
@@ -84,7 +93,7 @@ class AbortCheck:
             spans.reverse()
 
     def problem(self, marker: ScannedMarker) -> str | None:
-        """How the entries would mislead a consumer about the transaction that `marker` ends, if they would."""
+        """Return a message if the transaction index contradicts `marker`, or None if they agree."""
         at = bisect_left(self._marker_offsets, marker.since)
         if at < len(self._marker_offsets) and self._marker_offsets[at] < marker.offset:
             return f"the transaction index names an abort at offset {self._marker_offsets[at]}, where no marker is"

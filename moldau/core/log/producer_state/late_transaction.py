@@ -18,7 +18,11 @@ class TransactionWatch:
         self._since_ms = 0
 
     def is_late(self, first_offset: int | None, timeout_max_ms: int, now_ms: int) -> bool:
-        """Call it regularly, with monotonic time. `first_offset` is None if no transaction is open."""
+        """Return whether the oldest open transaction has outlasted the maximum timeout by a safe margin.
+
+        `first_offset` is where that transaction begins, or None if none is open. Call this regularly, with monotonic
+        time.
+        """
         if first_offset != self._first_offset:
             self._first_offset, self._since_ms = first_offset, now_ms
         return first_offset is not None and now_ms - self._since_ms > timeout_max_ms + PADDING_MS

@@ -1,4 +1,4 @@
-"""The producer state of one partition, for idempotence and transactions, and Kafka's snapshot format. No I/O.
+"""Tracks the producers of one partition for idempotence and transactions, and encodes their snapshots.
 
 Sequences run from 0 to 2^31-1 and wrap around. A batch is a duplicate if its first and last sequence match one of the
 producer's last five batches; otherwise it must follow the latest. A transaction is `unstable` while it is open or its
@@ -84,7 +84,9 @@ class DuplicateBatch(NamedTuple):
 
 
 class ProducerStateManager:
-    """The state by producer id. `undo` holds what each unwritten batch replaced, oldest first.
+    """Tracks the epoch, latest batches and open transaction of each producer of a partition.
+
+    `undo` holds the state that each unwritten batch replaced, oldest first.
 
     `gaps` allows skipped sequences. That is safe for conditional topics, where each record has a version, and lets a
     producer continue after a rejected batch.
@@ -110,18 +112,18 @@ class ProducerStateManager:
         return len(self._states)
 
     def state(self, producer_id: int) -> ProducerStateEntry | None:
-        """Epoch and kept batches of a producer, or None."""
+        """Return the epoch and latest batches of a producer, or None if it is unknown."""
         return self._states.get(producer_id)
 
     def newest(self, below: int = LONG_MAX) -> Iterator[tuple[int, int, int]]:
-        """(id, epoch, last offset of the latest data batch or -1) of each producer.
+        """Yield each producer's id, its epoch, and the last offset of its latest data batch (-1 if it has none).
 
         Batches at or after `below` are ignored, as are producers that have only such batches. In a log from another
         broker, a producer's latest batches may be markers.
         """
         for producer_id, (epoch, batches) in self._states.items():
-            written = [each for each in batches if each[0] >= 0]
-            counting = [each for each in written if each[2] < below]
+            written = [batch for batch in batches if batch[0] >= 0]
+            counting = [batch for batch in written if batch[2] < below]
             if written and not counting:
                 continue
             first, last, base_offset, _ = counting[-1] if counting else _NO_BATCH
@@ -179,7 +181,7 @@ class ProducerStateManager:
     def replay_txn_end(self, producer_id: int, epoch: int, marker: EndTxnMarker) -> int:
         """Replay a marker: it ends the transaction, and a new epoch resets the sequence.
 
-        Returns the transaction's first offset, or a negative number if none was open.
+        Return the transaction's first offset, or a negative number if none was open.
         """
         old = self.transactions.get(producer_id)
         first_offset = OPEN if old is None else old.first_offset
@@ -201,7 +203,10 @@ class ProducerStateManager:
     def admit_transactional(
         self, producer_id: int, epoch: int, sequence: int, delta: int, base_offset: int, timestamp: int
     ) -> DuplicateBatch | Refusal | None:
-        """Like `admit`, for a transactional batch; one without a sequence is the group coordinator's."""
+        """Validate and record a transactional batch, and open its transaction. Return None if it is accepted.
+
+        A batch without a sequence number comes from the group coordinator, and skips the sequence check.
+        """
         known = self.transactions.get(producer_id)
         old = self._states.get(producer_id)
         if known is not None and epoch < known.epoch:
@@ -222,13 +227,13 @@ class ProducerStateManager:
     def admit_non_transactional(
         self, producer_id: int, epoch: int, sequence: int, delta: int, base_offset: int, timestamp: int
     ) -> DuplicateBatch | Refusal | None:
-        """Like `admit`, while transactions are open: rejects a non-transactional batch from a producer that has one."""
+        """Validate and record a non-transactional batch. Reject it if its producer has an open transaction."""
         if self.in_transaction(producer_id):
             return _OLD_EPOCH if epoch < self.transactions[producer_id].epoch else _IN_TRANSACTION
         return self.admit(producer_id, epoch, sequence, delta, base_offset, timestamp)
 
     def admit_marker(self, producer_id: int, epoch: int, marker: EndTxnMarker) -> Refusal | int:
-        """Validate and record a marker. Returns its transaction's first offset, or a negative number for none."""
+        """Validate and record a marker. Return its transaction's first offset, which is negative if none was open."""
         known = self.transactions.get(producer_id)
         old = self._states.get(producer_id)
         if (known is not None and epoch < known.epoch) or (old is not None and epoch < old[0]):
@@ -239,7 +244,7 @@ class ProducerStateManager:
         return self.replay_txn_end(producer_id, epoch, marker)
 
     def stable(self, upto: int) -> int:
-        """The last stable offset, given the high watermark `upto`."""
+        """Return the last stable offset for the high watermark `upto`, and forget transactions that ended below it."""
         unstable = self.unstable
         while unstable:
             first = next(iter(unstable))
@@ -250,7 +255,7 @@ class ProducerStateManager:
         return upto
 
     def first_open(self) -> int | None:
-        """The first offset of the oldest open transaction."""
+        """Return the first offset of the oldest open transaction, or None."""
         return next((first for first, end in self.unstable.items() if end == OPEN), None)
 
     def take_undo(self) -> list[ProducerUndo]:
@@ -267,7 +272,7 @@ class ProducerStateManager:
         taken_back = self.rolled_back = {}
         for producer_id, old, transaction in reversed(undo):
             state = states.get(producer_id)
-            if state is not None and state is not old and state[1][-1][0] >= 0:  # a marker may leave it as it was
+            if state is not None and state is not old and state[1][-1][0] >= 0:  # a marker may not change the state
                 (first, last, _, _), later = state[1][-1], taken_back.get(producer_id)
                 following = later[2] if later is not None and later[0] == state[0] else (last + 1) & SEQUENCE_MASK
                 taken_back[producer_id] = state[0], first, following
@@ -279,6 +284,7 @@ class ProducerStateManager:
                 self._roll_back_transaction(producer_id, transaction)
 
     def _roll_back_transaction(self, producer_id: int, old: ProducerTxnState | None) -> None:
+        """Restore a producer's transaction state to `old`, after a failed write."""
         now = self.transactions.pop(producer_id)
         if old is not None:
             self.transactions[producer_id] = old
@@ -288,16 +294,16 @@ class ProducerStateManager:
         self.unstable.pop(now.first_offset, None)
 
     def before(self, offset: int) -> list[ProducerUndo]:
-        """The undo entries that restore the state before the batch at `offset`, which may already be recorded."""
+        """Return the undo entry of the batch at `offset` in a list, which is empty if the batch is not recorded yet."""
         newest = self.undo[-1:]
         state = self._states.get(newest[0][0]) if newest else None
         return newest if state is not None and state[1][-1][2] == offset else []
 
     def remove_expired(self, now_ms: int, after_ms: int) -> int:
-        """Expire producers that were idle for once to twice `after_ms`, and return their number.
+        """Forget producers that have been idle for at least `after_ms`, and return their number.
 
-        Record timestamps are not used: a producer of old events would expire, and its retries would be duplicated. Call
-        it periodically; it checks once per `after_ms`.
+        Call this periodically. It checks once per `after_ms`, so a producer may stay for up to twice that time. Record
+        timestamps are not used, because a producer of old events would expire and its retries would be duplicated.
         """
         if self._looked_ms is not None and now_ms - self._looked_ms < after_ms:
             return 0
@@ -329,7 +335,7 @@ class ProducerStateManager:
         self.transactions = {id: known for id, known in self.transactions.items() if known.first_offset >= 0}
 
     def encode_snapshot(self, undo: list[ProducerUndo] | None = None) -> bytes:
-        """Encode a snapshot; with `undo`, of the state before those batches."""
+        """Encode the producer state as a snapshot. The batches in `undo` are left out."""
         states, transactions = self._states, self.transactions
         if undo:
             earlier = ProducerStateManager()
@@ -354,7 +360,7 @@ class ProducerStateManager:
         return _PRELUDE.pack(SNAPSHOT_VERSION, google_crc32c.value(body)) + body
 
     def load_snapshot(self, content: bytes) -> None:
-        """Replace the state with a snapshot written by Moldau or Kafka. Raises CorruptData."""
+        """Replace the state with a snapshot written by Moldau or Kafka. Raise CorruptData if it is invalid."""
         try:
             version, crc = _PRELUDE.unpack_from(content)
             (count,) = _COUNT.unpack_from(content, _PRELUDE.size)

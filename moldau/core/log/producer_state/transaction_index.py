@@ -27,7 +27,7 @@ VERSION = 0
 
 
 class AbortedTransaction(NamedTuple):
-    """One entry. `last_offset` is the offset of the abort marker."""
+    """An entry of the transaction index. `last_offset` is the offset of the abort marker."""
 
     first_offset: int
     producer_id: int
@@ -37,21 +37,21 @@ class AbortedTransaction(NamedTuple):
 
 def encode_aborted(entries: Iterable[AbortedTransaction]) -> bytes:
     return b"".join(
-        ENTRY.pack(VERSION, each.producer_id, each.first_offset, each.last_offset, each.last_stable_offset)
-        for each in entries
+        ENTRY.pack(VERSION, entry.producer_id, entry.first_offset, entry.last_offset, entry.last_stable_offset)
+        for entry in entries
     )
 
 
 def decode_aborted(content: bytes) -> list[AbortedTransaction]:
-    """Raises CorruptData."""
+    """Decode the entries of a transaction index file. Raise CorruptData if it is malformed."""
     if len(content) % ENTRY.size:
         raise CorruptData("a transaction index ends with a partial entry")
-    found: list[AbortedTransaction] = []
+    entries: list[AbortedTransaction] = []
     for version, producer_id, first, last, stable in ENTRY.iter_unpack(content):
         if version > VERSION:
             raise CorruptData(f"a transaction index has version {version}; only {VERSION} is known")
-        found.append(AbortedTransaction(first, producer_id, last, stable))
-    return found
+        entries.append(AbortedTransaction(first, producer_id, last, stable))
+    return entries
 
 
 _last_offset = attrgetter("last_offset")
@@ -61,7 +61,7 @@ _NONE: list[AbortedTransaction] = []
 
 
 class TransactionIndex:
-    """Entries in the order of their markers."""
+    """The aborted transactions of one segment, in the order of their markers."""
 
     layout = ENTRY
 
@@ -69,7 +69,7 @@ class TransactionIndex:
 
     def __init__(self, files: Files, beside: OffsetIndex) -> None:
         self._files = files
-        self._beside = beside  # the path is derived from its path, to save memory
+        self._beside = beside  # `path` is derived from the offset index, to save memory
         self.entries = _NONE
         self.flushed = 0  # entries in the file
 
@@ -85,13 +85,14 @@ class TransactionIndex:
         self.entries.append(entry)
 
     def since(self, offset: int) -> list[AbortedTransaction]:
-        """The entries whose marker is at or after `offset`."""
+        """Return the entries whose marker is at or after `offset`."""
         return self.entries[bisect_left(self.entries, offset, key=_last_offset) :]
 
     def limit_stable_offsets(self, limit: int) -> int:
-        """Lower each last stable offset to `limit` and to the first offsets of later entries. Returns the next limit.
+        """Cap each entry's last stable offset at `limit` and at the first offsets of later entries.
 
-        Intact entries are within these limits. A raised offset would end a search before it has found all entries.
+        Return the limit for the previous segment. Only damaged entries exceed these limits, and they would make a
+        search for aborted transactions stop too early.
         """
         for at in reversed(range(len(self.entries))):
             entry = self.entries[at]
@@ -101,29 +102,26 @@ class TransactionIndex:
         return limit
 
     def unflushed(self, below: int) -> bytes:
-        """The encoded unwritten entries below the offset `below`; they belong at `flushed * layout.size`."""
-        return encode_aborted(each for each in self.entries[self.flushed :] if each.last_offset < below)
+        """Encode the unwritten entries that end below the offset `below`, for appending to the file."""
+        return encode_aborted(entry for entry in self.entries[self.flushed :] if entry.last_offset < below)
 
     def mark_flushed(self, size: int) -> None:
         """Record that `size` bytes from `unflushed` were written."""
         self.flushed += size // self.layout.size
 
     def load(self) -> None:
-        """Load the valid entries. A crash may leave a partial entry or zeros after the checkpointed ones.
-
-        Raises OSError.
-        """
+        """Load the valid entries, and cut off any partial entry or zeros that a crash left after them."""
         self.entries, self.flushed = _NONE, 0
         if not self._files.exists(self.path):
             return
         try:
             content = self._files.read_file(self.path)
-            found = decode_aborted(content[: len(content) - len(content) % ENTRY.size])
+            entries = decode_aborted(content[: len(content) - len(content) % ENTRY.size])
         except CorruptData as error:
             logger.warning("ignoring %s: %s", self.path, error)
             return
         newest = 0
-        for entry in found:
+        for entry in entries:
             if entry.last_offset <= newest:
                 break
             newest = entry.last_offset
@@ -133,14 +131,14 @@ class TransactionIndex:
             self.trim_file()
 
     def save(self) -> None:
-        """Write and sync all entries. Raises OSError."""
+        """Write all entries to the file and sync it."""
         self._files.write_file(self.path, encode_aborted(self.entries))
         self.flushed = len(self.entries)
 
     def trim_file(self) -> None:
-        """Truncate the file to the valid entries. Raises OSError.
+        """Truncate the file to the valid entries, and sync it.
 
-        It syncs at once: checkpoints skip a file without new entries, so a power loss could undo the truncation.
+        Checkpoints skip a file without new entries, so without this sync a power loss could undo the truncation.
         """
         if self._files.exists(self.path):
             with writing(self._files, self.path) as handle:
@@ -148,7 +146,7 @@ class TransactionIndex:
                 self._files.sync_data(handle)
 
     def truncate(self, offset: int) -> None:
-        """Keep only the entries that end below `offset`, in memory and in the file. Raises OSError."""
+        """Keep only the entries that end below `offset`, in memory and in the file. May raise OSError."""
         keep = bisect_left(self.entries, offset, key=_last_offset)
         self.entries = self.entries[:keep]
         if self.flushed > keep:

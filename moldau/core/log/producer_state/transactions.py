@@ -31,7 +31,7 @@ logger = logging.getLogger(__name__)
 
 
 def build_marker(producer: tuple[int, int], coordinator_epoch: int, wall_ms: int, *, commit: bool) -> bytes:
-    """The control batch that ends the transaction of `producer` (id, epoch)."""
+    """Return the control batch that ends the transaction of `producer`, which is (id, epoch)."""
     key = (0).to_bytes(2, "big") + (COMMIT if commit else ABORT).to_bytes(2, "big")
     value = (0).to_bytes(2, "big") + coordinator_epoch.to_bytes(4, "big", signed=True)
     record = Record(0, wall_ms, key, value)
@@ -60,6 +60,7 @@ def validate_and_apply(
 def _admit_marker(
     producers: ProducerStateManager, segment: LogSegment, producer: tuple[int, int], marker: EndTxnMarker, tail: Buffer
 ) -> Refusal | None:
+    """Validate and record a transaction marker, and index it if it is an abort. Return a Refusal or None."""
     content = bytes(tail[HEADER_SIZE - CRC_FROM :])
     kind = marker_type(content)
     first = producers.admit_marker(*producer, marker._replace(coordinator_epoch=_coordinator_epoch(content)))
@@ -70,7 +71,7 @@ def _admit_marker(
 
 
 def content_at(files: Files, handle: int, position: int, size: int) -> bytes:
-    """The bytes after the header of the batch at `position`. Raises OSError."""
+    """Read the bytes after the header of the batch at `position`."""
     return files.pread(handle, size - HEADER_SIZE, position + HEADER_SIZE)
 
 
@@ -88,7 +89,7 @@ def replay_batch(
 
 
 def replay_replicated(producers: ProducerStateManager, segment: LogSegment, header: BatchHeader, tail: bytes) -> None:
-    """Replay a leader's batch that is appended to `segment`, with an undo entry."""
+    """Apply a batch from the leader to the producer state, keeping an undo entry in case the write fails."""
     offset, _, _, _, _, attributes, delta, _, timestamp, producer_id, epoch, sequence, _ = header
     state = producers.state(producer_id)
     if not attributes & (CONTROL | TRANSACTIONAL):
@@ -104,7 +105,7 @@ def replay_replicated(producers: ProducerStateManager, segment: LogSegment, head
 
 
 def replay_marker(producers: ProducerStateManager, segment: LogSegment, header: BatchHeader, content: bytes) -> None:
-    """Replay a marker of `segment`. `content` is the bytes after its header."""
+    """Apply a stored marker to the producer state and the transaction index. `content` follows its header."""
     base_offset, _, _, _, _, _, delta, _, timestamp, producer_id, epoch, _, _ = header
     offset = base_offset + delta
     try:
@@ -119,7 +120,7 @@ def replay_marker(producers: ProducerStateManager, segment: LogSegment, header: 
 def _index_abort(
     producers: ProducerStateManager, segment: LogSegment, ended: tuple[int, int, int], kind: int | None
 ) -> None:
-    """Index an aborted transaction. `ended` is (producer id, first offset, marker offset)."""
+    """Add a transaction to the index if it was aborted. `ended` is (producer id, first offset, marker offset)."""
     producer_id, first, offset = ended
     if kind == ABORT and first >= 0:
         oldest = producers.first_open()
@@ -127,7 +128,7 @@ def _index_abort(
 
 
 def _coordinator_epoch(content: bytes) -> int:
-    """The coordinator epoch ends the record's value, which only the header count follows."""
+    """Return the coordinator epoch of a marker record: the four bytes before its final header count."""
     if not content:
         return -1  # emptied by compaction
     return int.from_bytes(content[-5:-1], "big", signed=True)

@@ -1,4 +1,4 @@
-"""Kafka's text files in a log directory: offset checkpoints, meta.properties and partition.metadata.
+"""Encodes and decodes Kafka's text files: offset checkpoints, meta.properties and partition.metadata.
 
 Each file is replaced by a rename, so a reader sees the old or the new version. Malformed files raise CorruptData.
 
@@ -34,13 +34,13 @@ class MetaProperties:
 
 
 def encode_lines(lines: Iterable[str]) -> bytes:
-    """A checkpoint file of Kafka's: version 0, the number of lines, the lines."""
+    """Encode `lines` in Kafka's checkpoint format: version 0, the number of lines, and the lines."""
     rows = list(lines)
     return "\n".join(["0", str(len(rows)), *rows, ""]).encode()
 
 
 def decode_lines(content: bytes) -> list[list[str]]:
-    """The lines of a checkpoint file, each as its words. Raises CorruptData."""
+    """Return the lines of a checkpoint file, split into words. Raise CorruptData if the file is malformed."""
     try:
         rows = content.decode().splitlines()
         version, count = int(rows[0]), int(rows[1])
@@ -55,12 +55,12 @@ def decode_lines(content: bytes) -> list[list[str]]:
 
 
 def encode_offsets(offsets: PartitionOffsets) -> bytes:
-    """Offsets by topic and partition (recovery points, start offsets, high watermarks)."""
+    """Encode a checkpoint file of offsets by topic and partition, such as the recovery points."""
     return encode_lines(f"{topic} {partition} {offset}" for (topic, partition), offset in offsets.items())
 
 
 def decode_offsets(content: bytes) -> dict[tuple[str, int], int]:
-    """Raises CorruptData."""
+    """Decode a checkpoint file into offsets by topic and partition. Raise CorruptData if it is malformed."""
     try:
         return {(topic, int(partition)): int(offset) for topic, partition, offset in decode_lines(content)}
     except ValueError as error:
@@ -68,12 +68,12 @@ def decode_offsets(content: bytes) -> dict[tuple[str, int], int]:
 
 
 def encode_epochs(entries: Iterable[tuple[int, int]]) -> bytes:
-    """leader-epoch-checkpoint: epoch and its first offset, a line each."""
+    """Encode the file leader-epoch-checkpoint, with one line for each epoch and its start offset."""
     return encode_lines(f"{epoch} {start}" for epoch, start in entries)
 
 
 def decode_epochs(content: bytes) -> list[tuple[int, int]]:
-    """Raises CorruptData."""
+    """Decode leader-epoch-checkpoint into (epoch, start offset) pairs. Raise CorruptData if it is malformed."""
     try:
         return [(int(epoch), int(start)) for epoch, start in decode_lines(content)]
     except ValueError as error:
@@ -81,12 +81,12 @@ def decode_epochs(content: bytes) -> list[tuple[int, int]]:
 
 
 def encode_partition_metadata(topic_id: bytes) -> bytes:
-    """partition.metadata: the topic id, which tells a recreated topic from a deleted one of the same name."""
+    """Encode partition.metadata, whose topic id distinguishes a recreated topic from its deleted predecessor."""
     return f"version: 0\ntopic_id: {uuid_text(topic_id)}".encode()
 
 
 def decode_partition_metadata(content: bytes) -> bytes:
-    """The topic's id. Raises CorruptData."""
+    """Return the topic id in partition.metadata. Raise CorruptData if the file is malformed."""
     values = _pairs(content, ":")
     try:
         if values["version"] != "0":
@@ -104,7 +104,7 @@ def encode_meta_properties(meta: MetaProperties) -> bytes:
 
 
 def decode_meta_properties(content: bytes) -> MetaProperties:
-    """Raises CorruptData."""
+    """Decode meta.properties. Raise CorruptData if it is malformed or has an unsupported version."""
     values = _pairs(content, "=")
     try:
         if values["version"] == "0":
@@ -118,21 +118,21 @@ def decode_meta_properties(content: bytes) -> MetaProperties:
 
 
 def encode_clean_shutdown(broker_epoch: int, *, unconfirmed: bool = False) -> bytes:
-    """.kafka_cleanshutdown: if it exists, no recovery is needed.
+    """Encode the marker file .kafka_cleanshutdown, which tells the next start that no recovery is needed.
 
-    `unconfirmed`: some replica has not been in sync since an earlier crash. Apache Kafka ignores that key.
+    `unconfirmed` means that some replica has not been in sync since an earlier crash. Apache Kafka ignores this key.
     """
     content = {"version": 0, "brokerEpoch": broker_epoch, **({_UNCONFIRMED_KEY: True} if unconfirmed else {})}
     return json.dumps(content, separators=(",", ":")).encode()
 
 
 def marks_unconfirmed(content: bytes) -> bool:
-    """Whether a clean-shutdown marker was written with `unconfirmed`."""
+    """Return whether a clean-shutdown marker says that a replica has not been in sync since an earlier crash."""
     return _UNCONFIRMED_KEY.encode() in content
 
 
 def decode_clean_shutdown(content: bytes) -> int:
-    """The broker epoch at the clean shutdown, or -1 if it is not recorded."""
+    """Return the broker epoch in a clean-shutdown marker, or -1 if it has none."""
     try:
         epoch = load_document(json.loads, content)["brokerEpoch"]
     except (ValueError, KeyError, TypeError):
@@ -141,7 +141,7 @@ def decode_clean_shutdown(content: bytes) -> int:
 
 
 def write_at(files: Files, path: str, position: int, content: bytes) -> None:
-    """Write `content` at `position` and truncate the file after it. Creates the file even for empty content."""
+    """Write `content` at `position` and truncate the file after it. A missing file is always created."""
     with writing(files, path) as handle:
         if content:
             write_all(files, handle, content, position)  # a nearly full disk causes short writes
@@ -158,9 +158,10 @@ def replace_unsynced(files: Files, path: str, content: bytes) -> None:
 
 
 def _pairs(content: bytes, separator: str) -> dict[str, str]:
+    """Parse lines that hold a key, `separator` and a value. Comment lines are skipped."""
     values: dict[str, str] = {}
     for line in content.decode(errors="replace").splitlines():
-        key, found, value = line.partition(separator)
-        if found and not key.startswith("#"):
+        key, has_separator, value = line.partition(separator)
+        if has_separator and not key.startswith("#"):
             values[key.strip()] = value.strip().replace("\\=", "=")
     return values

@@ -74,7 +74,7 @@ class RecoveryStats:
 
 
 class CheckpointedOffsets(NamedTuple):
-    """What the directory's checkpoints say of one log."""
+    """The offsets that the directory's checkpoint files record for one log."""
 
     clean: bool  # it was shut down cleanly, so no scan is needed
     point: int  # everything below was completely written
@@ -86,10 +86,10 @@ class CheckpointedOffsets(NamedTuple):
 
 
 class LogLoader:
-    """Loads one log: `prepare` once, then `load` once.
+    """Loads one log from the disk. Call `prepare` once, then `load` once.
 
-    After a crash most of the time goes into waiting for the disk. Where many logs are prepared before the first is
-    loaded, the disk reads what all of them need at the same time.
+    After a crash, most of the time goes into waiting for the disk. Preparing all logs before loading any lets the disk
+    read ahead for all of them at once.
     """
 
     def __init__(self, files: Files, log: PartitionLog, hints: CheckpointedOffsets) -> None:
@@ -105,7 +105,7 @@ class LogLoader:
         self._remote_start: tuple[int, int] | None = None  # the earliest offset and the local start offset
         self._epochs = LeaderEpochCache()
         self._replayed_to = 0
-        self._snapshot = -1  # the one that the producers were loaded from
+        self._snapshot = -1  # the offset of the snapshot that the producers were loaded from
         self._found: dict[str, list[int]] = {}
         self._segments: list[LogSegment] = []
         self._from_disk: LogSegment | None = None  # the segment whose cached pages were dropped
@@ -118,7 +118,7 @@ class LogLoader:
         self.result = RecoveryStats()
 
     def prepare(self) -> None:
-        """List the segments and prefetch what `load` will verify. Raises OSError."""
+        """List the log's segments, and prefetch the bytes that `load` will verify. May raise OSError."""
         log = self._log
         self._list_directory()
         segments = [LogSegment(self._files, log.directory, base) for base in self._found[LOG_SUFFIX]]
@@ -146,13 +146,16 @@ class LogLoader:
             segment.close()
 
     def load(self, silent_before_ms: int) -> RecoveryStats:
-        """Recover the log. Its producers expire if it was last written before `silent_before_ms`. Raises OSError."""
+        """Recover the log, and return how much was scanned and truncated. May raise OSError.
+
+        The log's producers expire if it was last written before `silent_before_ms`.
+        """
         log, segments = self._log, self._segments
         first = next((n for n, s in enumerate(segments[1:], 1) if s.base_offset > self._point), len(segments)) - 1
         for segment in segments[: first if self._clean else max(first - 1, 0)]:
             self._load_sealed(segment)
         if first and not self._clean:
-            # It may have rolled just after the checkpoint, which then does not cover its final index entries.
+            # The previous segment may have rolled just after the checkpoint, and so lack its final index entries.
             before = segments[first - 1]
             scan = self._rebuild(before, self._load_indexes(before, LONG_MAX), check=False)
             if scan.problem is not None:
@@ -171,7 +174,7 @@ class LogLoader:
         return self.result
 
     def _find_losses(self, expected_start: int) -> None:
-        """Compare the loaded log with what checkpoints and indexes say it held. Raises OSError."""
+        """Mark records as missing if the checkpoints or indexes show that the log once had them."""
         log = self._log
         log.restore_damage()
         log.replica.mark_recovered(-1 if self._clean else log.end_offset)
@@ -184,7 +187,7 @@ class LogLoader:
         if expected_start < log.start_offset:
             log.mark_missing(missing_records(DamageKind.HEAD, expected_start, log.start_offset))
         if self._listed:
-            self._lost_segments += lost_segments(self._listed, {each.base_offset: each.size for each in log.segments})
+            self._lost_segments += lost_segments(self._listed, {kept.base_offset: kept.size for kept in log.segments})
         for segment, following in pairwise(log.segments):
             base, limit = segment.base_offset, following.base_offset
             end = segment.end_offset() if segment.size else base
@@ -196,13 +199,14 @@ class LogLoader:
                 log.add_gap(end, limit)
 
     def _list_directory(self) -> None:
+        """Find the log's segments and snapshots, read its metadata files, and clean up after a crash."""
         log = self._log
         self._found = {LOG_SUFFIX: [], SNAPSHOT_SUFFIX: []}
-        found = self._files.list(log.directory)
-        if any(name.endswith(SWAP_SUFFIX) for name in found):
+        names = self._files.list(log.directory)
+        if any(name.endswith(SWAP_SUFFIX) for name in names):
             complete_interrupted_swaps(self._files, log.directory)
-            found = self._files.list(log.directory)
-        for name in found:
+            names = self._files.list(log.directory)
+        for name in names:
             parsed = parse_segment_file(name)
             if parsed is not None and parsed[1] in self._found:
                 self._found[parsed[1]].append(parsed[0])
@@ -212,7 +216,7 @@ class LogLoader:
                 self._load_topic_id(f"{log.directory}/{name}")
             elif name == REMOTE_START_FILE:
                 self._remote_start = read_remote_start(self._files, log.directory)
-        for name in found:  # a crash came between the removal of a segment's log and that of its indexes
+        for name in names:  # delete index files whose segment is gone
             parsed = parse_segment_file(name)
             if parsed is not None and parsed[1] in INDEX_SUFFIXES and parsed[0] not in self._found[LOG_SUFFIX]:
                 if self._clean:  # no removal was interrupted
@@ -237,6 +241,7 @@ class LogLoader:
         return segments
 
     def _load_epochs(self, segments: list[LogSegment]) -> None:
+        """Load the leader epochs. If the file is missing or damaged, arrange for a scan of the whole log."""
         path = f"{self._log.directory}/{EPOCHS_FILE}"
         try:
             self._epochs = LeaderEpochCache(
@@ -263,13 +268,17 @@ class LogLoader:
         self._seal(segment)
 
     def _passes_sanity_check(self, segment: LogSegment) -> bool:
+        """Return whether the loaded indexes of a closed segment are plausible for its size."""
         if segment.size and segment.times.last is None:
             return False  # sealing wrote one entry at least, unless no record has a timestamp
         last = segment.offsets.last
         return last is None or last[1] < segment.size
 
     def _scan(self, segments: list[LogSegment], first: int) -> tuple[int, list[LogSegment]]:
-        """Verify everything from the checkpoint on. Returns the log end offset and the remaining segments."""
+        """Verify the log from the checkpoint on, and truncate it at the first invalid batch.
+
+        Return the log end offset and the remaining segments.
+        """
         prepared = segments[first] is self._from_disk
         start = self._start if prepared else self._load_indexes(segments[first], self._point)
         self._load_producers(segments, first, start)
@@ -303,7 +312,10 @@ class LogLoader:
         return end, segments
 
     def _rebuild(self, segment: LogSegment, start: int, *, check: bool) -> BatchScan:
-        """Rebuild indexes, epochs and producer state from the batches from the position `start` on."""
+        """Scan a segment from the position `start`, and rebuild its indexes, the epochs and the producer state.
+
+        `check` also verifies the checksums of the batches that no checkpoint covers. Return the finished scan.
+        """
         handle = segment.opened().handle if segment.size else -1
         if segment.times.last is not None:
             segment.max_timestamp, segment.max_timestamp_offset = segment.times.last
@@ -327,7 +339,10 @@ class LogLoader:
         return scan
 
     def _index_batches(self, segment: LogSegment, scan: BatchScan, indexed: int) -> int:
-        """Index and replay the batches of `scan`. Takes and returns the position of the last index entry."""
+        """Index and replay the batches of `scan`, and return the position of the last indexed batch.
+
+        `indexed` is the position of the last batch that was indexed before.
+        """
         interval = self._log.config.index_interval_bytes
         latest, newest = self._epochs.latest, segment.max_timestamp
         scan.offsets = range(segment.base_offset, segment.base_offset + INT_MAX + 1)  # what its indexes can hold
@@ -348,9 +363,9 @@ class LogLoader:
         return indexed
 
     def _load_indexes(self, segment: LogSegment, trusted: int) -> int:
-        """Keep the index entries that are below the offset `trusted` and within the file.
+        """Load a segment's indexes, keeping only entries that are below the offset `trusted` and within the file.
 
-        Returns the position of the last one; the indexes are rebuilt from there.
+        Return the file position of the last entry, from which the indexes must be rebuilt.
         """
         offsets, times = segment.offsets, segment.times
         if not offsets.load() or not times.load():
@@ -370,7 +385,7 @@ class LogLoader:
         return last[1] if last is not None else 0
 
     def _load_producers(self, segments: list[LogSegment], first: int, start: int) -> None:
-        """Load the latest trusted snapshot, and replay the batches from there to the position `start`."""
+        """Load the latest trusted producer snapshot, and replay the log up to position `start` of segment `first`."""
         log = self._log
         log.producers.clear()
         self._replayed_to = segments[0].base_offset
@@ -410,8 +425,9 @@ class LogLoader:
                         log.checkpoint.add_segment(segment)  # the next start will not replay them
 
     def _replay_batch(self, header: BatchHeader, segment: LogSegment, position: int, size: int) -> None:
+        """Apply a scanned batch to the producer state and the leader epochs."""
         offset, epoch = header[BASE_OFFSET], header[LEADER_EPOCH]
-        # Deleted records too, while they are in a segment: the snapshot may know an older sequence of their producer.
+        # Replay batches below the log start offset too, because the snapshot may have an older sequence.
         if header[PRODUCER_ID] >= 0 and offset >= self._replayed_to:
             content = partial(transactions.content_at, self._files, segment.opened().handle, position, size)
             transactions.replay_batch(self._log.producers, segment, header, content)
@@ -419,6 +435,7 @@ class LogLoader:
             self._epochs.assign(epoch, offset)
 
     def _seal(self, segment: LogSegment) -> None:
+        """Add the final time index entry of a closed segment, and queue its indexes for the next checkpoint."""
         if segment.max_timestamp != NO_TIMESTAMP:
             segment.times.append(segment.max_timestamp, segment.max_timestamp_offset)
         self._log.checkpoint.add_segment(segment)
@@ -426,7 +443,8 @@ class LogLoader:
     def _trim_preallocation(self, segment: LogSegment, scan: BatchScan, following: int) -> bool:
         """Trim the segment and return True if only preallocated zeros follow its last batch.
 
-        `following` is the next segment's base offset. Zeros where batches used to be are a loss instead.
+        `following` is the next segment's base offset. If the zeros are where batches used to be, records were lost, and
+        the segment is not trimmed.
         """
         handle = segment.opened().handle
         lost = scan.next_offset < min(self._point, following)
@@ -437,7 +455,7 @@ class LogLoader:
         return True
 
     def _keep_originals(self, segments: list[LogSegment], end: int) -> None:
-        """Copy segments that are about to lose synced records. That is damage, not a torn write."""
+        """Save copies of `segments` if truncating them at `end` loses synced records, which indicates damage."""
         if self._checks_losses and end < self._synced:
             for segment in segments:
                 keep_original(self._files, segment.path())
@@ -457,6 +475,7 @@ class LogLoader:
         segment.size = scan.position
 
     def _remove_segments(self, segments: list[LogSegment], keep: int, why: str) -> list[LogSegment]:
+        """Delete all but the first `keep` segments, logging `why`, and return the remaining segments."""
         for segment in segments[keep:]:
             self.result.truncated += segment.size
             logger.warning("%s is removed (%d bytes): %s", segment.path(), segment.size, why)
@@ -470,6 +489,10 @@ class LogLoader:
             self._found[SNAPSHOT_SUFFIX].remove(segment.base_offset)
 
     def _finish(self, segments: list[LogSegment], end: int) -> None:
+        """Hand the recovered segments, offsets and epochs to the log, and delete snapshots beyond its end.
+
+        A log that ends below its start offset is replaced by an empty log at the start offset.
+        """
         log = self._log
         start = max(self._start_offset or 0, segments[0].base_offset)
         if start > end:

@@ -1,4 +1,4 @@
-"""The checkpoints of one log directory, which limit how much a start after a crash must scan.
+"""Writes the checkpoints of one log directory, which limit how much must be scanned after a crash.
 
 There are two kinds of points. The recovery point (Kafka's file) covers only synced offsets and survives a power loss.
 The written point is not synced and is trusted only within the same boot; it limits the scan after `kill -9`.
@@ -7,8 +7,9 @@ A checkpoint runs these steps strictly in order: write index entries and produce
 durable logs; periodically write the recovery points; write the written points. A crash between two steps leaves the
 older points and every file that they refer to.
 
-For a page-cache log with only a few new batches, the index and snapshot files are not rewritten, and a start scans
-those batches' headers instead. With a thousand logs, the files cost more than the records. The written points:
+For a page-cache log with only a few new batches, the index and snapshot files are not rewritten, and recovery scans the
+headers of these batches instead. With a thousand logs, rewriting the files would cost more than writing the records.
+The file of the written points looks like this:
 
     0                                   version, as in Kafka's checkpoints
     3                                   number of lines
@@ -112,7 +113,10 @@ def capture_checkpoint(log: PartitionLog) -> LogCheckpoint:
 
 
 def write_log_checkpoints(captures: list[LogCheckpoint]) -> list[OSError | None]:
-    """Write each log's index entries and snapshots, on a thread. A log that fails keeps its older point."""
+    """Write each log's index entries and producer snapshots, and return each log's error or None.
+
+    This runs on a thread. A log that fails keeps its previous checkpoint.
+    """
     errors: list[OSError | None] = []
     for taken in captures:
         try:
@@ -128,7 +132,7 @@ def write_log_checkpoints(captures: list[LogCheckpoint]) -> list[OSError | None]
 
 
 def mark_checkpoint_written(taken: LogCheckpoint) -> None:
-    """Record in the log that `taken` was written. Runs on the loop."""
+    """Record in the log that the index entries and snapshots of a checkpoint were written. This runs on the loop."""
     if taken.files.gone:
         return  # the log was truncated and reloaded since
     for index, _, content in taken.indexes:
@@ -137,7 +141,10 @@ def mark_checkpoint_written(taken: LogCheckpoint) -> None:
 
 
 def drop_obsolete_snapshots(log: PartitionLog) -> PartitionPaths:
-    """Drop the snapshots that are obsolete after a clean shutdown: all but the latest and those at base offsets."""
+    """Forget the producer snapshots that are obsolete after a clean shutdown, and return their paths.
+
+    The latest snapshot is kept, and so is each snapshot at a segment's base offset.
+    """
     needed = {segment.base_offset for segment in log.segments}
     needed.add(max(log.checkpoint.snapshot_offsets, default=0))
     stale = [offset for offset in log.checkpoint.snapshot_offsets if offset not in needed]
@@ -146,14 +153,14 @@ def drop_obsolete_snapshots(log: PartitionLog) -> PartitionPaths:
 
 
 def remove_all(parts: Sequence[PartitionPaths]) -> None:
-    """Delete files of several partitions, skipping missing and fenced ones. Raises OSError."""
+    """Delete files of several partitions, skipping files that are missing or fenced."""
     for part in parts:
         with ignore_files_gone:
             unlink_all(*part)
 
 
 def sync_paths(files: Files, parts: list[PartitionPaths], filesystem: int | None) -> None:
-    """Sync the files one by one, or with one syncfs if the handle `filesystem` is given. Raises OSError."""
+    """Sync the files one by one, or with one syncfs if the handle `filesystem` is given."""
     if filesystem is not None:
         files.sync_filesystem(filesystem)
         return
@@ -163,6 +170,7 @@ def sync_paths(files: Files, parts: list[PartitionPaths], filesystem: int | None
 
 
 def _sync_each(files: Files, paths: list[str]) -> None:
+    """Sync each existing file in `paths`, and then their directories."""
     directories: dict[str, None] = {}
     for path in paths:
         if not files.exists(path):
@@ -175,13 +183,17 @@ def _sync_each(files: Files, paths: list[str]) -> None:
 
 
 def encode_written_points(boot_id: str, recovery_points: bytes, points: PartitionOffsets) -> bytes:
-    """The file of the written points, valid beside `recovery_points` (that file's content) and in this boot."""
+    """Encode the file that records how far each log was written, though not necessarily synced.
+
+    It is valid only until the machine reboots, and only while the recovery point file has the content
+    `recovery_points`.
+    """
     head = f"{boot_id} {google_crc32c.value(recovery_points)}"
     return encode_lines([head, *(f"{topic} {partition} {offset}" for (topic, partition), offset in points.items())])
 
 
 def read_written_points(files: Files, root: str) -> dict[Key, int]:
-    """The written points; empty if they cannot be trusted."""
+    """Return how far each log was completely written, or an empty dict if the file is missing or stale."""
     path = f"{root}/{WRITTEN_POINTS_FILE}"
     boot_id = files.boot_id()
     if not boot_id or not files.exists(path):
@@ -199,7 +211,7 @@ def read_written_points(files: Files, root: str) -> dict[Key, int]:
 
 
 class UncheckpointedBytes:
-    """Counts what a start after a crash would have to scan. The writer adds to it and checkpoints catch up."""
+    """Counts how much recovery would have to scan after a crash. Writes add to it and checkpoints reduce it."""
 
     __slots__ = ("checkpointed", "cost", "due", "written")
 
@@ -255,7 +267,7 @@ class Checkpointer:
 
     @property
     def files(self) -> FencedFiles:
-        """For background writes of offset checkpoints. `lower` fences it, so that they cannot overwrite its result."""
+        """File access for background writes of checkpoints. `lower` fences it, so that stale writes fail."""
         return self._worker_files
 
     @property
@@ -263,7 +275,7 @@ class Checkpointer:
         return self._stage == "idle"
 
     def start(self, scanned: int, recovery: PartitionOffsets, written: PartitionOffsets) -> None:
-        """Initialize from the points found at startup, where `scanned` bytes were scanned."""
+        """Initialize the checkpointer with the points found at startup and the bytes that recovery scanned."""
         exposure = self._uncheckpointed
         exposure.cost = scanned
         exposure.due = self._next_due()
@@ -294,8 +306,8 @@ class Checkpointer:
     def set_recovery_point(self, key: Key, offset: int, then: Callable[[bool], None]) -> None:
         """Persist the recovery point of a log that is moving here, then call `then` with whether that succeeded.
 
-        It must be durable before the log arrives: recovery treats a gap between segments as a loss, unless it is below
-        the recovery point, where compaction leaves gaps.
+        The point must be durable before the log arrives. Compaction leaves gaps between segments, and recovery accepts
+        such gaps only below the recovery point.
         """
         self.recovery_points[key] = offset
         self.when_saved(then)
@@ -308,7 +320,7 @@ class Checkpointer:
             self.fail_waiters()
 
     def unsynced_files(self) -> list[PartitionPaths]:
-        """The files that checkpoints wrote since the recovery points last advanced; they may not be synced."""
+        """Return the index and snapshot files that checkpoints have written but not yet synced."""
         return [PartitionPaths(log.fencing.files, list(paths)) for log, paths in self._unsynced_paths.items()]
 
     def fail_waiters(self) -> None:
@@ -323,12 +335,12 @@ class Checkpointer:
         for known in (self._unsynced_paths, self._filed, self._pointed):
             known.pop(log, None)
         self.written_points.pop(key, None)
-        self._call_soon(self.round_done)  # a checkpoint may wait for a sync of it that will not come
+        self._call_soon(self.round_done)  # a checkpoint may be waiting for a sync of this log
         if self.recovery_points.pop(key, 0):
             self.take(recovery=True)  # a new log of that name must not inherit it
 
     def lower(self, log: PartitionLog, offset: int) -> None:
-        """Lower the points of `log` to `offset` before it is truncated there. Raises OSError."""
+        """Lower the checkpointed offsets of `log` to `offset`, before it is truncated there. May raise OSError."""
         key = (log.topic, log.partition)
         self.written_points.pop(key, None)
         self._pointed.pop(log, None)  # the next checkpoint gives it a point again
@@ -346,7 +358,7 @@ class Checkpointer:
         self._lower_cleaned(key, offset)
 
     def _lower_cleaned(self, key: Key, offset: int) -> None:
-        """Lower the cleaner offset: recovery attributes gaps below it to compaction, even in new appends."""
+        """Lower a log's cleaner offsets to `offset`, so that recovery does not blame later gaps on compaction."""
         for name in (CLEANER_OFFSETS_FILE, REMOVAL_OFFSETS_FILE):
             cleaned = read_offsets(self._files, self._root, name)
             if cleaned.get(key, 0) > offset:
@@ -358,6 +370,7 @@ class Checkpointer:
             self._write_points_when_synced()
 
     def _capture_some(self) -> None:
+        """Capture the next few logs of this checkpoint, and write their indexes and snapshots on a thread."""
         part, self._todo = self._todo[:_SLICE], self._todo[_SLICE:]
         captures: list[LogCheckpoint] = []
         for log in part:
@@ -369,6 +382,10 @@ class Checkpointer:
         self._worker.submit(partial(write_log_checkpoints, captures), partial(self._captured, captures))
 
     def _capture(self, log: PartitionLog) -> LogCheckpoint:
+        """Return what this checkpoint must write for `log`.
+
+        No files are written for a page-cache log with only a few new batches, because scanning them is cheaper.
+        """
         batches, active = log.writes.batches, log.segments[-1]
         generation, filed = self._filed.get(log, (-1, 0))
         fresh = generation == log.fencing.generation and batches - filed < _LAG_BATCHES
@@ -380,6 +397,7 @@ class Checkpointer:
         return capture_checkpoint(log)
 
     def _captured(self, captures: list[LogCheckpoint], errors: list[OSError | None] | None, failure: object) -> None:
+        """Record which logs had their files written, then continue with the next logs or with the offsets."""
         if self.stopped:
             self._end()
             return
@@ -398,6 +416,10 @@ class Checkpointer:
         self._write_points_when_synced()
 
     def _write_points_when_synced(self) -> None:
+        """Write the checkpoint's offsets, provided that all durable logs are synced up to them.
+
+        Otherwise do nothing: this method is called again after the next sync round.
+        """
         ready: list[LogCheckpoint] = []
         for taken in self._written:
             log = taken.log
@@ -416,8 +438,8 @@ class Checkpointer:
         recovery = forced or self._uncheckpointed.cost >= self._recovery_due
         before = self._recovery_content
         parts = self._promote() if recovery else []
-        # Nothing was synced since the last time (page-cache logs sync at rolls only): then there is nothing to write,
-        # and no sync that the next writes would have to wait for.
+        # Skip unchanged recovery points, and with them a sync that would delay the next writes. This is common, because
+        # page-cache logs are synced only when they roll.
         recovery = recovery and (self._recovery_content != before or not self._recovery_saved)
         self._recovery_saved = self._recovery_saved and not recovery
         filesystem = self.filesystem_handle if sum(len(part.paths) for part in parts) > self.syncfs_threshold else None
@@ -430,7 +452,7 @@ class Checkpointer:
         self._worker.submit(work, partial(self._points_written, waits))
 
     def _promote(self) -> list[PartitionPaths]:
-        """Advance the recovery points to what is synced and checkpointed. Returns the files to sync first."""
+        """Advance the recovery points to what is synced and checkpointed. Return the files to sync first."""
         self._force_recovery = False
         self._recovery_due = self._uncheckpointed.cost + self._config.recovery_checkpoint_bytes
         parts: list[PartitionPaths] = []
@@ -442,7 +464,7 @@ class Checkpointer:
             if rises:
                 self.recovery_points[key] = point
                 parts.append(PartitionPaths(log.fencing.files, list(unsynced)))
-            if log.deleted or (rises and point >= written):  # else the next point that rises needs them synced
+            if log.deleted or (rises and point >= written):  # otherwise a later recovery point needs the files
                 del self._unsynced_paths[log]
         self._recovery_content = encode_offsets(self.recovery_points)
         return parts
@@ -451,7 +473,7 @@ class Checkpointer:
         return encode_written_points(self._boot_id, self._recovery_content, self.written_points)
 
     def _stale_snapshots(self, log: PartitionLog) -> list[str]:
-        """Drop the old snapshots that no point needs and that are not at a segment's base offset."""
+        """Forget old producer snapshots that no checkpoint or segment needs, and return their paths."""
         key = (log.topic, log.partition)
         bases = {segment.base_offset for segment in log.segments}
         known = sorted(log.checkpoint.snapshot_offsets)
@@ -464,6 +486,7 @@ class Checkpointer:
         return [snapshot_path(log.directory, offset) for offset in stale]
 
     def _points_written(self, waits: list[Callable[[bool], None]], _: object, failure: BaseException | None) -> None:
+        """End the checkpoint after its offsets were written: notify the waiters and report any failure."""
         self._recovery_saved = self._recovery_saved or failure is None
         for then in waits:
             then(self._recovery_saved)
@@ -477,6 +500,7 @@ class Checkpointer:
         self._end()
 
     def _end(self) -> None:
+        """Mark the checkpoint as finished, and start the next if it is already due."""
         self._stage = "idle"
         if self.stopped:
             self.fail_waiters()
@@ -489,7 +513,7 @@ class Checkpointer:
             self.take()
 
     def _next_due(self) -> int:
-        """When the next checkpoint is due: early enough to finish before writes would have to wait."""
+        """Return the byte count at which the next checkpoint starts, early enough that writes need not wait."""
         return self._captured_cost + min(self._apart_bytes, self._config.scan_bytes_max // 2)
 
 
@@ -505,7 +529,10 @@ def _write_points(
     points: bytes,
     stale: list[PartitionPaths],
 ) -> None:
-    """Sync, write the recovery points and then the written points, and delete stale snapshots. Runs on a thread."""
+    """Write the recovery points, if given, and the written points. Then delete the `stale` snapshots.
+
+    `sync` first makes the files durable that the recovery points depend on. This runs on a thread.
+    """
     if recovery is not None:
         try:
             sync()

@@ -1,10 +1,13 @@
-"""The segments of compacted logs at a clean shutdown. Gaps are normal there, so nothing else reveals a missing one.
+"""Records the segments of compacted logs at a clean shutdown, so that a missing segment is noticed.
+
+Offset gaps are normal in a compacted log, so nothing else would reveal the loss.
 
     <log dir>/moldau-segments-checkpoint, in Kafka's checkpoint format:
     <CRC-32C of the recovery point checkpoint>
     <topic> <partition> <base offset> <bytes>          one line per segment
 
-A start reads the file and removes it. The CRC exposes a list that is stale because other software used the directory.
+A starting broker reads the file and removes it. The CRC exposes a list that is stale because other software used the
+directory.
 """
 
 from __future__ import annotations
@@ -27,7 +30,7 @@ SegmentSizes = Mapping[int, int]  # bytes by base offset, in order
 
 
 def encode_segment_list(logs: Iterable[PartitionLog], recovery_points: bytes) -> bytes:
-    """The file's content; empty if no compacted log has a segment between its first and its last."""
+    """Encode the segment list of the compacted logs with at least three segments. Return b"" if there are none."""
     lines = [
         f"{log.topic} {log.partition} {segment.base_offset} {segment.size}"
         for log in logs
@@ -38,28 +41,31 @@ def encode_segment_list(logs: Iterable[PartitionLog], recovery_points: bytes) ->
 
 
 def take_segment_list(files: Files, root: str) -> dict[tuple[str, int], dict[int, int]]:
-    """Read and remove the file. Raises OSError."""
+    """Read and delete the segment list of the last shutdown. Return each partition's sizes by base offset."""
     path, points = f"{root}/{SEGMENTS_FILE}", f"{root}/{RECOVERY_POINTS_FILE}"
     if not files.exists(path):
         return {}
     content = files.read_file(path)
     files.unlink(path)
-    found: dict[tuple[str, int], dict[int, int]] = {}
+    sizes: dict[tuple[str, int], dict[int, int]] = {}
     try:
         (checksum,), *lines = decode_lines(content)
         if files.exists(points) and int(checksum) == google_crc32c.value(files.read_file(points)):
             for topic, partition, base, size in lines:
-                found.setdefault((topic, int(partition)), {})[int(base)] = int(size)
+                sizes.setdefault((topic, int(partition)), {})[int(base)] = int(size)
     except (CorruptData, ValueError) as error:
         logger.warning("ignoring %s: %s", path, error)
         return {}
-    return found
+    return sizes
 
 
-def lost_segments(listed: SegmentSizes, found: SegmentSizes) -> list[int]:
-    """Listed segments that are gone, unless a compaction during the shutdown merged them into an earlier one."""
+def lost_segments(listed: SegmentSizes, present: SegmentSizes) -> list[int]:
+    """Return the base offsets of the `listed` segments that have disappeared.
+
+    A segment does not count if its predecessor has changed, because compaction may have merged the two during shutdown.
+    """
     return [
         base
         for before, base in pairwise(listed)
-        if base not in found and listed[base] and found.get(before) == listed[before]
+        if base not in present and listed[base] and present.get(before) == listed[before]
     ]

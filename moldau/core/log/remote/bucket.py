@@ -1,8 +1,11 @@
-"""Reads and changes the prefix of a cluster: its claim, manifests and objects. Every method blocks.
+"""Reads and writes a cluster's data in remote storage: its claim, manifests and objects. Every method blocks.
 
-Three rules keep writers apart. Only the cluster in the claim writes. A manifest is replaced only if it is unchanged
-since it was read. And unlisted folders are deleted only by a leader that has just written the manifest, and only those
-of its own or an earlier epoch: nobody can list them afterwards.
+The claim is the file that names the cluster that owns the prefix. Three rules keep writers apart:
+
+- Only the cluster in the claim writes.
+- A manifest is replaced only if it is unchanged since it was read.
+- Only a leader that has just written the manifest deletes folders that the manifest does not list. It deletes only
+  folders of its own or an earlier epoch, because no writer can add these to the manifest any more.
 """
 
 from __future__ import annotations
@@ -45,11 +48,12 @@ from moldau.core.log.remote.object_store import (
 
 
 class Writer(NamedTuple):
-    """A cluster that wants to write.
+    """Identifies a cluster that wants to write to remote storage.
 
-    `is_restored`: from a backup or snapshot, and it has not taken the prefix over since. `has_seen_claim`: since its
-    last takeover. `stamps`: the one that it has written into the claim, and the next. `started_ms`: the wall time
-    at which this node started.
+    `is_restored` means that it was restored from a backup or snapshot, and has not taken the prefix over since.
+    `has_seen_claim` means that it has seen the claim since its last takeover. `stamps` holds the timestamp that it last
+    wrote into the claim, and the timestamp that it will write next. `started_ms` is the wall time at which this node
+    started.
     """
 
     cluster_id: str
@@ -66,28 +70,34 @@ class StoredManifest(NamedTuple):
 
 
 def takeover_hint(token: str) -> str:
+    """Return the command with which an operator takes the prefix over, for use in error messages."""
     return f"`moldau cluster alter --default --set {TAKEOVER}={token}`"
 
 
 def require_known_stamp(claim: Claim, writer: Writer) -> None:
-    """Raises Superseded. A job that has waited for long knows only old stamps, so it must be one that is repeated."""
+    """Raise Superseded if the claim has a newer timestamp that this cluster did not write.
+
+    A job that was queued for long has outdated timestamps and can fail wrongly. So call this only in jobs that are
+    retried.
+    """
     written, following = writer.stamps
     if claim.stamp > written and claim.stamp != following:
         raise Superseded("another copy of this cluster may be using the prefix")
 
 
 def may_delete(claim: Claim, writer: Writer) -> bool:
-    """Whether the cluster has made or stamped its claim since this node started.
+    """Return whether this node may delete objects, which requires a claim written since the node started.
 
-    Until then the node may run on a disk snapshot, whose original still needs the objects.
+    Until then the node may be running on a disk snapshot, and the original cluster may still need the objects.
     """
     return claim.stamp >= writer.started_ms or claim.generation >= writer.started_ms // 1000
 
 
 class Bucket:
-    """Methods raise RemoteError. `transferred` is called with the size of each object, and may sleep.
+    """Gives access to one cluster's objects in the store. All methods may raise RemoteError.
 
-    `check_store` is called before this cluster writes, with whether the prefix is in use. It may reject the store.
+    `transferred` is called with the size of each object, and may sleep to limit the rate. `check_store` is called
+    before this cluster writes, and may reject the store. Its argument tells whether the prefix is already in use.
     """
 
     def __init__(
@@ -107,10 +117,11 @@ class Bucket:
     # -- the claim
 
     def claim(self, writer: Writer, *, uploads: bool = True) -> Claim:
-        """The cluster's claim, which is written if the prefix is new or is being taken over. Raises NotOwner.
+        """Return the cluster's claim on the prefix, writing it if the prefix is new or is being taken over.
 
-        A node that `uploads` must also have the cluster's keys. Any other is the active controller, which confirms
-        and stamps it, or gets Superseded.
+        Raise NotOwner if this cluster may not write. A node that `uploads` must also have the cluster's encryption
+        keys. The active controller passes `uploads=False` to confirm the claim and update its timestamp. It gets
+        Superseded if another copy of the cluster has written the claim.
         """
         for _ in range(2):
             with suppress(Conflict):  # another node of the cluster was faster, most likely during the store's check
@@ -118,7 +129,10 @@ class Bucket:
         return self._claim(writer, uploads)
 
     def stored_claim(self, writer: Writer) -> tuple[Claim | None, str | None]:
-        """The claim and its version; None in a new prefix. Raises RemoteError if this is not the cluster's store."""
+        """Return the stored claim and its version, or two Nones for a new prefix.
+
+        Raise RemoteError if the store lacks a claim that the controller has seen, which suggests a wrong store.
+        """
         stored = self.store.get(CLAIM)
         claim = None if stored is None else decode(stored.content, Claim, CLAIM)
         if writer.has_seen_claim and (claim is None or (claim.cluster_id == writer.cluster_id and not claim.confirmed)):
@@ -130,10 +144,11 @@ class Bucket:
         return claim, None if stored is None else stored.version
 
     def _claim(self, writer: Writer, uploads: bool) -> Claim:
+        """Make one attempt to check and update the claim. Raise Conflict if another node changed it meanwhile."""
         known, version = self.stored_claim(writer)
         claim = known
         if claim is None or (claim.token == writer.takeover and not writer.is_restored):
-            # The time, so that the generation rises even if the file was lost.
+            # Use the time, so that the generation rises even if the file was lost.
             generation = max(self.clock.wall_ms() // 1000, 0 if claim is None else claim.generation + 1)
             checks = () if claim is None else claim.key_checks
             claim = Claim(writer.cluster_id, generation, writer.takeover, self._keys is not None, checks)
@@ -156,8 +171,11 @@ class Bucket:
         return None if stored is None else StoredManifest(decode(stored.content, Manifest, key), stored.version)
 
     def commit(self, path: str, manifest: Manifest, version: str | None) -> StoredManifest:
-        """Replace the manifest of this version, and then delete the folders that it does not list. Raises Conflict."""
-        if version is None:  # a manifest is written before any segment, so it was lost if there are some
+        """Replace the manifest, and delete the folders that it does not list.
+
+        Raise Conflict if the stored manifest no longer has `version`.
+        """
+        if version is None:  # if folders exist already, their manifest was lost, so keep them
             manifest = replace(manifest, kept=tuple(sorted(self.store.folders(path))))
         if self._keys is not None:
             manifest = _rewrapped(manifest, self._keys)
@@ -175,7 +193,7 @@ class Bucket:
         self.store.put(f"{path}/{ABANDONED}{manifest.generation}-{manifest.revision}/{MANIFEST}", encode(manifest))
 
     def abandoned(self, path: str, manifest: Manifest) -> list[Manifest]:
-        """The copies that `set_aside` has made. They have the keys of the kept segments of `manifest`."""
+        """Return the old manifests that were set aside. They hold the keys of the folders in `manifest.kept`."""
         names = [name for name in self.store.folders(path) if name.startswith(ABANDONED)] if manifest.kept else []
         return [stored.manifest for name in sorted(names) if (stored := self.manifest(f"{path}/{name}")) is not None]
 
@@ -185,7 +203,7 @@ class Bucket:
     # -- the objects of a segment
 
     def new_key(self) -> str:
-        """The wrapped data key for a new segment; empty without encryption."""
+        """Return a wrapped data key for a new segment, or an empty string if encryption is off."""
         return "" if self._keys is None else self._keys.new_key()
 
     def put(self, folder: str, name: str, content: bytes, key: str) -> None:
@@ -196,7 +214,10 @@ class Bucket:
         self.store.put(f"{folder}/{name}", content)
 
     def get(self, folder: str, name: str, key: str, checksum: int | None) -> bytes:
-        """Download an object. `checksum` is None if its format has one. Raises DamagedObject."""
+        """Download, decrypt and verify an object. Raise DamagedObject if it is missing or damaged.
+
+        Pass None as `checksum` if the object's format has its own checksum.
+        """
         stored = self.store.get(path := f"{folder}/{name}")
         if stored is None:
             if self.store.get(CLAIM) is None:
@@ -212,11 +233,12 @@ class Bucket:
         return content
 
     def index(self, path: str, segment: RemoteSegment) -> SegmentIndex:
-        """Raises DamagedObject."""
+        """Download the index of a remote segment. Raise DamagedObject if it is missing or damaged."""
         content = self.get(f"{path}/{segment.name}", INDEX, segment.key, segment.index_crc32c)
         return decode_json(content, SegmentIndex, f"{path}/{segment.name}/{INDEX}")
 
     def _cipher(self, folder: str, key: str) -> Cipher:
+        """Return the cipher for the wrapped data key `key`. Raise DamagedObject if this node cannot unwrap it."""
         try:
             if self._keys is None:
                 raise ValueError(f"this node has no key {key.partition(':')[0]}")
@@ -226,7 +248,7 @@ class Bucket:
 
 
 def _rewrapped(manifest: Manifest, ring: KeyRing) -> Manifest:
-    """With every data key wrapped by the current master key."""
+    """Return a copy of the manifest in which the current master key wraps every data key."""
     old = [*(segment.key for segment in manifest.segments), *(run.key for run in manifest.runs)]
     new = dict(zip(old, ring.rewrap(old), strict=True))
     segments = tuple(replace(segment, key=new[segment.key]) for segment in manifest.segments)
@@ -238,7 +260,11 @@ def _rewrapped(manifest: Manifest, ring: KeyRing) -> Manifest:
 
 
 def _with_key_check(claim: Claim, ring: KeyRing) -> Claim:
-    """Raises NotOwner if the current master key has the name of another: nobody else could read its objects."""
+    """Return the claim with a test value for the current master key, by which other nodes can check their key.
+
+    Raise NotOwner if the claim knows a different key under the same name, because other nodes could not read this
+    node's objects.
+    """
     new = ring.new_key()
     name = new.partition(":")[0]
     known = next((check for check in claim.key_checks if check.partition(":")[0] == name), None)
@@ -255,6 +281,7 @@ def _with_key_check(claim: Claim, ring: KeyRing) -> Claim:
 
 
 def _require_owner(claim: Claim, writer: Writer, *, lacks_keys: bool) -> None:
+    """Raise NotOwner, with advice for the operator, if the claim does not allow this node to write."""
     if claim.encrypted and lacks_keys:
         why = f"the objects are encrypted, but this node has no keys. Set {KEYS} or {KEY_FILE}. To end encryption,"
         if claim.cluster_id != writer.cluster_id or writer.is_restored or claim.replaces != writer.takeover:

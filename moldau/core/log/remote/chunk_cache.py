@@ -1,4 +1,4 @@
-"""The downloaded indexes and chunks of one broker. A cached chunk is read like a local log with one segment."""
+"""Caches a broker's downloaded indexes and chunks. A cached chunk is read like a local log with one segment."""
 
 from __future__ import annotations
 
@@ -22,18 +22,21 @@ from moldau.core.log.remote.manifest import Chunk, RemoteSegment, SegmentIndex
 from moldau.core.log.segments.log_segment import LogSegment
 
 INDEX_ESTIMATE_BYTES = 64 * KIB
-INDEX_ENTRY_BYTES = 256  # of memory, for a chunk or a transaction
+INDEX_ENTRY_BYTES = 256  # memory per chunk or transaction in an index
 
 Notify = Callable[[BaseException | None], None]
 
 
 class CachedChunk(LogReader):
-    """It stays open until the current loop turn ends. Slices and borrowed files outlast its eviction."""
+    """A downloaded part of a remote segment, readable like a local log.
+
+    It stays open at least until the current loop turn ends. Slices and borrowed files stay valid after its eviction.
+    """
 
     __slots__ = ("aborted", "reads")
 
     def __init__(self, files: Files, path: str, chunk: Chunk, file: ChunkFile, index: SegmentIndex) -> None:
-        """Raises OSError."""
+        """Open the downloaded file at `path` as a log with one segment. May raise OSError."""
         directory = path.rpartition("/")[0]
         segment = _CachedSegment(files, path, file.first_offset)
         segment.size = chunk.size
@@ -58,7 +61,7 @@ class CachedChunk(LogReader):
 
 
 class _CachedSegment(LogSegment):
-    """Its indexes are only in memory."""
+    """A segment that is backed by a file of the cache and keeps its indexes in memory only."""
 
     __slots__ = ("_path",)
 
@@ -71,12 +74,15 @@ class _CachedSegment(LogSegment):
 
 
 class ChunkCache:
-    """`notify` is called after each download that a method starts, with its failure if there is one."""
+    """Downloads and caches the indexes and chunks of remote segments.
+
+    A method that starts a download calls `notify` at its end, with the failure or None.
+    """
 
     def __init__(
         self, files: Files, clock: Clock, run: JobRunner, worker: Executor, directory: str, config: RemoteConfig
     ) -> None:
-        """Blocks, to empty `directory`. Raises OSError."""
+        """Create the cache and delete the old content of `directory`. This blocks and may raise OSError."""
         self._files = files
         self._run = run
         self._worker = worker
@@ -90,7 +96,7 @@ class ChunkCache:
             remove_tree(files, directory)
 
     def index(self, path: str, segment: RemoteSegment, notify: Notify) -> SegmentIndex:
-        """Raises NotCached, KafkaError."""
+        """Return the index of a remote segment. Raise NotCached during its download, and KafkaError if that failed."""
 
         def download(done: Callable[[SegmentIndex | None, BaseException | None], None]) -> None:
             self._run(LoadIndex(path, segment), partial(_finish, done, notify))
@@ -100,7 +106,7 @@ class ChunkCache:
     def chunk_download(
         self, path: str, segment: RemoteSegment, index: SegmentIndex, chunk: Chunk, notify: Notify
     ) -> Download[CachedChunk]:
-        """For the methods of `chunks`."""
+        """Return a function that downloads and opens `chunk`, to be passed to `chunks.get` or `chunks.prefetch`."""
 
         def download(done: Callable[[CachedChunk | None, BaseException | None], None]) -> None:
             target = f"{self._directory}/{next(self._numbers)}"
@@ -132,6 +138,7 @@ class ChunkCache:
 
 
 def _finish(done: Callable[..., None], notify: Notify, value: Any, failure: BaseException | None) -> None:
+    """Pass the outcome of a download to the cache, and then notify the reader."""
     done(value, failure)
     notify(failure)
 

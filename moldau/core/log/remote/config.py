@@ -1,4 +1,4 @@
-"""The broker settings of tiered storage. Those of topics are in `LogConfig`."""
+"""Defines the broker settings of tiered storage. The topic settings are in `LogConfig`."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _ENDPOINT = re.compile(r"https?://([\w.-]+|\[[\da-fA-F:.]+\])(:(?P<port>\d{1,5})
 
 
 def url_problem(url: str) -> str | None:
-    """Why this does not name a bucket or a folder, or None."""
+    """Return why `url` does not name a bucket or a folder, or None if it is valid or empty."""
     try:
         parts = urlsplit(url)
     except ValueError as error:
@@ -41,7 +41,7 @@ def url_problem(url: str) -> str | None:
 
 
 def endpoint_problem(endpoint: str) -> str | None:
-    """Why this is not the address of a server, or None."""
+    """Return why `endpoint` is not the address of a server, or None if it is valid or empty."""
     match = _ENDPOINT.fullmatch(endpoint)
     if endpoint and (match is None or int(match["port"] or 0) > 65535):
         return "must be https://HOST[:PORT] or http://HOST[:PORT], without credentials"
@@ -193,12 +193,12 @@ class RemoteConfig:
 
     @property
     def s3_endpoint(self) -> str:
-        """The setting, or else the variable that the AWS tools read."""
+        """The S3 endpoint from the settings, or else from the environment variables that the AWS tools read."""
         return self.endpoint or os.environ.get("AWS_ENDPOINT_URL_S3") or os.environ.get("AWS_ENDPOINT_URL") or ""
 
     @property
     def location(self) -> str:
-        """The URL with its server, which all nodes must have in common."""
+        """The storage URL together with its S3 endpoint. It must be the same on all nodes."""
         server = self.s3_endpoint.rstrip("/") if self.url.startswith("s3:") else ""
         return self.url.rstrip("/") + (f" at {server}" if server and not endpoint_problem(server) else "")
 
@@ -206,7 +206,7 @@ class RemoteConfig:
         """Raise ConfigError if the settings do not fit together."""
         if self.enabled and not self.url:
             raise ConfigError(f"{ENABLE}=true needs {URL}: s3://BUCKET/PREFIX or file:///PATH")
-        # An option's own check would show the value, with a password that was put into it by mistake.
+        # These are checked here because an option's own check would print the value, which might contain a password.
         for key, problem in {URL: url_problem(self.url), ENDPOINT: endpoint_problem(self.endpoint)}.items():
             if problem:
                 raise ConfigError(f"{key} {problem}")

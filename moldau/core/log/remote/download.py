@@ -14,7 +14,7 @@ INDEX_INTERVAL_BYTES = 16 * KIB
 
 
 class ChunkFile(NamedTuple):
-    """`first_offset` is that of its first batch. The lists are the entries of an offset index and a time index."""
+    """The first offset of a downloaded chunk, and the entries of its offset index and time index."""
 
     first_offset: int
     offsets: list[tuple[int, int]]
@@ -22,7 +22,10 @@ class ChunkFile(NamedTuple):
 
 
 def store_chunk(files: Files, content: bytes, target: str) -> ChunkFile:
-    """`content` is verified. The file is not synced, because a start empties the cache. Blocks. Raises OSError."""
+    """Write a verified chunk to the file `target`, and return its index entries.
+
+    The file is not synced, because the cache is emptied at startup. This blocks and may raise OSError.
+    """
     files.make_directory(os.path.dirname(target))
     with writing(files, target) as handle:
         write_all(files, handle, content, 0)

@@ -16,7 +16,7 @@ from moldau.core.log.remote.object_store import DamagedObject
 
 V = TypeVar("V")
 
-# An entry is not evicted for this long after it has arrived or was used, or readers would evict each other's.
+# An entry is kept for at least this long after its download or last use, so that readers do not evict each other.
 PROTECTED_MS = 1000
 RETRY_MS = 1000
 DAMAGED_RETRY_MS = 5000
@@ -32,7 +32,7 @@ class NotCached(Exception):
 
 
 def read_error(failure: BaseException) -> KafkaError:
-    """What a reader gets: an error that clients report for a damaged object, and one that they retry for an outage."""
+    """Convert a failed download into the error for a client. Clients retry an outage, but not a damaged object."""
     code = ErrorCode.CORRUPT_MESSAGE if isinstance(failure, DamagedObject) else ErrorCode.KAFKA_STORAGE_ERROR
     return KafkaError(code, str(failure))
 
@@ -47,7 +47,10 @@ class _Entry(Generic[V]):
 
 
 class DownloadCache(Generic[V]):
-    """Running downloads count as used. `size_of` corrects the estimate; `on_evicted` frees a value."""
+    """Caches downloaded values up to `bytes_max`, evicting the least recently used.
+
+    A running download counts with its estimated size until `size_of` gives the real size. `on_evicted` frees a value.
+    """
 
     def __init__(
         self,
@@ -64,7 +67,10 @@ class DownloadCache(Generic[V]):
         self.bytes_used = 0
 
     def get(self, key: Hashable, size: int, download: Download[V]) -> V:
-        """The value, whose download starts if necessary. Raises NotCached, KafkaError."""
+        """Return the cached value of `key`, or start its download and raise NotCached.
+
+        Raise KafkaError if the download has just failed.
+        """
         now_ms, entry = self._clock.monotonic_ms(), self._entries.get(key)
         if entry is not None and entry.value is not None:
             entry.protected_until_ms = now_ms + PROTECTED_MS
@@ -81,7 +87,7 @@ class DownloadCache(Generic[V]):
         raise NotCached
 
     def prefetch(self, key: Hashable, size: int, download: Download[V]) -> bool:
-        """Start a download unless the key is known. False if there is no room."""
+        """Start a download if the cache has no entry for `key`. Return False if there is no room."""
         if key in self._entries:
             return True
         if not self._make_room(size):
@@ -92,7 +98,7 @@ class DownloadCache(Generic[V]):
         return True
 
     def unprotect(self, key: Hashable) -> None:
-        """A reader has finished with this value."""
+        """Allow evicting the value of `key` at once, because its reader has finished with it."""
         if (entry := self._entries.get(key)) is not None and entry.value is not None:
             entry.protected_until_ms = 0
 
@@ -102,6 +108,7 @@ class DownloadCache(Generic[V]):
             self._evict(key)
 
     def _arrived(self, key: Hashable, entry: _Entry[V], value: V | None, failure: BaseException | None) -> None:
+        """Store the result of a download, or free the value if its entry was dropped meanwhile."""
         if self._entries.get(key) is not entry:
             if value is not None:
                 self._on_evicted(value)
@@ -113,7 +120,10 @@ class DownloadCache(Generic[V]):
             entry.size = self._size_of(value)
 
     def _make_room(self, size: int) -> bool:
-        """A value that is larger than the whole cache may be its only one."""
+        """Evict unprotected entries so that `size` more bytes fit, and return whether that was possible.
+
+        A value that is larger than the whole cache is accepted as its only entry.
+        """
         now_ms, excess = self._clock.monotonic_ms(), self.bytes_used + min(size, self._bytes_max) - self._bytes_max
         victims = []
         for key, entry in self._entries.items():

@@ -1,4 +1,4 @@
-"""The work that a broker hands to its child processes. Each job is a message, and `run` blocks."""
+"""Defines the remote storage jobs that a broker sends to its child processes, where they may block."""
 
 from __future__ import annotations
 
@@ -16,22 +16,25 @@ from moldau.core.log.remote.object_store import Conflict, RemoteError
 
 
 class Job(msgspec.Struct, frozen=True, tag=True):
-    """`result` is the type that `run` returns. Jobs that write run in another process than those that readers await."""
+    """An operation on remote storage. `result` is the type that `run` returns.
+
+    Jobs that set `writes` run in a separate process from the jobs that readers wait for.
+    """
 
     result: ClassVar[Any] = None
     writes: ClassVar[bool] = False
 
     def run(self, bucket: Bucket, files: Files) -> Any:
-        """Raises RemoteError, ConfigError, and for local files DamagedSegment and OSError."""
+        """Perform the job. Raise RemoteError or ConfigError, or DamagedSegment or OSError for a local file."""
 
 
 class JobRunner(Protocol):
     def __call__(self, job: Job, done: Callable[[Any, BaseException | None], None]) -> None:
-        """Call `done` on the loop, later, with the job's result or its exception."""
+        """Start `job`, and later call `done` on the loop with its result or exception."""
 
 
 class LoadedManifest(NamedTuple):
-    """For a leader, `claim` is its cluster's, or `refusal` says why it may not write."""
+    """A loaded manifest. A leader also gets its cluster's `claim`, or the reason why it may not write."""
 
     stored: StoredManifest | None
     claim: Claim | None = None
@@ -45,21 +48,22 @@ class LoadManifest(Job, frozen=True):
     is_leader: bool
 
     def run(self, bucket: Bucket, files: Files) -> LoadedManifest:  # noqa: ARG002
+        """Load the partition's manifest. For a leader, also find out whether it may write to the store."""
         if not self.is_leader:
             if (stored := bucket.manifest(self.path)) is None:
                 bucket.stored_claim(self.writer)
             return LoadedManifest(stored)
         try:
             claim = bucket.claim(self.writer)
-        except RemoteError as error:  # a store that is full or another's can still be read
+        except RemoteError as error:  # a store that is full or owned by another cluster can still be read
             bucket.stored_claim(self.writer)
             return LoadedManifest(bucket.manifest(self.path), refusal=str(error))
-        require_known_stamp(claim, self.writer)  # the controller of a disk snapshot may not have looked yet
+        require_known_stamp(claim, self.writer)  # on a disk snapshot, the controller may not have checked yet
         return LoadedManifest(bucket.manifest(self.path), claim)
 
 
 class CommitManifest(Job, frozen=True):
-    """`abandoned` is the previous manifest, if the new one leaves out records that have not expired."""
+    """Writes a partition's manifest. If that drops unexpired records, `abandoned` is the old manifest to keep."""
 
     result = StoredManifest
     writes = True
@@ -77,7 +81,7 @@ class CommitManifest(Job, frozen=True):
 
 
 class UploadSegment(Job, frozen=True):
-    """`version` is that of the manifest which the segment is to continue."""
+    """Uploads one segment, provided that the manifest still has `version`."""
 
     result = RemoteSegment
     writes = True
@@ -106,7 +110,7 @@ class UploadRuns(Job, frozen=True):
 
 
 def _current_manifest(bucket: Bucket, path: str, version: str) -> Manifest:
-    """Raises Conflict if it has another version by now: a job may have waited for long."""
+    """Return the stored manifest. Raise Conflict if its version has changed while the job was queued."""
     stored = bucket.manifest(path)
     if stored is None or stored.version != version:
         raise Conflict("the manifest was changed by another leader")
@@ -114,6 +118,8 @@ def _current_manifest(bucket: Bucket, path: str, version: str) -> Manifest:
 
 
 class ClaimPrefix(Job, frozen=True):
+    """Confirms the cluster's claim on the prefix and updates its timestamp, for the active controller."""
+
     writes = True
     writer: Writer
 
@@ -122,7 +128,7 @@ class ClaimPrefix(Job, frozen=True):
 
 
 class DeleteTopic(Job, frozen=True):
-    """The result is False if the node has just started, and may not delete yet."""
+    """Deletes a topic's objects. The result is False if the node has just started and may not delete yet."""
 
     result = bool
     writes = True
@@ -146,6 +152,8 @@ class LoadIndex(Job, frozen=True):
 
 
 class LoadProducers(Job, frozen=True):
+    """Downloads the producer snapshot of a remote segment."""
+
     result = bytes
     path: str
     segment: RemoteSegment
@@ -155,7 +163,7 @@ class LoadProducers(Job, frozen=True):
 
 
 class DownloadChunk(Job, frozen=True):
-    """`target` is the local file to write."""
+    """Downloads one chunk of a remote segment to the local file `target`."""
 
     result = ChunkFile
     path: str
@@ -169,7 +177,7 @@ class DownloadChunk(Job, frozen=True):
 
 
 class DownloadRuns(Job, frozen=True):
-    """`targets` are the local files to write, one for each run."""
+    """Downloads the files of a stream index to the local paths `targets`."""
 
     path: str
     runs: tuple[RemoteRun, ...]

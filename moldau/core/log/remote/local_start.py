@@ -1,7 +1,8 @@
-"""Stores what a tiered log needs in place of its oldest local segments, before they are deleted.
+"""Saves the state that a tiered log needs before its oldest local segments can be deleted.
 
-That is the producer state at the new local start offset, and the start file. Checkpoints do not suffice: they write
-snapshots late, and sync only the latest one. Without the start file, the log would seem to begin with its local part.
+The state is a producer snapshot at the new local start offset, and the remote start file. Checkpoints do not suffice,
+because they write snapshots late and sync only the latest. Without the start file, the log would seem to begin with its
+local part.
 """
 
 from __future__ import annotations
@@ -22,18 +23,22 @@ logger = logging.getLogger(__name__)
 
 
 class LocalStart:
-    """`in_background` uses the thread that also stores the log's start offsets, so that the writes stay in order."""
+    """Prepares a tiered log for a new local start offset.
+
+    `in_background` must use the thread that also stores the log's start offsets, so that the writes stay in order.
+    """
 
     def __init__(self, log: PartitionLog, in_background: Callable[[Work, DoneCallback], None]) -> None:
         self._log = log
         self._in_background = in_background
-        self._prepared = (0, log.fencing.files)  # an offset, which is void once these files are fenced
+        self._prepared = (0, log.fencing.files)  # the prepared offset, valid until these files are fenced
         self._is_running = False
 
     def prepare(self, offset: int, retry: Callable[[], None]) -> int:
         """Return the offset up to which local segments may be deleted now.
 
-        If it is below `offset`, the base offset of a segment, that one is prepared, and then `retry` is called.
+        `offset` is the base offset of the first segment to keep. If the producer state at `offset` is not saved yet,
+        start saving it, and call `retry` afterwards.
         """
         log = self._log
         prepared = 0 if self._prepared[1].gone else self._prepared[0]
@@ -50,6 +55,7 @@ class LocalStart:
     def _stored(
         self, offset: int, files: FencedFiles, retry: Callable[[], None], _: object, failure: BaseException | None
     ) -> None:
+        """Record that the producer state at `offset` is saved and call `retry`, or log the failure."""
         log, self._is_running = self._log, False
         log.checkpoint.unblock()
         if files.gone:
@@ -63,6 +69,6 @@ class LocalStart:
 
 
 def _store(files: FencedFiles, source: SegmentSource, snapshot: bytes | None, start: tuple[str, bytes]) -> None:
-    """Runs on a thread. Raises OSError, MoldauError."""
+    """Write the producer snapshot, rebuilding it if it is None, and the start file. This runs on a thread."""
     files.write_file(snapshot_path(source.directory, source.end_offset), snapshot or producer_snapshot(files, source))
     files.write_file(*start)

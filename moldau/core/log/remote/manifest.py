@@ -1,4 +1,4 @@
-"""The format of the bucket (docs/internals/tiered-storage.md). Pure.
+"""Defines the layout and file formats of the bucket (docs/internals/tiered-storage.md).
 
     cluster.json                                     the cluster that may write
     topics/<topic>/<topic id>/<partition>/
@@ -11,7 +11,7 @@
         <offset>-<generation>-<leader epoch>-<random>/
             streams-000000.run                       a piece of one file of an event topic's stream index
 
-Objects other than the two JSON files at the top never change, and count only once a manifest lists their folder.
+Only cluster.json and manifest.json ever change. Other objects count only once a manifest lists their folder.
 """
 
 from __future__ import annotations
@@ -42,9 +42,9 @@ PRODUCERS = "producers.snapshot"
 class Claim(msgspec.Struct, frozen=True):
     """The owner of the prefix. `generation` rises at each takeover; `replaces` is the token of the previous claim.
 
-    `key_checks` has an unused data key for each master key that was used, which only that key can unwrap.
-    `confirmed`: the owner's active controller has seen it, so this is the cluster's store and not one node's.
-    `stamp`: the time that it last wrote here, which a copy of the cluster from before does not know.
+    `key_checks` has a wrapped test key for each master key that was used, so that a node can verify its own copy.
+    `confirmed` means that the owner's active controller has seen the claim, so the store is not private to one node.
+    `stamp` is the time at which that controller last wrote the claim. An older copy of the cluster does not know it.
     """
 
     cluster_id: str
@@ -57,16 +57,16 @@ class Claim(msgspec.Struct, frozen=True):
 
     @property
     def token(self) -> str:
-        """What an operator sets to take the prefix over."""
+        """The value that an operator must configure to take the prefix over."""
         return f"{self.cluster_id}.{self.generation}"
 
 
 class RemoteSegment(msgspec.Struct, frozen=True, gc=False):
-    """The records from `base_offset` to before `end_offset`.
+    """An uploaded segment, with the records at the offsets [base_offset, end_offset).
 
-    `anchor` identifies the last batch; 0 if unknown. `producers_of` is the id of the topic whose producer state is
-    stored; empty if there is none. `key` is the wrapped data key; empty if the objects are not encrypted.
-    `marker_end` and `marker_anchor` are those of the last marker of its transactions, if that is in a later segment.
+    `anchor` is a checksum that identifies the last batch, or 0 if it is unknown. `producers_of` is the id of the topic
+    whose producer state is stored, if any. `key` is the wrapped data key, or empty without encryption. If a transaction
+    of this segment ends in a later segment, `marker_end` and `marker_anchor` identify the last such marker.
     """
 
     name: str
@@ -86,7 +86,7 @@ class RemoteSegment(msgspec.Struct, frozen=True, gc=False):
 class RemoteRun(msgspec.Struct, frozen=True):
     """A file of the stream index, for the offsets from `base_offset` to before `end_offset`.
 
-    It may lack entries below `floor`. `checksums` has the CRC-32C of each piece, and `key` is as for a segment.
+    It may lack entries below `floor`. `checksums` has the CRC-32C of each piece, and `key` is the wrapped data key.
     """
 
     name: str
@@ -99,7 +99,7 @@ class RemoteRun(msgspec.Struct, frozen=True):
 
 
 class IndexCopy(msgspec.Struct, frozen=True):
-    """The stream index of a topic id, as consecutive runs from offset 0. `leader_epoch` is that of its last record."""
+    """An uploaded stream index, as consecutive files from offset 0, with the leader epoch of its last record."""
 
     topic_id: str
     leader_epoch: int
@@ -111,12 +111,12 @@ class IndexCopy(msgspec.Struct, frozen=True):
 
 
 class Manifest(msgspec.Struct, frozen=True):
-    """One partition. Its segments are consecutive, and the first one contains `start_offset`.
+    """Lists the remote segments of one partition. They are consecutive, and the first contains `start_offset`.
 
-    `generation` and `leader_epoch` are those of its writer. `epochs` has each leader epoch with its start offset.
-    `kept` names folders that are not part of the log, but are never deleted before the topic. `stream_indexes` are
-    in the order of their ends, and may share runs. `used_by` is the id of the topic whose log has committed a record,
-    which shows the loss of that log even before its first upload.
+    `generation` and `leader_epoch` identify the manifest's writer. `epochs` has each leader epoch with its start
+    offset. `kept` names folders that are not part of the log, but stay until the topic is deleted. `stream_indexes` are
+    ordered by end offset, and may share files. `used_by` is set to the topic id once the log has committed a record, so
+    that a lost log is noticed even before its first upload.
     """
 
     topic: str
@@ -130,13 +130,13 @@ class Manifest(msgspec.Struct, frozen=True):
     segments: tuple[RemoteSegment, ...] = ()
     kept: tuple[str, ...] = ()
     stream_indexes: tuple[IndexCopy, ...] = ()
-    tenant: str = ""  # whose topic it is
-    tiered_at: int = 0  # the log's end at the first manifest: earlier deletions of streams precede the upload
+    tenant: str = ""  # the owner of the topic
+    tiered_at: int = 0  # the log's end when tiering began; streams deleted before it are removed before uploading
     used_by: str = ""
 
     @property
     def runs(self) -> list[RemoteRun]:
-        """Those of all copies of the stream index, each once."""
+        """The distinct files of all uploaded copies of the stream index."""
         return list({run.name: run for copy in self.stream_indexes for run in copy.runs}.values())
 
     @property
@@ -144,17 +144,17 @@ class Manifest(msgspec.Struct, frozen=True):
         return self.segments[-1].end_offset if self.segments else self.start_offset
 
     def position_of(self, offset: int) -> int:
-        """The number of segments that end at or before `offset`."""
+        """Return the index of the first segment that ends after `offset`."""
         return bisect_right(self.segments, offset, key=attrgetter("end_offset"))
 
     def epoch_at(self, offset: int) -> int:
-        """The leader epoch of a record, or -1."""
+        """Return the leader epoch of the record at `offset`, or -1."""
         following = bisect_right(self.epochs, offset, key=itemgetter(1))
         return self.epochs[following - 1][0] if following else -1
 
 
 class Chunk(msgspec.Struct, frozen=True, gc=False):
-    """One object of batches. `size` and `crc32c` are those before encryption."""
+    """One stored object with whole batches of a segment. `size` and `crc32c` refer to the unencrypted bytes."""
 
     base_offset: int
     end_offset: int
@@ -168,13 +168,13 @@ class Chunk(msgspec.Struct, frozen=True, gc=False):
 
 
 class SegmentIndex(msgspec.Struct, frozen=True):
-    """`aborted`: each aborted transaction with a record or its marker in the segment, in the order of the markers."""
+    """The chunks of a remote segment, and the aborted transactions that touch it, in marker order."""
 
     chunks: tuple[Chunk, ...]
     aborted: tuple[AbortedTransaction, ...]
 
     def position_of(self, offset: int) -> int:
-        """The number of chunks that end at or before `offset`."""
+        """Return the index of the first chunk that ends after `offset`."""
         return bisect_right(self.chunks, offset, key=attrgetter("end_offset"))
 
 
@@ -185,7 +185,7 @@ class _Envelope(msgspec.Struct):
 
 
 def partition_path(topic_folder: str, partition: int) -> str:
-    """`topic_folder` is TOPIC/ID."""
+    """Return the path of a partition in the bucket. `topic_folder` has the form TOPIC/ID."""
     return f"{TOPICS}/{topic_folder}/{partition}"
 
 
@@ -194,23 +194,24 @@ def segment_name(base_offset: int, generation: int, leader_epoch: int, unique: b
 
 
 def run_piece(number: int) -> str:
+    """Return the object name for a piece of a stream index file."""
     return f"streams-{number:06d}.run"
 
 
 def writer_of(name: str) -> tuple[int, int] | None:
-    """The generation and leader epoch in the name of a segment; None for another name."""
+    """Return the generation and leader epoch in a remote segment's name, or None for any other name."""
     parts = name.split("-")
     return (int(parts[1]), int(parts[2])) if len(parts) == 4 and "".join(parts[:3]).isdecimal() and all(parts) else None
 
 
 def encode(content: Claim | Manifest) -> bytes:
-    """JSON with the format's version, and a checksum of the content's text."""
+    """Encode a claim or manifest as JSON, in an envelope with the format version and a checksum."""
     text = msgspec.json.encode(content)
     return msgspec.json.encode(_Envelope(FORMAT, crc32c(text), msgspec.Raw(text))) + b"\n"
 
 
 def decode(data: bytes, kind: type[T], key: str) -> T:
-    """The reverse of `encode`. Raises DamagedObject."""
+    """Decode a claim or manifest from its envelope. Raise DamagedObject if the format or checksum is wrong."""
     envelope = decode_json(data, _Envelope, key)
     if envelope.format != FORMAT:
         raise DamagedObject(f"{key} has format {envelope.format}, but this release reads {FORMAT}: upgrade it")

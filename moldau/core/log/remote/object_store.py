@@ -1,4 +1,4 @@
-"""What tiered storage needs from an object store and from encryption, and how they fail."""
+"""Defines the interfaces and errors of the object store and the encryption that tiered storage uses."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class NotOwner(RemoteError):
 
 
 class Superseded(RemoteError):
-    """The claim has a stamp that this cluster has not issued, or that is newer than the job."""
+    """The claim on the prefix was updated by another copy of this cluster, or after the job was created."""
 
 
 class StoredObject(NamedTuple):
@@ -33,19 +33,22 @@ class StoredObject(NamedTuple):
 
 
 class ObjectStore(Protocol):
-    """Keys are paths below the prefix. All methods block, may be called from several threads, and raise RemoteError."""
+    """Stores objects by their path below the prefix. All methods block, are thread-safe and may raise RemoteError."""
 
     def get(self, key: str) -> StoredObject | None:
-        """None if there is no such object."""
+        """Return an object's content and version, or None if it does not exist."""
 
     def put(self, key: str, content: bytes) -> None:
         """Store an object durably, and verify it."""
 
     def replace(self, key: str, content: bytes, version: str | None) -> str:
-        """Store an object if it has this version, or for None if it is absent. Returns the new one. Raises Conflict."""
+        """Store an object only if its current version is `version`, and return the new version.
+
+        A `version` of None requires that the object does not exist. Raise Conflict if the condition fails.
+        """
 
     def folders(self, path: str) -> list[str]:
-        """The names of the folders directly below `path`."""
+        """Return the names of the folders directly below `path`."""
 
     def delete_folder(self, path: str) -> None:
         """Delete every object below `path`."""
@@ -57,17 +60,17 @@ class Cipher(Protocol):
     def encrypt(self, name: str, content: bytes) -> bytes: ...
 
     def decrypt(self, name: str, content: bytes) -> bytes:
-        """Raises ValueError."""
+        """Decrypt the object `name`. Raise ValueError if it was changed or has another key or name."""
 
 
 class KeyRing(Protocol):
-    """The master keys. Each segment has a data key, which is stored wrapped: NAME:BASE64. Methods raise ConfigError."""
+    """Holds the master keys, which wrap the data key of each segment as NAME:BASE64. May raise ConfigError."""
 
     def new_key(self) -> str:
-        """A wrapped data key."""
+        """Generate a data key, and return it wrapped with the current master key."""
 
     def cipher(self, wrapped: str) -> Cipher:
-        """Raises ValueError if the master key is unknown or wrong."""
+        """Return the cipher for a wrapped data key. Raise ValueError if the master key is unknown or wrong."""
 
     def rewrap(self, wrapped: list[str]) -> list[str]:
-        """Wrap data keys with the current master key. Empty ones and those that cannot be unwrapped stay."""
+        """Wrap data keys with the current master key. A key that is empty or cannot be unwrapped is kept as it is."""

@@ -1,4 +1,4 @@
-"""Decides what a tiered partition uploads and deletes, from its local log and its manifest. Reads batch headers."""
+"""Decides what a tiered partition uploads and deletes, by comparing its local log with its manifest."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from moldau.core.protocol.batch import HEADER, HEADER_SIZE, NO_TIMESTAMP
 
 
 def anchor_before(log: PartitionLog, end: int) -> int:
-    """Identifies the local batch that ends at `end`; 0 if there is none. Raises OSError, CorruptData."""
+    """Return a checksum that identifies the local batch ending at `end`, or 0 if no batch ends there."""
     segment, position = log.position_of(end - 1)
     if position >= segment.size:
         return 0
@@ -25,16 +25,16 @@ def anchor_before(log: PartitionLog, end: int) -> int:
 
 
 def epochs_agree(log: PartitionLog, manifest: Manifest, end: int) -> bool:
-    """Whether the record before `end` has the same leader epoch in both, as far as they know it."""
-    own, remote = log.leader_epochs.epoch_at(end - 1), manifest.epoch_at(end - 1)
-    return own == remote or min(own, remote) < 0
+    """Return whether log and manifest have the same leader epoch just before `end`. An unknown epoch matches."""
+    local, remote = log.leader_epochs.epoch_at(end - 1), manifest.epoch_at(end - 1)
+    return local == remote or min(local, remote) < 0
 
 
 def shared_offset(log: PartitionLog, manifest: Manifest) -> int | None:
-    """The end of the last remote segment that the log has reached; None if their records differ there.
+    """Return the offset up to which the remote segments match the local log, or None if they have diverged.
 
-    The log must also have the markers from which a segment has the outcome of its transactions. After the restore of a
-    backup, those may end otherwise. Raises OSError, CorruptData.
+    A segment matches only if the log also has the markers that end its transactions, because a transaction may end
+    differently after a backup is restored. May raise OSError or CorruptData.
     """
     reached = manifest.position_of(log.written_offset)
     local = range(manifest.position_of(log.start_offset), reached)
@@ -53,7 +53,7 @@ def shared_offset(log: PartitionLog, manifest: Manifest) -> int | None:
 
 
 def expired_offset(log: PartitionLog, manifest: Manifest, now_ms: int) -> int:
-    """The log start offset that `retention.ms` and `retention.bytes` ask for. Only uploaded segments expire."""
+    """Return the log start offset that `retention.ms` and `retention.bytes` require. Only uploaded segments expire."""
     # An earlier leader may have deleted remote records without this replica hearing of it.
     config, offset = log.config, max(log.earliest_offset, min(manifest.start_offset, log.committed_offset))
     if "delete" not in config.cleanup_policy:
@@ -72,13 +72,14 @@ def expired_offset(log: PartitionLog, manifest: Manifest, now_ms: int) -> int:
 
 
 def next_upload(log: PartitionLog, manifest: Manifest, stable_offset: int) -> tuple[int, int] | None:
-    """The offsets to upload next: the rest of the first closed segment below the last stable offset."""
+    """Return the start and end offsets of the next upload, or None if no closed, stable segment is waiting."""
     base = max(manifest.end_offset, log.earliest_offset)
     end = next((segment.base_offset for segment in log.segments if segment.base_offset > base), None)
     return None if end is None or end > stable_offset or log.config.remote_log_copy_disable else (base, end)
 
 
 def source_of(log: PartitionLog, name: str, offsets: tuple[int, int], chunk_bytes: int) -> SegmentSource:
+    """Describe the local files from which a background job reads the range `offsets` of `log`."""
     first = log.segments[0].base_offset
     snapshots = sorted(offset for offset in log.checkpoint.snapshot_offsets if first <= offset <= offsets[1])
     files = [LocalFile(segment.base_offset, segment.size) for segment in log.segments]
@@ -86,7 +87,7 @@ def source_of(log: PartitionLog, name: str, offsets: tuple[int, int], chunk_byte
 
 
 def starting_at(manifest: Manifest, offset: int) -> Manifest:
-    """Without the segments and epochs that end at or before `offset`."""
+    """Return the manifest without the segments and epochs that end at or before `offset`."""
     if offset <= manifest.start_offset:
         return manifest
     current = manifest.epoch_at(offset)
@@ -96,14 +97,17 @@ def starting_at(manifest: Manifest, offset: int) -> Manifest:
 
 
 def with_segment(manifest: Manifest, segment: RemoteSegment, log: PartitionLog) -> Manifest:
-    """Append an uploaded segment, with the leader epochs of its records."""
+    """Return the manifest with an uploaded segment and its leader epochs appended."""
     latest = manifest.epochs[-1][0] if manifest.epochs else -1
     epochs = [entry for entry in log.leader_epochs.entries if entry[0] > latest and entry[1] < segment.end_offset]
     return replace(manifest, segments=(*manifest.segments, segment), epochs=(*manifest.epochs, *epochs))
 
 
 def forked(manifest: Manifest, log: PartitionLog) -> Manifest:
-    """Only the records that the log has deleted locally, after verifying them. The other objects are kept."""
+    """Return the manifest cut back to the local start offset, for a log that has diverged from the bucket.
+
+    If the leader epochs differ even there, all segments are dropped. Their objects are listed in `kept`, not deleted.
+    """
     end, is_shared = log.start_offset, epochs_agree(log, manifest, log.start_offset)
     count = manifest.position_of(end) if is_shared else 0
     segments, others = manifest.segments[:count], manifest.segments[count:]

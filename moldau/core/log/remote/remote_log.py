@@ -1,7 +1,7 @@
-"""The remote part of a partition's log: the offsets from `earliest_offset` to before the local `start_offset`.
+"""Reads the remote part of a partition's log: the offsets from `earliest_offset` to the local `start_offset`.
 
-Nothing here waits. A method raises NotCached while it lacks a download, and the callbacks in `waiters` say when to ask
-again. A failed download raises KafkaError. No failure lets a reader skip records.
+No method waits. A method raises NotCached while a download is pending, and `wait` tells the caller when to ask again. A
+failed download raises KafkaError, so a reader never skips records.
 """
 
 from __future__ import annotations
@@ -34,13 +34,15 @@ ChunkKey = tuple[str, int]
 
 
 class RemoteSlice(NamedTuple):
-    """The caller releases `piece`. It is None if the first batch is too large."""
+    """The result of a remote read. The caller releases `piece`, which is None if the first batch is too large."""
 
     piece: FileSlice | None
     aborted: list[AbortedTransaction]
 
 
 class _Place(NamedTuple):
+    """A chunk, together with its remote segment and that segment's index."""
+
     segment: RemoteSegment
     index_of_segment: SegmentIndex
     chunk: Chunk
@@ -51,7 +53,7 @@ class _Place(NamedTuple):
 
 
 class RemoteLog:
-    """Its partition's task keeps `manifest`, `uploaded_offset` and the problems current."""
+    """Reads a partition's remote records. The partition's task updates `manifest`, `uploaded_offset` and `problem`."""
 
     def __init__(self, log: LogReader, path: str, cache: ChunkCache, run: JobRunner) -> None:
         self._log = log
@@ -60,8 +62,8 @@ class RemoteLog:
         self.run = run
         self.is_searching = False  # the log is empty, and it is not known yet whether the bucket has its records
         self.is_noted_unused = False  # its start file says that the log and the bucket were both empty
-        self.manifest: Manifest | None = None  # until it is loaded
-        self.manifest_failure: BaseException | None = None  # why there is none to read with
+        self.manifest: Manifest | None = None  # None until it is loaded
+        self.manifest_failure: BaseException | None = None  # why the manifest could not be loaded
         self.size = 0  # of the remote segments, including those that are also local
         self.uploaded_offset = 0  # the local records below it are known to be in the store
         self.cleaned_offset = 0  # of an event topic: the cleaner has removed the streams that were deleted below it
@@ -70,14 +72,14 @@ class RemoteLog:
         self.waiters: dict[Callable[[], None], None] = {}  # each is called once
         self.on_manifest_wanted: Callable[[], None] = do_nothing
         self.on_offset_moved: Callable[[int], None] = do_nothing  # a follower needs the leader's local start offset
-        self._failed = range(0)  # the offsets of that download
+        self._failed = range(0)  # the offsets that `read_problem` refers to
 
     def set_manifest(self, manifest: Manifest) -> None:
         self.manifest, self.manifest_failure = manifest, None
         self.size = sum(segment.size for segment in manifest.segments)
 
     def loaded_manifest(self) -> Manifest:
-        """Raises NotCached, KafkaError."""
+        """Return the manifest. Request it and raise NotCached if it is not loaded, or KafkaError if it is damaged."""
         if self.manifest is None:
             if isinstance(self.manifest_failure, DamagedObject):
                 raise read_error(self.manifest_failure)
@@ -87,7 +89,7 @@ class RemoteLog:
 
     @staticmethod
     def unique_number() -> int:
-        """For the name of a file that a job writes."""
+        """Return a number that is unique in this process, for naming a temporary file."""
         return next(_numbers)
 
     def wait(self, waiter: Callable[[], None]) -> None:
@@ -95,13 +97,13 @@ class RemoteLog:
         self.waiters[waiter] = None
 
     def wake(self) -> None:
-        """Call the waiters. Also call it every second, because room in the cache notifies nobody."""
+        """Call the waiting readers. This must also run every second, because nothing signals free cache space."""
         waiters, self.waiters = self.waiters, {}
         for waiter in waiters:
             waiter()
 
     def retry_failed_read(self) -> None:
-        """Clear `read_problem` once its records can be read or are deleted, even if no reader asks for them."""
+        """Retry the last failed download, and clear `read_problem` if its records are now readable or deleted."""
         with suppress(NotCached, KafkaError):
             if self._failed.stop > self._log.earliest_offset:
                 self.chunk_at(max(self._failed.start, self._log.earliest_offset))
@@ -110,7 +112,11 @@ class RemoteLog:
     # -- by offset
 
     def read(self, offset: int, max_bytes: int, *, at_least_one: bool) -> RemoteSlice | None:
-        """As `LogReader.read`, within one chunk. None if the next record is local. Raises NotCached, KafkaError."""
+        """Read up to `max_bytes` from the chunk that holds `offset`. Return None if the next record is local.
+
+        `at_least_one` allows a first batch above the limit. Raise NotCached during a download, and KafkaError if it
+        failed.
+        """
         for place in self._places(offset):
             chunk, upto = self._cached(place), self._end_of(place)
             offset = max(offset, chunk.start_offset)
@@ -128,14 +134,17 @@ class RemoteLog:
         return None
 
     def chunk_at(self, offset: int) -> CachedChunk | None:
-        """The chunk with this offset, or the next one; None if that is local. Raises NotCached, KafkaError."""
+        """Return the first chunk at or after `offset`, or None if the next record is local.
+
+        Raise NotCached during a download, and KafkaError if it failed.
+        """
         return next((self._cached(place) for place in self._places(offset)), None)
 
     def readers_of(self, offsets: Sequence[int], used: set[ChunkKey]) -> list[LogReader]:
-        """The log or the cached chunk for each of the first offsets, as far as they can be read now.
+        """Return a reader for each of `offsets`, stopping at the first offset that cannot be read yet.
 
-        The next chunks are downloaded. The keys of the returned ones are added to `used`, for `release`. Raises
-        NotCached or KafkaError if the first offset cannot be read.
+        A reader is the local log or a cached chunk. The keys of the chunks are added to `used`, for `release`, and the
+        download of the next chunks is started. Raise NotCached or KafkaError if not even the first offset can be read.
         """
         readers: list[LogReader] = []
         span = range(0)  # the offsets of the latest chunk
@@ -164,6 +173,7 @@ class RemoteLog:
             self._cache.chunks.unprotect(key)
 
     def _place_of(self, offset: int) -> _Place:
+        """Return the chunk that holds `offset`, with its segment. Raise KafkaError if there is none."""
         place = next(self._places(offset), None)
         if place is None or place.chunk.base_offset > offset:
             raise KafkaError(ErrorCode.CORRUPT_MESSAGE, f"{self.path}: no chunk has offset {offset}")
@@ -181,7 +191,10 @@ class RemoteLog:
                     span, left = range(place.chunk.base_offset, self._end_of(place)), left - 1
 
     def _read_ahead(self, place: _Place, chunk: CachedChunk, *, is_finished: bool) -> None:
-        """A single read of a chunk, as for a timestamp or a page of the console, downloads nothing more."""
+        """Start downloading the following chunks once `chunk` has been read twice or to its end.
+
+        A single partial read, such as a page in the console, downloads nothing more.
+        """
         cache = self._cache
         chunk.reads += 1
         if is_finished:
@@ -195,24 +208,25 @@ class RemoteLog:
     # -- by time
 
     def offset_for_timestamp(self, timestamp: int, *, is_maximum: bool = False) -> TimestampAndOffset | None:
-        """The first remote record that is not older than `timestamp`. Raises NotCached, KafkaError.
+        """Return the first remote record that is not older than `timestamp`, or None.
 
-        As in a local log, the maximum may be a trimmed record, while its chunk has others.
+        Set `is_maximum` when looking for the largest timestamp. As in a local log, the result may then be a trimmed
+        record whose chunk still exists. Raise NotCached during a download, and KafkaError if it failed.
         """
         earliest = self._log.earliest_offset
         since = 0 if is_maximum else earliest
         for place in self._places(earliest, timestamp):
             chunk = self._cached(place)
             try:
-                found = timestamp_lookup.find_by_timestamp(chunk, timestamp, self._end_of(place), since)
+                record = timestamp_lookup.find_by_timestamp(chunk, timestamp, self._end_of(place), since)
             except (OSError, CorruptData) as error:
                 raise KafkaError(ErrorCode.KAFKA_STORAGE_ERROR, f"the cache cannot be read: {error}") from error
-            if found is not None:
-                return found
+            if record is not None:
+                return record
         return None
 
     def max_timestamp(self) -> int:
-        """The largest timestamp of the chunks with remote records. Raises NotCached, KafkaError."""
+        """Return the largest timestamp of the remote records. May raise NotCached or KafkaError."""
         earliest = self._log.earliest_offset
         parts: list[RemoteSegment | Chunk] = list(self._segments(earliest))
         if parts and isinstance(first := parts[0], RemoteSegment) and first.base_offset < earliest:
@@ -223,7 +237,7 @@ class RemoteLog:
     # -- finding and downloading
 
     def _segments(self, offset: int) -> Iterator[RemoteSegment]:
-        """Those from `offset` to the local start offset. It raises where the manifest lacks one."""
+        """Yield the remote segments from `offset` to the local start offset. Raise KafkaError at a gap."""
         local = self._log.start_offset
         if offset >= local:
             return
@@ -240,7 +254,7 @@ class RemoteLog:
         raise KafkaError(ErrorCode.CORRUPT_MESSAGE, f"{self.path}: no manifest lists offsets {offset} to {local - 1}")
 
     def _places(self, offset: int, timestamp: int = NO_TIMESTAMP) -> Iterator[_Place]:
-        """The chunks from `offset` to the local start offset, except those with only older records."""
+        """Yield the chunks from `offset` to the local start offset, skipping chunks older than `timestamp`."""
         for segment in self._segments(offset):
             if segment.max_timestamp < timestamp:
                 continue
@@ -252,7 +266,7 @@ class RemoteLog:
                     yield _Place(segment, index, chunk)
 
     def _end_of(self, place: _Place) -> int:
-        """After a takeover, a chunk may continue with records that are not this log's."""
+        """Return the offset at which reading a chunk must stop. After a takeover, its tail may be from another log."""
         return min(place.chunk.end_offset, place.segment.end_offset, self._log.start_offset)
 
     def _cached(self, place: _Place) -> CachedChunk:
@@ -262,6 +276,7 @@ class RemoteLog:
         return self._cache.chunk_download(self.path, *place, self._notifier(place.chunk))
 
     def _notifier(self, part: RemoteSegment | Chunk) -> Callable[[BaseException | None], None]:
+        """Return a callback for the download of `part` that updates `read_problem` and wakes the readers."""
         offsets = range(part.base_offset, part.end_offset)
 
         def notify(failure: BaseException | None) -> None:

@@ -1,4 +1,4 @@
-"""Uploads and downloads the files of a stream index, in pieces. It blocks."""
+"""Uploads and downloads the files of a stream index in pieces. All functions block."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ from moldau.core.log.remote.manifest import RemoteRun, run_piece
 
 
 class LocalRun(NamedTuple):
-    """`name` is the folder that it gets if it is uploaded."""
+    """A local file of the stream index, and the folder name that it gets if it is uploaded."""
 
     path: str
     name: str
 
 
 class UploadedRuns(NamedTuple):
-    """`runs` is empty if a merge has replaced a file, or if the one at `damaged_path` cannot be read."""
+    """The result of uploading a stream index. `runs` is empty if a file was merged away or is damaged."""
 
     runs: tuple[RemoteRun, ...] = ()
     damaged_path: str = ""
@@ -32,7 +32,10 @@ class UploadedRuns(NamedTuple):
 def upload_runs(
     bucket: Bucket, files: Files, path: str, sources: list[LocalRun], known: list[RemoteRun], piece_bytes: int
 ) -> UploadedRuns:
-    """Upload the runs that are not `known`. All are opened first, so that no merge disturbs. Raises RemoteError."""
+    """Upload the index files in `sources` that are not among the `known` remote files, and return the full list.
+
+    All files are opened first, so that a concurrent merge cannot remove them. May raise RemoteError.
+    """
     reusable = {(run.base_offset, run.end_offset, run.floor): run for run in known}
     with ExitStack() as stack:
         try:
@@ -54,8 +57,9 @@ def upload_runs(
 
 
 def _upload_run(bucket: Bucket, files: Files, path: str, name: str, run: Run, piece_bytes: int) -> RemoteRun:
+    """Verify one file of the stream index, upload it in pieces, and return its entry for the manifest."""
     for section in range(run.sections):
-        run.split_section(section, run.read_section(section))  # verifies it, or the damage would spread
+        run.split_section(section, run.read_section(section))  # verify it, so that damage does not spread
     key, size, checksums = bucket.new_key(), files.size(run.file.handle), []
     for number, position in enumerate(range(0, size, piece_bytes)):
         content = files.pread(run.file.handle, piece_bytes, position)
@@ -65,7 +69,7 @@ def _upload_run(bucket: Bucket, files: Files, path: str, name: str, run: Run, pi
 
 
 def download_run(bucket: Bucket, files: Files, path: str, run: RemoteRun, target: str) -> None:
-    """Write and sync the file `target`. Raises RemoteError, OSError."""
+    """Download one file of the stream index to `target`, and sync it. May raise RemoteError or OSError."""
     with writing(files, target) as handle:
         position = 0
         for number, checksum in enumerate(run.checksums):

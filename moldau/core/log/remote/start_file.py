@@ -1,4 +1,4 @@
-"""The file that says where a tiered log begins, also while the store cannot be reached.
+"""Reads and encodes the local file that records where a tiered log begins, so that the store is not needed.
 
     <partition>/moldau-remote-start, one line:   <log start offset> <local log start offset>
 
@@ -16,12 +16,12 @@ logger = logging.getLogger(__name__)
 
 
 def encode_remote_start(directory: str, earliest_offset: int, local_start_offset: int) -> tuple[str, bytes]:
-    """The file's path and content."""
+    """Return the path and content of the file that records where a tiered log begins."""
     return f"{directory}/{REMOTE_START_FILE}", f"{earliest_offset} {local_start_offset}\n".encode()
 
 
 def read_remote_start(files: Files, directory: str) -> tuple[int, int] | None:
-    """The two offsets; None if the file is malformed, in which case the manifest decides. Raises OSError."""
+    """Return the stored log start offset and local start offset, or None if the file is malformed."""
     path = f"{directory}/{REMOTE_START_FILE}"
     try:
         earliest_offset, local_start_offset = map(int, files.read_file(path).split())

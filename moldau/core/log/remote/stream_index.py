@@ -1,7 +1,8 @@
-"""Copies of an event topic's stream index in the bucket. They only save time: a replica can replay the chunks instead.
+"""Decides which copies of an event topic's stream index are uploaded and kept in the bucket.
 
-A manifest lists at most two: the newest that ends within its segments, which suits every replica, and a later one. The
-later one may describe records that are lost before their upload, so each copy names the leader epoch of its end.
+The copies only save time, because a replica can replay the remote records instead. A manifest lists at most two. The
+first is the newest copy that ends within the uploaded segments, and every replica can use it. The second ends later,
+and may describe records that are lost before their upload. To detect that, each copy names its last leader epoch.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from moldau.core.log.remote.manifest import IndexCopy, Manifest, RemoteRun
 
 
 def describes(copy: IndexCopy, log: PartitionLog) -> bool:
-    """Whether the log has the records that the copy was made from, and some of them are not deleted."""
+    """Return whether an uploaded stream index matches this log and covers records that are not deleted."""
     return (
         copy.topic_id == uuid_text(log.index_id)
         and log.earliest_offset < copy.end_offset <= log.written_offset
@@ -23,21 +24,30 @@ def describes(copy: IndexCopy, log: PartitionLog) -> bool:
 
 
 def pruned(manifest: Manifest, log: PartitionLog) -> Manifest:
-    """Without the copies that the leader of `log` has no use for."""
+    """Return the manifest without obsolete copies of the stream index.
+
+    The newest valid copy within the uploaded segments stays, and so does the first copy beyond them.
+    """
     valid = [copy for copy in manifest.stream_indexes if manifest.segments and describes(copy, log)]
     within = [copy for copy in valid if copy.end_offset <= manifest.end_offset]
     return replace(manifest, stream_indexes=(*within[-1:], *valid[len(within) :][:1]))
 
 
 def after_takeover(manifest: Manifest) -> Manifest:
-    """Keep the copies beyond the segments aside: the other cluster may have used the same epochs for other records."""
+    """Return the manifest without the stream indexes that reach beyond its segments, keeping their objects.
+
+    The cluster that was taken over may have used the same leader epochs for other records.
+    """
     within = tuple(copy for copy in manifest.stream_indexes if copy.end_offset <= manifest.end_offset)
     names = [run.name for copy in manifest.stream_indexes[len(within) :] for run in copy.runs]
     return replace(manifest, stream_indexes=within, kept=tuple(dict.fromkeys([*manifest.kept, *names])))
 
 
 def runs_to_upload(manifest: Manifest, log: PartitionLog) -> list[str]:
-    """The index files, if the segments have passed the newest copy. Starts storing the entries that they lack."""
+    """Return the index files to upload if the newest uploaded index ends before the uploaded segments.
+
+    If the files are not ready, start flushing the index and return an empty list.
+    """
     if log.stream_index is None or not manifest.segments or log.config.remote_log_copy_disable:
         return []
     if any(copy.end_offset >= manifest.end_offset for copy in manifest.stream_indexes):
@@ -46,5 +56,6 @@ def runs_to_upload(manifest: Manifest, log: PartitionLog) -> list[str]:
 
 
 def with_copy(manifest: Manifest, runs: tuple[RemoteRun, ...], log: PartitionLog) -> Manifest:
+    """Return the manifest with the uploaded files `runs` added as a new copy of the stream index."""
     copy = IndexCopy(uuid_text(log.index_id), log.leader_epochs.epoch_at(runs[-1].end_offset - 1), runs)
     return replace(manifest, stream_indexes=(*manifest.stream_indexes, copy))

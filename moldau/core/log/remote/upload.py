@@ -46,10 +46,10 @@ class LocalFile(NamedTuple):
 
 
 class SegmentSource(NamedTuple):
-    """The offsets from `base_offset` to before `end_offset`, which lie in one local segment.
+    """Describes the offsets [base_offset, end_offset) of one local segment for a background job.
 
-    `segments` are the local ones from the latest usable snapshot to the log's end, where the markers of this range's
-    transactions are. `snapshots` are the offsets of producer snapshots, latest first.
+    `segments` lists the local segments up to the log's end, because transactions may end in a later segment.
+    `snapshots` are the offsets of the producer snapshots, latest first.
     """
 
     name: str
@@ -70,7 +70,10 @@ class _Batch(NamedTuple):
 
 
 def upload_segment(bucket: Bucket, files: Files, path: str, source: SegmentSource) -> RemoteSegment:
-    """Raises RemoteError, DamagedSegment, OSError."""
+    """Upload a segment's chunks, index and producer snapshot, and return its entry for the manifest.
+
+    Raise RemoteError if the upload fails, and DamagedSegment or OSError if the local files cannot be read.
+    """
     folder, key = f"{path}/{source.name}", bucket.new_key()
     producers, replayed_to = _load_snapshot(files, source)
     replay = _replayer(files, producers, replayed_to)
@@ -105,7 +108,7 @@ def upload_segment(bucket: Bucket, files: Files, path: str, source: SegmentSourc
 
 
 def producer_snapshot(files: Files, source: SegmentSource) -> bytes:
-    """The producer state at the end of `source`. Batches are read only if its snapshot is lost. Raises as above."""
+    """Return the producer snapshot at the end of `source`, replaying batches if the snapshot file is lost."""
     producers, replayed_to = _load_snapshot(files, source)
     replay = _replayer(files, producers, replayed_to)
     for batch in _batches(files, source, replayed_to, source.end_offset):
@@ -114,7 +117,7 @@ def producer_snapshot(files: Files, source: SegmentSource) -> bytes:
 
 
 def _replayer(files: Files, producers: ProducerStateManager, since: int) -> Callable[[_Batch], None]:
-    """A function that applies a batch to `producers`, unless it is below the offset `since`."""
+    """Return a function that applies a batch to `producers`, and ignores batches below the offset `since`."""
     unused = LogSegment(files, "", 0)
 
     def replay(batch: _Batch) -> None:
@@ -126,7 +129,7 @@ def _replayer(files: Files, producers: ProducerStateManager, since: int) -> Call
 
 
 def _load_snapshot(files: Files, source: SegmentSource) -> tuple[ProducerStateManager, int]:
-    """The latest readable producer state at or before the end, and its offset."""
+    """Return the producer state of the latest readable snapshot and its offset, or an empty state at the start."""
     producers = ProducerStateManager()
     for offset in source.snapshots:
         try:
@@ -138,7 +141,7 @@ def _load_snapshot(files: Files, source: SegmentSource) -> tuple[ProducerStateMa
 
 
 def _batches(files: Files, source: SegmentSource, start: int, end: int) -> Generator[_Batch]:
-    """The verified batches below `end`, from the beginning of the local segment that contains `start`."""
+    """Yield the verified batches of the local segments that overlap the offsets [start, end)."""
     limits = [*(segment.base_offset for segment in source.segments[1:]), LONG_MAX]
     for (base_offset, size), limit in zip(source.segments, limits, strict=True):
         if limit <= start or base_offset >= end or not size:
@@ -155,6 +158,8 @@ def _batches(files: Files, source: SegmentSource, start: int, end: int) -> Gener
 
 
 class _ChunkWriter:
+    """Collects batches into chunks of about `chunk_bytes`, and uploads each chunk."""
+
     def __init__(self, bucket: Bucket, folder: str, key: str, source: SegmentSource) -> None:
         self._put = partial(bucket.put, folder, key=key)
         self._source = source
@@ -176,6 +181,7 @@ class _ChunkWriter:
         return self._chunks
 
     def _flush(self, end_offset: int) -> None:
+        """Upload the collected batches as one chunk that ends at `end_offset`."""
         content = b"".join(self._batches)
         base_offset = self._chunks[-1].end_offset if self._chunks else self._source.base_offset
         self._chunks.append(Chunk(base_offset, end_offset, len(content), self._max_timestamp, crc32c(content)))
@@ -184,7 +190,7 @@ class _ChunkWriter:
 
 
 class _Aborts:
-    """Finds the aborted transactions of a range. One that began earlier counts from its first batch in the range."""
+    """Finds the aborted transactions in a range of batches. Batches before the range are not considered."""
 
     def __init__(self, files: Files) -> None:
         self._files = files
@@ -192,6 +198,7 @@ class _Aborts:
         self.aborted: list[AbortedTransaction] = []
 
     def add(self, batch: _Batch) -> None:
+        """Track a batch: open its transaction, or end it at a marker and record it if it was aborted."""
         offset, producer_id, attributes = (batch.header[field] for field in (BASE_OFFSET, PRODUCER_ID, ATTRIBUTES))
         if attributes & CONTROL:
             first_offset = self._open.pop(producer_id, offset)
@@ -202,9 +209,9 @@ class _Aborts:
             self._open.setdefault(producer_id, offset)
 
     def resolve(self, later: Iterator[_Batch]) -> tuple[int, int]:
-        """Read on to the markers of the open transactions, and return the last one's end and anchor, or zeros.
+        """Read the `later` batches until all open transactions have ended. Raise RemoteError if a marker is missing.
 
-        Raises RemoteError if a transaction has none.
+        Return the end offset and identifying checksum of the last marker, or (0, 0) if no transaction was open.
         """
         last = 0, 0
         while self._open:

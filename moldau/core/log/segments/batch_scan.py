@@ -32,7 +32,7 @@ _ANCHOR_FIELDS = (slice(0, 8), slice(12, 16), slice(23, 35), slice(43, 57))
 
 
 def anchor_of(header: bytes) -> int:
-    """A checksum that tells a batch from another one at its offset."""
+    """Return a checksum of a batch header that distinguishes it from other batches at the same offset."""
     return int(google_crc32c.value(b"".join(header[field] for field in _ANCHOR_FIELDS)))
 
 

@@ -24,7 +24,7 @@ COPY_CHUNK = 1 << 20
 
 
 class DamagedSegment(CorruptData):
-    """A segment's bytes changed on this disk. Unlike a malformed record from a producer, other replicas lack it."""
+    """A segment's bytes have changed on this disk, so other replicas may still have an intact copy."""
 
 
 class DamageKind(Enum):
@@ -35,7 +35,7 @@ class DamageKind(Enum):
 
 
 class Damage(NamedTuple):
-    """The damage lies within the offsets [start, end)."""
+    """Damage to a log, somewhere within the offsets [start, end)."""
 
     kind: DamageKind
     start: int
@@ -43,12 +43,12 @@ class Damage(NamedTuple):
     reason: str
 
     def expired(self, log_start_offset: int) -> bool:
-        """Whether retention or DeleteRecords has since removed the affected offsets."""
+        """Return whether retention or DeleteRecords has since removed the damaged offsets."""
         return log_start_offset > self.end or (self.kind is not DamageKind.HEAD and log_start_offset == self.end)
 
 
 def missing_records(kind: DamageKind, start: int, end: int) -> Damage:
-    """The records at the offsets [start, end) are gone."""
+    """Return a Damage that reports the records at the offsets [start, end) as missing."""
     return Damage(kind, start, end, f"offsets {start} to {end - 1} are missing")
 
 
@@ -63,7 +63,7 @@ def save_damage(files: Files, directory: str, damage: Damage) -> None:
 
 
 def load_damage(files: Files, directory: str) -> Damage | None:
-    """Read the damage file, if there is one. Raises OSError."""
+    """Return the damage that is recorded in a partition's directory, or None. May raise OSError."""
     path = f"{directory}/{DAMAGE_FILE}"
     if not files.exists(path):
         return None
@@ -75,10 +75,13 @@ def load_damage(files: Files, directory: str) -> Damage | None:
 
 
 def keep_original(files: Files, path: str) -> None:
-    """Copy a segment beside itself, where a repair removes it with the other old files. A failure is only logged."""
+    """Save a copy of a damaged segment next to it, before recovery truncates it. A failure is only logged.
+
+    A later repair removes the copy together with the other old files.
+    """
     target = path + ORIGINAL_SUFFIX
     if files.exists(target):
-        return  # the older copy has more
+        return  # the older copy is more complete
     temporary = target + TEMPORARY_SUFFIX
     try:
         with ExitStack() as stack:

@@ -27,7 +27,7 @@ _READ_WHOLE = 4096
 
 
 class SparseIndex(ABC):
-    """Pairs of ascending numbers, searched by the first."""
+    """An index file whose entries are pairs of ascending numbers. New entries stay in memory until flushed."""
 
     layout: ClassVar[struct.Struct]
 
@@ -45,7 +45,7 @@ class SparseIndex(ABC):
         return self.flushed + len(self._tail)
 
     def unflushed(self, below: int) -> bytes:
-        """The encoded unwritten entries below the offset `below`; they belong at `flushed * layout.size`."""
+        """Encode the unwritten entries below the offset `below`, for appending to the file."""
         pack, field = self.layout.pack, self._offset_field
         return b"".join([pack(*self._relative(entry)) for entry in self._tail if entry[field] < below])
 
@@ -56,18 +56,18 @@ class SparseIndex(ABC):
         del self._tail[:count]
 
     def entries(self) -> list[IndexEntry]:
-        """All entries, for checks and tests."""
+        """Return all entries, from the file and from memory."""
         return self._read_entries(0, self.flushed) + self._tail
 
     def floor(self, key: int) -> IndexEntry | None:
-        """The last entry whose first number is <= `key`, or None."""
+        """Return the last entry whose first number is at most `key`, or None."""
         tail = self._tail
         if tail and tail[0][0] <= key:
             return tail[bisect_right(tail, key, key=_first) - 1]
         return self._floor_in_file(key)
 
     def load(self) -> bool:
-        """Open the existing file. Returns False if it is missing or malformed and must be rebuilt."""
+        """Load the index file. Return False if it is missing or malformed and must be rebuilt."""
         self._tail.clear()
         self.flushed, self.last = 0, None
         if not self._files.exists(self.path):
@@ -97,8 +97,8 @@ class SparseIndex(ABC):
     def keep(self, count: int) -> None:
         """Keep the first `count` entries, leaving the file to be truncated at its next write.
 
-        Only for a segment that is checkpointed before any checkpoint advances. Truncating thousands of files would
-        dominate the startup time.
+        This saves truncating thousands of files at startup. Use it only if the next checkpoint is certain to write this
+        index.
         """
         if count >= len(self):
             return
@@ -122,14 +122,14 @@ class SparseIndex(ABC):
             self._truncate_file(self.flushed)
 
     def count_while(self, keep: int, field: int) -> int:
-        """The number of entries whose `field` is < `keep`, for use with `truncate`."""
+        """Return the number of entries for which `entry[field] < keep`."""
         tail = self._tail
         if tail and tail[0][field] < keep:
             return self.flushed + bisect_left(tail, keep, key=itemgetter(field))
         return self._count_in_file(keep, field)
 
     def last_below(self, keep: int, field: int) -> IndexEntry | None:
-        """The last entry whose `field` is < `keep`, or None."""
+        """Return the last entry for which `entry[field] < keep`, or None."""
         tail = self._tail
         if tail and tail[0][field] < keep:
             return tail[bisect_left(tail, keep, key=itemgetter(field)) - 1]
@@ -140,11 +140,11 @@ class SparseIndex(ABC):
 
     @abstractmethod
     def _relative(self, entry: IndexEntry) -> IndexEntry:
-        """The entry with an offset relative to the base offset, as stored."""
+        """Convert an entry to its stored form, whose offset is relative to the segment's base offset."""
 
     @abstractmethod
     def _absolute(self, entry: IndexEntry) -> IndexEntry:
-        """The stored entry with an absolute offset."""
+        """Convert a stored entry to an entry with an absolute offset."""
 
     def _append(self, entry: IndexEntry) -> None:
         self._tail.append(entry)
@@ -156,7 +156,7 @@ class SparseIndex(ABC):
         return self._absolute((first, second))
 
     def _count_before_zeros(self, handle: int, count: int) -> int:
-        """The number of entries before the trailing zeros. Only the first entry of an index can be all zeros."""
+        """Return the number of entries before the file's trailing zeros. Only the first real entry can be all zeros."""
         size, low, high = self.layout.size, 0, count
         while low < high:
             middle = (low + high) // 2
@@ -175,20 +175,20 @@ class SparseIndex(ABC):
         return [self._absolute((first, second)) for first, second in self.layout.iter_unpack(content)]
 
     def _last_in_file(self) -> IndexEntry | None:
-        found = self._read_entries(self.flushed - 1, self.flushed) if self.flushed else []
-        return found[0] if found else None
+        entries = self._read_entries(self.flushed - 1, self.flushed) if self.flushed else []
+        return entries[0] if entries else None
 
     def _floor_in_file(self, key: int) -> IndexEntry | None:
         return self._search_file(key + 1, 0)[1]
 
     def _count_in_file(self, keep: int, field: int) -> int:
-        """Entries of the file whose number `field` is < `keep`."""
+        """Return the number of entries in the file for which `entry[field] < keep`."""
         return self._search_file(keep, field)[0]
 
     def _search_file(self, keep: int, field: int) -> tuple[int, IndexEntry | None]:
-        """The number of entries in the file whose `field` is < `keep`, and the last of them.
+        """Return how many entries in the file have `entry[field] < keep`, and the last such entry.
 
-        Every Fetch at an uncached offset gets here, so only compared entries are decoded.
+        This runs for every Fetch at an uncached offset, so the binary search decodes only the entries that it compares.
         """
         low, high = 0, self.flushed  # the result is in [low, high]
         if not high:
@@ -217,7 +217,7 @@ class SparseIndex(ABC):
 
 
 class OffsetIndex(SparseIndex):
-    """Entries (last offset of a batch, position of that batch)."""
+    """Maps the last offset of a batch to the batch's position in the segment file."""
 
     layout = struct.Struct(">ii")
     _offset_field = 0
@@ -234,7 +234,7 @@ class OffsetIndex(SparseIndex):
 
 
 class TimeIndex(SparseIndex):
-    """Entries (largest timestamp up to here, last offset of the batch that has it); both rise strictly."""
+    """Maps the largest timestamp so far to the last offset of the batch that has it. Both rise strictly."""
 
     layout = struct.Struct(">qi")
     _offset_field = 1

@@ -53,12 +53,12 @@ class FileSlice:
         return self.file.handle
 
     def verify(self) -> None:
-        """Verify the bytes that this process has not checked yet. Blocks. Raises CorruptData, OSError."""
+        """Verify the bytes that this process has not checked yet. This blocks, and raises CorruptData on damage."""
         if self.unverified is not None:
             self.unverified.check(self.file._files, self.file.handle)
 
     def end_before(self, broken_at: int, path: str) -> None:
-        """Shorten it to the bytes before known damage. If there are none, release it and raise CorruptData."""
+        """Cut the slice before the damage at `broken_at`. If nothing is left, release it and raise DamagedSegment."""
         if broken_at <= self.position:
             self.release()
             raise DamagedSegment(f"{path}: corrupt from byte {broken_at} on")
@@ -71,15 +71,15 @@ class FileSlice:
         self.file.references += 1
 
     def release(self) -> None:
-        """Drop one reference. The slice must not be read after the last."""
+        """Drop one reference to the file. The slice must not be read once all references are dropped."""
         self.file.release()
 
     def read(self) -> bytes:
-        """The bytes. Blocks if they are not in the page cache. Raises OSError."""
+        """Return the bytes of the slice. This blocks if they are not in the page cache."""
         return self.file._files.pread(self.file.handle, self.length, self.position)
 
     def drop_partial_batch(self, batches_max: int) -> None:
-        """End at a batch boundary, unless that takes reading more than `batches_max` headers. Raises OSError."""
+        """Cut a partial last batch off the slice. Give up after reading `batches_max` batch headers."""
         whole = 0
         for _ in range(batches_max):
             prefix = self.file._files.pread(self.file.handle, PREFIX.size, self.position + whole)
@@ -133,7 +133,7 @@ class LogSegment:
         return f"{self.directory}/{segment_file(self.base_offset, suffix)}{self.suffix}"
 
     def rename(self, suffix: str, files: Files) -> None:
-        """Replace the extra suffix of all its files, the `.log` last. Raises OSError."""
+        """Rename the segment's files so that they have the extra `suffix`, such as `.swap`. The log file goes last."""
         for kind in (TIME_INDEX_SUFFIX, INDEX_SUFFIX, TRANSACTION_INDEX_SUFFIX, LOG_SUFFIX):
             path = self.path(kind)
             if files.exists(path):
@@ -142,14 +142,14 @@ class LogSegment:
         self.offsets.path, self.times.path = self.path(INDEX_SUFFIX), self.path(TIME_INDEX_SUFFIX)
 
     def relocate(self, directory: str) -> None:
-        """Point to its synced copy in another directory. An empty segment may have no file yet."""
+        """Point the segment at its synced copy in `directory`. An empty segment may have no file there yet."""
         self.close()
         self.directory = directory
         self.offsets.path, self.times.path = self.path(INDEX_SUFFIX), self.path(TIME_INDEX_SUFFIX)
         self.durable = self.size > 0
 
     def measure(self) -> None:
-        """Load the size, indexes and largest timestamp from the files of a complete segment. Raises OSError."""
+        """Load the size, indexes and largest timestamp from the files of a complete segment."""
         with reading(self._files, self.path()) as handle:
             self.size = self._files.size(handle)
         self.durable = True
@@ -158,14 +158,14 @@ class LogSegment:
             self.max_timestamp, self.max_timestamp_offset = self.times.last
 
     def opened(self, files: Files | None = None) -> OpenFile:
-        """The log file, opened or created if necessary. Background jobs pass their fenced `files`. Raises OSError."""
+        """Return the log file, opening or creating it if necessary. Background jobs pass their fenced `files`."""
         file = self.file
         if file is None:
             file = self.file = OpenFile(self._files, (files or self._files).open_append(self.path()))
         return file
 
     def borrow_file(self) -> OpenFile:
-        """The log file with a reference for the caller to release; a closed segment stays closed. Raises OSError."""
+        """Return the open log file, which the caller must release. A closed segment does not keep the file open."""
         file = self.file
         if file is None:
             return OpenFile(self._files, self._files.open_read(self.path()))  # short-lived, so not limited
@@ -179,7 +179,7 @@ class LogSegment:
             file.release()
 
     def roll_ms(self, config: LogConfig) -> int:
-        """The maximum time span of the segment's records. The jitter derives from its path, so it survives restarts."""
+        """Return the age at which the segment is rolled. The jitter comes from its path, so restarts keep it."""
         roll_ms = config.segment_ms
         if "compact" in config.cleanup_policy:
             roll_ms = min(roll_ms, config.max_compaction_lag_ms)  # else its records could not be compacted in time
@@ -188,9 +188,10 @@ class LogSegment:
         return roll_ms
 
     def find(self, offset: int, end: int) -> int | None:
-        """The position of the batch that contains `offset`, or of the next one in a gap; None if it is not below `end`.
+        """Return the position of the first batch that ends at or after `offset`, or None.
 
-        An index entry that does not match the log is ignored. Raises OSError, CorruptData.
+        Only the bytes below `end` are searched. An index entry that does not match the log is ignored. Raise
+        DamagedSegment at an invalid batch.
         """
         entry = self.offsets.floor(offset)
         if entry is not None and entry[1] >= self.size:  # its batch is not written yet
@@ -210,7 +211,7 @@ class LogSegment:
         return None
 
     def end_offset(self) -> int | None:
-        """The offset after its last batch; None if no whole batch ends the file. Leaves it closed. Raises OSError."""
+        """Return the offset after the segment's last batch, or None if the file ends with an invalid batch."""
         entry = self.offsets.last
         file = self.borrow_file()
         try:
@@ -223,7 +224,7 @@ class LogSegment:
         return scan.next_offset if scan.problem is None else None
 
     def _fits(self, entry: tuple[int, int]) -> bool:
-        """Whether the batch at the entry's position has the entry's last offset."""
+        """Return whether an entry of the offset index matches the batch that it points to."""
         last_offset, position = entry
         content = self._files.pread(self.opened().handle, HEADER_SIZE, position)
         if len(content) < HEADER_SIZE:

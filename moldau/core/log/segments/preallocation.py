@@ -19,7 +19,7 @@ SMALL_BYTES = 16 * KIB  # larger writes gain nothing
 
 
 def is_preallocated(files: Files, handle: int, position: int, size: int) -> bool:
-    """Whether a file of `size` bytes holds only preallocated zeros from `position` on. Raises OSError."""
+    """Return whether a file of `size` bytes holds only preallocated zeros from `position` on."""
     length = size - position
     return length <= PREALLOCATE_BYTES and not files.pread(handle, length, position).strip(b"\0")
 
@@ -30,7 +30,7 @@ class Preallocation:
     __slots__ = ("_end", "_files", "file")
 
     def __init__(self, files: Files, path: str, size: int) -> None:
-        """Preallocate after the file's `size` bytes. Raises OSError."""
+        """Open the file and preallocate space after its `size` bytes. May raise OSError."""
         self._files = files
         self.file = OpenFile(files, files.open_write(path))
         self._end = size
@@ -41,7 +41,7 @@ class Preallocation:
             raise
 
     def write(self, pieces: Sequence[Buffer], position: int) -> None:
-        """Write all pieces. Raises OSError, possibly after a partial write."""
+        """Write `pieces` at `position`, and preallocate more if needed. An OSError may leave a partial write."""
         rest = memoryview(b"".join(pieces))
         small = len(rest) <= SMALL_BYTES
         while rest:
@@ -51,11 +51,12 @@ class Preallocation:
             self._keep_ahead_of(position)
 
     def _keep_ahead_of(self, position: int) -> None:
+        """Extend the file with zeros to a fixed distance beyond `position`."""
         self._files.truncate(self.file.handle, position + PREALLOCATE_BYTES)
         self._end = position + PREALLOCATE_BYTES
 
     def trim(self, size: int) -> None:
-        """Trim the file to `size` and close. Raises OSError, in which case the space stays preallocated."""
+        """Trim the file to `size` and close it. After an OSError, the space stays preallocated."""
         self._files.truncate(self.file.handle, size)
         self.close()
 

@@ -1,4 +1,4 @@
-"""Verifies segment bytes from an earlier run before they are first served.
+"""Verifies the segment bytes that existed at startup before they are first served.
 
 A batch's CRC does not cover its offset, and disks can flip bits. So the CRCs and the offset order of what a segment
 held at startup are verified once before it is served. What this process wrote is verified only for followers that catch
@@ -46,7 +46,7 @@ class SegmentVerification:
     __slots__ = ("_ranges", "below", "broken_at", "epoch_max", "on_broken", "outcomes")
 
     def __init__(self, below: int, on_broken: Callable[[str, int], None] | None = None) -> None:
-        """`on_broken` is called on any thread, with the problem and the offset at which the segment ends."""
+        """Start with nothing verified. `on_broken` gets a problem and the segment's end offset, on any thread."""
         self.on_broken = on_broken
         self.below = below
         self.epoch_max = INT_MAX  # no batch can have a later leader epoch
@@ -56,23 +56,23 @@ class SegmentVerification:
         self._ranges: tuple[VerifiedRange, ...] = ()
 
     def covers(self, start: int, end: int) -> bool:
-        """Whether the part of [start, end) that needs verification is verified."""
+        """Return whether the bytes [start, end) can be served without further verification."""
         end = min(end, self.below)
-        return any(each.start <= start and end <= each.end for each in self._ranges)
+        return any(span.start <= start and end <= span.end for span in self._ranges)
 
     def offset_at(self, position: int) -> int | None:
-        """The minimum valid offset at `position`, if a verified range ends there."""
-        return next((each.next_offset for each in self._ranges if each.end == position), None)
+        """Return the lowest valid offset for the batch at `position`, or None if no verified range ends there."""
+        return next((span.next_offset for span in self._ranges if span.end == position), None)
 
     def add(self, fresh: VerifiedRange) -> None:
         """Add a verified range, merging it with adjacent ones."""
         kept = []
-        for each in self._ranges:
-            if each.end < fresh.start or fresh.end < each.start:
-                kept.append(each)
+        for span in self._ranges:
+            if span.end < fresh.start or fresh.end < span.start:
+                kept.append(span)
             else:
-                last = max(each, fresh, key=lambda range: range.end)
-                fresh = VerifiedRange(min(each.start, fresh.start), last.end, last.next_offset)
+                last = max(span, fresh, key=lambda range: range.end)
+                fresh = VerifiedRange(min(span.start, fresh.start), last.end, last.next_offset)
         self._ranges = (*kept[-RANGES_MAX:], fresh)
 
     def fail(self, path: str, position: int, problem: str, limit: int, *, readers: str = "consumers") -> NoReturn:
@@ -88,10 +88,10 @@ class SegmentVerification:
 
 
 class PendingCheck(Protocol):
-    """What must be checked before a slice is served."""
+    """A check that must pass before a slice is served."""
 
     def check(self, files: Files, handle: int) -> None:
-        """Check the slice's file. Blocks. Raises CorruptData, OSError."""
+        """Check the slice's bytes in the open file. This blocks, and raises CorruptData on damage."""
 
 
 class UnverifiedRange(NamedTuple):
@@ -105,7 +105,10 @@ class UnverifiedRange(NamedTuple):
     limit: int
 
     def check(self, files: Files, handle: int) -> None:
-        """Check whole batches from `start` to `end` or beyond. Blocks. Raises CorruptData, OSError."""
+        """Verify the checksums, offsets and epochs of the batches in this range, and record what is intact.
+
+        This blocks. Raise CorruptData at a damaged batch, and OSError if the file cannot be read.
+        """
         proof = self.proof
         scan = BatchScan(files, handle, self.start, proof.below, check=True, next_offset=self.next_offset)
         scan.chunk = CHUNK
@@ -138,7 +141,10 @@ class UnverifiedRange(NamedTuple):
             proof.fail(self.path, good, problem, self.limit)
 
     def _successor(self, files: Files, handle: int, position: int, next_offset: int) -> str | None:
-        """Check that the next batch starts after the previous one, whose offset may be corrupt."""
+        """Return a message if the batch at `position` starts below `next_offset`, or else None.
+
+        Such an overlap suggests that the offset of the previous batch is corrupt.
+        """
         if position + PREFIX.size > self.proof.below:
             return None
         base_offset, _ = PREFIX.unpack(files.pread(handle, PREFIX.size, position))

@@ -28,11 +28,14 @@ _MINIMUM_LENGTH = 14
 def validate_batch(
     batch: Buffer, max_bytes: int, segment_bytes: int, *, internal: bool, transactional: bool = False
 ) -> Refusal | int:
-    """The size of the single batch in `batch`, ignoring fewer than 12 trailing bytes, or its rejection."""
-    found = single_batch_size(batch)
-    if isinstance(found, Refusal):
-        return found
-    size = found
+    """Validate the header and checksum of a produced batch. Return its size in bytes, or a Refusal.
+
+    Fewer than 12 trailing bytes are ignored. `internal` skips the checks that apply only to clients.
+    """
+    verdict = single_batch_size(batch)
+    if isinstance(verdict, Refusal):
+        return verdict
+    size = verdict
     base_offset, _, _, _, crc, attributes, delta, _, _, producer_id, _, sequence, count = HEADER.unpack_from(batch)
     if base_offset != 0 and not internal:
         return _invalid(f"The base offset of a batch in a request must be 0, not {base_offset}")
@@ -62,7 +65,7 @@ def validate_batch(
 
 
 def single_batch_size(batch: Buffer) -> Refusal | int:
-    """The size of the batch, or a rejection unless `batch` holds exactly one complete batch of version 2."""
+    """Return the batch's size if `batch` holds exactly one complete batch of version 2, or else a Refusal."""
     size = _batch_size(batch, 0)
     if isinstance(size, Refusal):
         return size
@@ -81,7 +84,7 @@ def single_batch_size(batch: Buffer) -> Refusal | int:
 
 
 def _batch_size(batch: Buffer, start: int) -> Refusal | int:
-    """The size of the batch at `start`, or 0 if it is incomplete."""
+    """Return the size of the batch at `start`, 0 if it is incomplete, or a Refusal if it is malformed."""
     available = len(batch) - start
     if available < LENGTH_FROM:
         return 0

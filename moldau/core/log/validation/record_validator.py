@@ -65,7 +65,7 @@ VERSIONS_ONLY = RecordRules(versioned=True)
 
 
 def record_rules_for(config: LogConfig) -> RecordRules | None:
-    """The topic's rules, or None if its batches are stored unchanged."""
+    """Return the rules for validating a topic's records, or None if its batches are stored unchanged."""
     codec, level = _codec_of(config)
     keyed = config.compacted
     versioned = config.conditional
@@ -78,6 +78,7 @@ def record_rules_for(config: LogConfig) -> RecordRules | None:
 
 
 def _codec_of(config: LogConfig) -> tuple[str | None, int | None]:
+    """Return the topic's codec and level. None stands for the producer's codec, or for the default level."""
     name = config.compression_type
     if name == "producer":
         return None, None
@@ -97,7 +98,8 @@ def validate_records(
 ) -> bytes | Refusal:
     """Validate a single batch with a verified header and checksum, and return the batch to store.
 
-    `place` names the partition in errors. Raises DecompressedSizeExceeded above `max_bytes`.
+    Return a Refusal if records are invalid. `place` names the partition in error messages. Raise
+    DecompressedSizeExceeded if the records decompress to more than `max_bytes`.
     """
     whole = bytes(batch)
     header = HEADER.unpack_from(whole)
@@ -122,7 +124,10 @@ def validate_records(
 
 
 def validate_small_batch(batch: bytes, count_max: int) -> BatchWithClaims | None:
-    """Fast path of `validate_records` with VERSIONS_ONLY for a small uncompressed batch; None for any other."""
+    """Quickly validate a small, uncompressed batch of a conditional topic, and attach its version claims.
+
+    Return None if the batch needs the full `validate_records`.
+    """
     if len(batch) < HEADER_SIZE:
         return None
     base, length, _, magic, crc, attributes, _, _, _, _, _, _, count = HEADER.unpack_from(batch)
@@ -135,7 +140,7 @@ def validate_small_batch(batch: bytes, count_max: int) -> BatchWithClaims | None
 
 
 def _with_claims(batch: bytes, data: bytes, count: int) -> bytes | Refusal:
-    """The batch with the version claims of its decompressed records, `data`."""
+    """Return the batch with the version claims of its decompressed records `data`, or a Refusal."""
     try:
         claims = read_claims(data, count)
     except (CorruptData, IndexError):
@@ -146,7 +151,10 @@ def _with_claims(batch: bytes, data: bytes, count: int) -> bytes | Refusal:
 def _stored(
     rules: RecordRules, header: tuple[int, ...], whole: bytes, data: bytes, newest: int, *, in_order: bool
 ) -> bytes:
-    """The batch to store for a valid one. `data` is its decompressed records."""
+    """Return a valid batch as it is to be stored: with the topic's codec and the max timestamp `newest`.
+
+    `whole` is the original batch, and `data` holds its decompressed records.
+    """
     attributes, max_timestamp = header[ATTRIBUTES], header[MAX_TIMESTAMP]
     codec = None if rules.codec is None else by_name(rules.codec)
     if codec is None or codec.number == attributes & CODEC_MASK:
@@ -244,7 +252,7 @@ class _RecordChecker:
 
 
 def _check_headers(data: bytes, position: int, stop: int) -> None:
-    """Raises CorruptData unless a record's headers begin at `position` and end at `stop`."""
+    """Raise CorruptData if the record headers at `position` are malformed or do not end at `stop`."""
     count, position = read_zigzag(data, position)
     if count < 0 or count > stop - position:
         raise CorruptData("a record cannot hold so many headers")
@@ -259,6 +267,7 @@ def _check_headers(data: bytes, position: int, stop: int) -> None:
 
 
 def _rejection(wrong: list[tuple[int, str]], *, late: bool) -> Refusal:
+    """Build Kafka's error for the invalid records in `wrong`. `late` means that a timestamp is invalid."""
     if late:
         code, text = ErrorCode.INVALID_TIMESTAMP, "One or more records have been rejected due to invalid timestamp"
     else:
@@ -274,7 +283,7 @@ def _rejection(wrong: list[tuple[int, str]], *, late: bool) -> Refusal:
 
 
 def _renumbered(data: bytes, count: int) -> bytes:
-    """The same records with consecutive offsets."""
+    """Return the encoded records with consecutive offset deltas, starting at 0."""
     parts: list[bytes] = []
     position = 0
     for number in range(count):

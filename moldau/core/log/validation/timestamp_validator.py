@@ -38,7 +38,7 @@ _REJECTED = Refusal(ErrorCode.INVALID_TIMESTAMP, "One or more records have been 
 def check_timestamps(
     config: LogConfig, clock: Clock, attributes: int, base: int, newest: int, batch: Buffer
 ) -> Refusal | None:
-    """The rejection of a batch with these header fields, or None."""
+    """Return a Refusal if the batch's timestamps or timestamp type break the topic's rules, or else None."""
     if config.log_append_time:
         return _rejection_with_records(config, clock.wall_ms(), batch) if attributes & APPEND_TIME else None
     if newest == NO_TIMESTAMP:
@@ -52,7 +52,7 @@ def check_timestamps(
 
 
 def _rejection_with_records(config: LogConfig, now_ms: int, batch: Buffer) -> Refusal:
-    """The rejection of a batch, listing its invalid records if that is cheap."""
+    """Return the rejection for a batch with invalid timestamps, listing the records if the batch is small."""
     header = HEADER.unpack_from(batch)
     if header[RECORD_COUNT] > LISTED_RECORDS_MAX:
         return _REJECTED
@@ -62,16 +62,16 @@ def _rejection_with_records(config: LogConfig, now_ms: int, batch: Buffer) -> Re
         append_time=config.log_append_time,
     )
     try:
-        found = record_validator.validate_records(
+        verdict = record_validator.validate_records(
             rules, batch[: LENGTH_FROM + header[LENGTH]], now_ms, "", LISTED_BYTES_MAX
         )
     except DecompressedSizeExceeded:
         return _REJECTED
-    return found if isinstance(found, Refusal) and found.code == ErrorCode.INVALID_TIMESTAMP else _REJECTED
+    return verdict if isinstance(verdict, Refusal) and verdict.code == ErrorCode.INVALID_TIMESTAMP else _REJECTED
 
 
 def rewrite_header(tail: Buffer, attributes: int, newest: int) -> tuple[int, Buffer]:
-    """Set the attributes and max timestamp in a batch's CRC-covered part. Returns the new CRC and bytes."""
+    """Set the attributes and max timestamp in a batch's CRC-covered part. Return the new CRC and bytes."""
     changed = bytearray(tail)
     _ATTRIBUTES.pack_into(changed, 0, attributes)
     _MAX_TIMESTAMP.pack_into(changed, _MAX_TIMESTAMP_AT, newest)

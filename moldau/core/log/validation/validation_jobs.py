@@ -56,7 +56,10 @@ def encode_result(outcome: ValidationResult) -> bytes:
 
 
 def read_job(read: Callable[[int], bytes]) -> ValidationJob | None:
-    """The next job, or None at the end; `read(n)` gives n bytes, fewer only at the end. Raises CorruptData."""
+    """Read the next job, or return None at the end of the input. Raise CorruptData if the frame is malformed.
+
+    `read(n)` must return n bytes, and fewer only at the end.
+    """
     sizes = read(SIZES.size)
     if not sizes:
         return None
@@ -72,7 +75,7 @@ class ValidationResultReader:
         self._rest = bytearray()
 
     def feed(self, data: bytes) -> list[ValidationResult]:
-        """The results that `data` completes."""
+        """Add received bytes, and return the results that are now complete."""
         rest = self._rest
         rest += data
         outcomes: list[ValidationResult] = []
@@ -88,6 +91,7 @@ class ValidationResultReader:
 
 
 def _decode_result(frame: bytes) -> ValidationResult:
+    """Decode one frame into the batch to store or a Refusal. Raise CorruptData if it is malformed."""
     place = SIZES.size
 
     def read(size: int) -> bytes:
@@ -124,6 +128,7 @@ def _framed(head: object, batch: bytes) -> bytes:
 
 
 def _unframed(sizes: bytes, read: Callable[[int], bytes]) -> tuple[Any, bytes]:
+    """Read the JSON head and the batch of a frame that begins with `sizes`. Raise CorruptData if malformed."""
     try:
         head_size, batch_size = SIZES.unpack(sizes)
         text, batch = read(head_size), read(batch_size)

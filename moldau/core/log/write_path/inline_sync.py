@@ -34,7 +34,7 @@ class InlineSyncPolicy:
         return self._rounds >= ROUNDS and self._counted.requests - self._before <= 1 and not self.other_nodes
 
     def ended(self, took_ms: int) -> None:
-        """Record a finished round."""
+        """Record a finished sync round, and count the consecutive fast rounds that served at most one request."""
         requests = self._counted.requests
         self._rounds = self._rounds + 1 if requests - self._before <= 1 and took_ms <= QUICK_MS else 0
         self._before = requests

@@ -20,7 +20,7 @@ logger = logging.getLogger(__name__)
 
 
 class LeaderEpochWriter:
-    """All methods run on the loop."""
+    """Saves the leader epochs of logs in the background. All methods run on the loop."""
 
     def __init__(self, worker: Executor) -> None:
         self._worker = worker
@@ -40,6 +40,7 @@ class LeaderEpochWriter:
     def _saved(
         self, log: PartitionLog, epochs: LeaderEpochCache, version: int, _: object, failure: BaseException | None
     ) -> None:
+        """Allow checkpoints again after the leader epochs were written. After a failure, mark the epochs unsaved."""
         log.checkpoint.unblock()
         if failure is not None and not isinstance(failure, FilesGone):
             logger.warning("%s: its leader epochs could not be saved: %s", log.directory, failure)
