@@ -128,7 +128,8 @@ def run(arguments: Sequence[str], command: click.Command = cli) -> int:
         error.show()
         return Exit.USAGE
     except (click.Abort, KeyboardInterrupt) as error:
-        if isinstance(error.__cause__, EOFError):  # click takes any for Ctrl-D, but that of a prompt is not a cause
+        # Click turns every EOFError into Abort. Ctrl-D at a prompt sets no cause, so this is a real error.
+        if isinstance(error.__cause__, EOFError):
             return _report(error.__cause__, to_log=to_log)
         if error.__cause__ is None:  # otherwise click has already ended the line after ^C
             click.echo("", err=True)

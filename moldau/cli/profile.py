@@ -26,8 +26,8 @@ def profile() -> None:
     """Manage connection profiles. After `moldau profile use NAME`, all commands connect to that cluster.
 
     Profiles are stored in ~/.config/moldau/config.toml. A file .moldau.toml in the current folder or above it, up to
-    the root of the git checkout, takes precedence. Options and variables override a profile. So do the settings in the
-    file of --command-config, except its address. A profile has no Connect worker: use --connect or MOLDAU_CONNECT.
+    the root of the git checkout, takes precedence. Options, variables and the settings of --command-config, except its
+    address, override a profile. A profile has no Connect worker: use --connect or MOLDAU_CONNECT.
     """
 
 
@@ -43,8 +43,8 @@ def list_profiles(output: str) -> None:
     """List the profiles."""
     known = profile_files.all_profiles(Path.cwd())
     rows = [
-        {"name": name, "bootstrap": each.bootstrap, "current": name == known.current}
-        for name, each in sorted(known.named.items())
+        {"name": name, "bootstrap": saved.bootstrap, "current": name == known.current}
+        for name, saved in sorted(known.named.items())
     ]
     emit_rows(output, ("name", "bootstrap", "current"), rows)
 
@@ -58,14 +58,14 @@ def show(output: str, name: str | None) -> None:
     chosen = name or known.current
     if not chosen:
         raise CliError("no profile is current", hint="`moldau profile use NAME`", code=Exit.NOT_FOUND)
-    found = known.get(chosen)
-    settings = {key: _HIDDEN if any(word in key for word in _SECRET) else text for key, text in found.settings.items()}
+    saved = known.get(chosen)
+    settings = {key: _HIDDEN if any(word in key for word in _SECRET) else text for key, text in saved.settings.items()}
     item: dict[str, Any] = {
         "name": chosen,
-        "bootstrap": found.bootstrap,
-        "command_config": found.command_config,
+        "bootstrap": saved.bootstrap,
+        "command_config": saved.command_config,
         "settings": settings,
-        "registry": _without_login(found.registry),
+        "registry": _without_login(saved.registry),
     }
     lines = [f"{key}={value}" for key, value in item.items() if key != "settings"]
     emit_object(output, item, lambda: [*lines, *(f"  {key}={text}" for key, text in settings.items())])
@@ -103,8 +103,8 @@ def create(
     file = str(Path(command_config).absolute()) if command_config else ""
     for server in bootstrap.split(","):
         split_address(server)
-    made = Profile(bootstrap, file, dict(settings), registry)
-    profile_files.write(path, Profiles(known.current, {**known.named, name: made}))
+    created = Profile(bootstrap, file, dict(settings), registry)
+    profile_files.write(path, Profiles(known.current, {**known.named, name: created}))
     message(f"saved in {path}")
     if profile_files.all_profiles(Path.cwd()).current != name:
         message(with_invocation(f"`moldau profile use {shlex.quote(name)}` makes it the current profile"))
@@ -140,7 +140,7 @@ def delete(name: str, yes: bool) -> None:
     known = profile_files.read(path)
     known.get(name)
     confirm(f"Delete profile {name}?", yes=yes)
-    left = {each: held for each, held in known.named.items() if each != name}
+    left = {other: saved for other, saved in known.named.items() if other != name}
     profile_files.write(path, Profiles("" if known.current == name else known.current, left))
 
 

@@ -169,21 +169,24 @@ def export(connection: Connection, sections: tuple[str, ...], form: str, connect
     kinds = [kind for section in sections or SECTIONS for kind in SECTIONS[section]]
     cluster = Admin(connection)
     visible = visible_tenants(connection, required="tenants" in sections)
-    # A tenant's administrator exports what it can apply: neither the tenant itself nor the topics shared with it.
-    own = visible[0] if len(visible) == 1 and visible[0].id == cluster.id() else None
-    if not visible or (own is not None and "tenants" not in sections):
+    # A tenant's administrator cannot apply the tenant itself or the topics shared with it, so they are not exported.
+    own_tenant = visible[0] if len(visible) == 1 and visible[0].id == cluster.id() else None
+    if not visible or (own_tenant is not None and "tenants" not in sections):
         kinds = [kind for kind in kinds if kind not in TENANT_KINDS]
-    found, _ = current_state(connection, cluster, kinds, _connect_client(connect, connection))
+    items, _ = current_state(connection, cluster, kinds, _connect_client(connect, connection))
     if GROUP_SETTING in kinds:
-        found |= group_settings(connection) if sections else _readable_group_settings(connection)
-    shared = own.shares if own else {}
-    found = {key: value for key, value in found.items() if key.kind not in (TOPIC, SETTING) or key.name not in shared}
-    click.echo(render(found, form), nl=False)
+        items |= group_settings(connection) if sections else _readable_group_settings(connection)
+    shared = own_tenant.shares if own_tenant else {}
+    items = {key: value for key, value in items.items() if key.kind not in (TOPIC, SETTING) or key.name not in shared}
+    click.echo(render(items, form), nl=False)
     message("passwords are not exported")
 
 
 def _readable_group_settings(connection: Connection) -> dict[ItemKey, ItemValue]:
-    """An old cluster or a missing right must not prevent the export of everything else."""
+    """Return the configs of all groups, or print a notice and return {} if they cannot be read.
+
+    An old cluster or a missing right must not prevent the export of everything else.
+    """
     try:
         return group_settings(connection)
     except UnsupportedApi as error:
@@ -206,7 +209,7 @@ def _compare(
     new_passwords: bool,
     connect: str | None,
 ) -> tuple[ApplyPlan, Applier]:
-    """Plan the changes and print them."""
+    """Compare the files with the cluster and print the changes. Return the plan and its applier."""
     wanted = read(paths, strimzi_cluster)
     if replicas_max is not None:
         wanted.limit_replicas(replicas_max)
@@ -239,14 +242,14 @@ def _compare(
     ids = {name: topic.id for name, topic in topics.items()}
     owners = TenantOwners(connection)
     ours = [key for key in ledger.made if prune and _is_ours(key, ledger.made, ids, current, owners)]
-    found = plan(wanted.items, current, ours, new_passwords=new_passwords)
-    if found.problems:
-        raise CliError("nothing was changed:\n  " + "\n  ".join(found.problems))
-    for difference in found.skipped:
+    apply_plan = plan(wanted.items, current, ours, new_passwords=new_passwords)
+    if apply_plan.problems:
+        raise CliError("nothing was changed:\n  " + "\n  ".join(apply_plan.problems))
+    for difference in apply_plan.skipped:
         message(f"skipped: {difference}")
-    for change in found.changes:
+    for change in apply_plan.changes:
         click.echo(f"{change.sign} {change.text}")
-    return found, Applier(connection, cluster, ledger, client)
+    return apply_plan, Applier(connection, cluster, ledger, client)
 
 
 def _connect_client(url: str | None, connection: Connection) -> ConnectClient | None:
@@ -259,18 +262,21 @@ def _connect_client(url: str | None, connection: Connection) -> ConnectClient | 
 
 def _is_ours(
     key: ItemKey,
-    made: dict[ItemKey, str],
+    created: dict[ItemKey, str],
     ids: dict[str, str],
     current: Mapping[ItemKey, ItemValue],
     owners: TenantOwners,
 ) -> bool:
-    """Whether this set created the item. A recreated topic or tenant has a new id, so its items do not count."""
+    """Return whether the item was created by this set of files, so that --prune may delete it.
+
+    A topic or tenant that was deleted and created again has a new id, so its items no longer count.
+    """
     if key.kind in TENANT_KINDS:
         tenant = current.get(ItemKey(TENANT, key.name))
-        return isinstance(tenant, TenantState) and tenant.id == made[key]
+        return isinstance(tenant, TenantState) and tenant.id == created[key]
     if key.kind not in (TOPIC, SETTING):
-        return owners.still_exist(made[key])
-    id = made[key] or made.get(ItemKey(TOPIC, key.name), "")  # earlier releases stored the id for the topic only
+        return owners.still_exist(created[key])
+    id = created[key] or created.get(ItemKey(TOPIC, key.name), "")  # earlier releases stored the id for the topic only
     return ids.get(key.name) == id or (not id and key.kind == SETTING)
 
 

@@ -34,10 +34,10 @@ def retry(connection: Connection, output: str, name: str, topic: str | None, ove
     other group that reads this topic gets the job again too. Dead letters of other groups are skipped.
 
     If a dead letter has no copy of its job, the original is read, and must match the dead letter's checksum. A job of
-    an aborted transaction is never queued. A job that cannot be recovered is reported once, and the exit code is 1. So
-    are dead letters that were deleted since the last run. A job that cannot be written, even compressed, or whose
-    transaction is still open, stops the command, and the next run continues with it. So does a job of a compacted
-    topic, unless you pass --overwrite: it would replace any newer value or tombstone of its key.
+    an aborted transaction is never queued. Jobs that cannot be recovered, and dead letters deleted since the last run,
+    are reported once, with exit code 1. The command stops at a job that cannot be written, even compressed, or whose
+    transaction is still open; the next run continues there. Without --overwrite, it also stops at a job of a compacted
+    topic, which would replace any newer value or tombstone of its key.
 
     The consumer group NAME-moldau-retry stores the progress after the jobs are written. A job can be queued twice after
     a crash, by two runs at once, or if that group's offsets have expired. The command needs READ on that group and on
@@ -93,7 +93,10 @@ def _dead_letter_topic(connection: Connection, group: str) -> str:
 
 
 def _tenant_prefix(connection: Connection, group: str) -> str:
-    """The prefix of the tenant that owns the group, for an operator. A tenant's own names have none."""
+    """Return the name prefix of the tenant that owns the group, or "" if there is none.
+
+    Only operators see such prefixes. A tenant's users see their names without a prefix.
+    """
     owner, separator, _ = group.partition(NAME_SEPARATOR)
     if separator and not connection.tenant:
         with suppress(TenantsUnsupported, KafkaError):  # the user is not an operator

@@ -85,10 +85,10 @@ def describe(connection: Connection, output: str, name: str) -> None:
 
     For a KIP-848 group, it also shows the epochs, and each member's protocol and target assignment.
 
-    A share group's lag counts the records that are waiting or in flight, also aborted ones unless the group is
-    read_committed. While some records after the start offset are finished, it can include markers and compacted
-    offsets. In JSON, the start offset is named committed. Dead letters that cannot be written cause a warning.
-    Each partition's leader counts accepted, redelivered and rejected records and expired locks. A new one starts at 0.
+    A share group's lag counts the records that are waiting or in flight, including aborted ones unless the group is
+    read_committed. While some records after the start offset are finished, the lag can include markers and compacted
+    offsets. In JSON, the start offset is named committed. Dead letters that cannot be written cause a warning. Each
+    partition's leader counts accepted, redelivered and rejected records and expired locks. A new leader starts at 0.
 
     \b
     Example:
@@ -322,9 +322,11 @@ def alter(connection: Connection, output: str, name: str, **given: Any) -> None:
             message(f"the broker would change {name}")
             return
         # The responding broker may not have seen the change yet.
-        own = {entry.name: entry.value for entry in describe_group_configs(brokers, name) if entry.own} | setting
+        overrides = {entry.name: entry.value for entry in describe_group_configs(brokers, name) if entry.own} | setting
     emit_rows(
-        output, ("name", "value"), [{"name": key, "value": own[key]} for key in sorted(own) if key not in removing]
+        output,
+        ("name", "value"),
+        [{"name": key, "value": overrides[key]} for key in sorted(overrides) if key not in removing],
     )
 
 
@@ -336,7 +338,7 @@ def _all_groups(cluster: Admin) -> list[GroupDescription]:
 
 
 def _group(cluster: Admin, name: str) -> GroupDescription:
-    """A consumer group or a share group. Raises NotFound."""
+    """Return the consumer group or share group with this name. Raise NotFound if there is none."""
     try:
         return cluster.group(name)
     except NotFound:
@@ -348,7 +350,7 @@ def _group(cluster: Admin, name: str) -> GroupDescription:
 
 
 def _offsets(cluster: Admin, name: str) -> tuple[Mapping[PartitionKey, int], GroupDescription | None]:
-    """The offsets that a change starts from, and the group if it is a share group."""
+    """Return a group's current offsets, and its description if it is a share group (otherwise None)."""
     committed = cluster.committed(name)
     shared = None if committed else cluster.share_group(name)
     if shared and shared.offsets_problem == SHARE_GROUPS_DISABLED:
@@ -362,7 +364,10 @@ def _offsets(cluster: Admin, name: str) -> tuple[Mapping[PartitionKey, int], Gro
 
 
 def _is_configured_share_group(cluster: Admin, name: str) -> bool:
-    """Whether the name awaits its first worker. A consumer group of that name would lock the workers out."""
+    """Return whether the name has share group configs and is not used by a consumer group.
+
+    Such a name is meant for a share group. Creating a consumer group with it would lock the workers out.
+    """
     with suppress(NotFound):
         cluster.group(name)
         return False
@@ -372,6 +377,7 @@ def _is_configured_share_group(cluster: Admin, name: str) -> bool:
 
 
 def _check_new_share_group(connection: Connection, cluster: Admin, name: str) -> None:
+    """Raise an error if the cluster does not support share groups, or a consumer group has this name."""
     with BrokerPool(connection) as brokers:
         require_share_groups(brokers)
     with suppress(NotFound):
@@ -380,6 +386,7 @@ def _check_new_share_group(connection: Connection, cluster: Admin, name: str) ->
 
 
 def _share_ranges_of(connection: Connection, cluster: Admin, name: str, keys: Sequence[PartitionKey]) -> _Ranges:
+    """Return the partitions' start offsets, and the end offsets up to which the share group can read."""
     starts, ends = offset_ranges_of(cluster, keys)
     with BrokerPool(connection) as brokers:
         return starts, readable_ends(brokers, name, ends)
@@ -392,7 +399,10 @@ def _steps(
     known: list[PartitionKey],
     given: Mapping[str, Any],
 ) -> list[OffsetChange]:
-    """The offset changes that the options request, by default for the `known` partitions. Raises ValueError."""
+    """Return the offset changes that the options of `group reset` request.
+
+    If the options select no partitions, the `known` partitions are reset. Raise ValueError for an invalid option.
+    """
     if given["from_file"] is not None:
         text = decode_text(Path(given["from_file"]).read_bytes(), given["from_file"])
         return _clamped(cluster, ranges_of, read_plan(text.splitlines(), committed))
@@ -406,7 +416,10 @@ def _steps(
 
 
 def _clamped(cluster: Admin, ranges_of: _RangeLookup, steps: Sequence[OffsetChange]) -> list[OffsetChange]:
-    """Clamp each new offset to its partition's range. Raises ValueError, NotFound."""
+    """Clamp each new offset to its partition's range.
+
+    Raise NotFound for an unknown topic, and ValueError for an unknown partition.
+    """
     wanted: dict[str, frozenset[int]] = {}
     for step in steps:
         wanted[step.topic] = wanted.get(step.topic, frozenset()) | {step.partition}
@@ -427,7 +440,7 @@ def _check_no_members(cluster: Admin, name: str) -> None:
 
 
 def group_details(connection: Connection, cluster: Admin, name: str) -> dict[str, Any]:
-    """A group with its offsets, as `--output json` shows it. Raises NotFound."""
+    """Return a group's members, offsets and lag for `--output json`. Raise NotFound for an unknown group."""
     item = _group(cluster, name)
     is_shared = item.kind == SHARE
     committed = item.committed if is_shared else cluster.committed(item.name)
@@ -466,6 +479,7 @@ def group_details(connection: Connection, cluster: Admin, name: str) -> dict[str
 
 
 def _share_details(connection: Connection, item: GroupDescription) -> dict[str, Any]:
+    """Return the fields of `group describe` that only share groups have."""
     with BrokerPool(connection) as brokers:
         in_flight = records_in_flight(brokers, [item])[item.name]
     counts = in_flight.total_counts
@@ -495,14 +509,17 @@ def _text(key: PartitionKey) -> str:
 
 
 def _has_offline(item: dict[str, Any]) -> bool:
+    """Return whether some offsets of the described group are unknown, as for an offline partition."""
     return bool(item.get("offsets_problem")) or any(row["end"] is None for row in item["offsets"])
 
 
 def _has_unstarted(item: dict[str, Any]) -> bool:
+    """Return whether the described group is a share group that lacks a start offset in some partition."""
     return item["type"] == SHARE and any(row["committed"] is None for row in item["offsets"])
 
 
 def _warn_of_unknown_lag(item: dict[str, Any]) -> None:
+    """Warn about a group's unreadable offsets, blocked dead letters, and offsets after the log end."""
     if problem := item.get("offsets_problem"):
         message(f"warning: not all offsets of share group {item['name']} could be read: {problem}")
     if blocked := item.get("blocked_dead_letters"):
@@ -512,7 +529,8 @@ def _warn_of_unknown_lag(item: dict[str, Any]) -> None:
         )
     parts = (PartitionLag(row["topic"], row["partition"], row["committed"], row["end"]) for row in item["offsets"])
     if places := [f"{part.topic}-{part.partition}" for part in parts if part.is_after_end]:
-        # A reset would hide the lost records from the leader, which moves a share group back by itself.
+        # Moldau's leader moves a share group back by itself. After a reset, the leader would not notice the lost
+        # records.
         step = "choose an offset with `moldau group reset`"
         if item.get("type") == SHARE:
             step = "on Moldau it moves back by itself, and on Apache Kafka it needs a reset"
@@ -523,6 +541,7 @@ def _warn_of_unknown_lag(item: dict[str, Any]) -> None:
 
 
 def _group_lines(item: dict[str, Any]) -> Iterator[str]:
+    """Yield the text output of `group describe`: a summary line, the offsets and the members."""
     lag = f"{'' if item['lag_is_exact'] else 'at most '}{item['lag']}"
     if _has_unstarted(item):
         lag = f"{item['lag']} + partitions without a start offset"
@@ -554,5 +573,5 @@ def _group_lines(item: dict[str, Any]) -> Iterator[str]:
             yield EXPIRED_LOCKS_HINT
         yield ""
     if item["members"]:
-        own = ("protocol", "epoch", "target") if item["type"] == CONSUMER else ()
-        yield from table(("member", "client_id", "host", "assignment", *own), item["members"])
+        extra_columns = ("protocol", "epoch", "target") if item["type"] == CONSUMER else ()
+        yield from table(("member", "client_id", "host", "assignment", *extra_columns), item["members"])

@@ -139,19 +139,19 @@ def delete(connection: Connection, output: str, names: tuple[str, ...], **flags:
       moldau topic delete orders
     """
     cluster = Admin(connection)
-    there = []
+    existing = []
     for name in names:
         try:
-            there += cluster.topics([name])
+            existing += cluster.topics([name])
         except NotFound:
             if not flags["if_exists"]:
                 raise
-    rows = [_topic_row(item) for item in there]
+    rows = [_topic_row(item) for item in existing]
     if flags["dry_run"]:
-        message(f"would delete {', '.join(item.name for item in there) or 'nothing'}")
-    elif there:
-        confirm(f"Delete {', '.join(item.name for item in there)} and all records?", yes=flags["yes"])
-        for item in there:
+        message(f"would delete {', '.join(item.name for item in existing) or 'nothing'}")
+    elif existing:
+        confirm(f"Delete {', '.join(item.name for item in existing)} and all records?", yes=flags["yes"])
+        for item in existing:
             cluster.delete_topic(item.name)
     emit_rows(output, ("name", "partitions", "replication_factor"), rows)
 
@@ -190,7 +190,7 @@ def alter(connection: Connection, output: str, names: tuple[str, ...], **given: 
 def _config_overrides(
     cluster: Admin, name: str, setting: dict[str, str], removing: tuple[str, ...]
 ) -> dict[str, str | None]:
-    """A topic's config overrides after a change, which the responding broker may not have seen yet."""
+    """Return a topic's config overrides with a change applied, which the broker may not have seen yet."""
     known = {entry.name: entry.value for entry in cluster.topic_configs(name) if entry.own}
     return {key: value for key, value in {**known, **setting}.items() if key not in removing}
 
@@ -303,16 +303,19 @@ def offsets(connection: Connection, output: str, names: tuple[str, ...], at: str
         with usage_errors("--at"):
             where = parse_start(f"@{at}")
         warn_if_not_milliseconds(f"@{at}")
-        found = _offsets(cluster, where, {key: start for key, start in starts.items() if key in ends}, ends)
+        at_time = _offsets(cluster, where, {key: start for key, start in starts.items() if key in ends}, ends)
         columns.append("at")
-        rows = [{**row, "at": found.get((row["topic"], row["partition"]))} for row in rows]
+        rows = [{**row, "at": at_time.get((row["topic"], row["partition"]))} for row in rows]
     emit_rows(output, columns, rows)
 
 
 def _last_records(
     connection: Connection, bounds: dict[PartitionKey, tuple[int, int]], count: int
 ) -> dict[PartitionKey, int]:
-    """The offset at which the last `count` records of each partition begin. Empty if the user may not read them."""
+    """Return the offset at which the last `count` records of each partition begin.
+
+    If the user may not read the records, print a warning and return {}.
+    """
     settings = {"group.id": "moldau-consume", "enable.auto.commit": False, "enable.partition.eof": True}
     with closing(connection.consumer(settings | {"fetch.wait.max.ms": 50})) as consumer:
         try:
@@ -325,6 +328,7 @@ def _last_records(
 
 
 def _partitions(cluster: Admin, names: tuple[str, ...]) -> list[PartitionKey]:
+    """Return the partitions that arguments of the form TOPIC[:P,...] select."""
     with usage_errors():
         wanted = parse_topics(names)
     topics = cluster.topics(sorted(wanted))
@@ -337,11 +341,11 @@ def _partitions(cluster: Admin, names: tuple[str, ...]) -> list[PartitionKey]:
 def _offsets(
     cluster: Admin, where: StartOffset, starts: dict[PartitionKey, int], ends: dict[PartitionKey, int]
 ) -> dict[PartitionKey, int]:
-    """Resolve `where` to an offset in each partition: the end offset if no record is that recent."""
+    """Resolve `where` to an offset in each partition. A time after the last record gives the end offset."""
     if where.kind is not StartKind.TIME:
         return {key: where.offset(start, ends[key]) for key, start in starts.items()}
-    found = cluster.offsets_at(dict.fromkeys(starts, where.number))
-    return {key: at if at >= 0 else ends[key] for key, at in found.items()}
+    at_time = cluster.offsets_at(dict.fromkeys(starts, where.number))
+    return {key: at if at >= 0 else ends[key] for key, at in at_time.items()}
 
 
 def _topic_row(item: TopicDescription) -> dict[str, Any]:
@@ -355,6 +359,7 @@ def _topic_row(item: TopicDescription) -> dict[str, Any]:
 
 
 def _topic_details(cluster: Admin, item: TopicDescription, configs: list[ConfigDescription]) -> dict[str, Any]:
+    """Return a topic's partitions, offsets and configs for `topic describe`."""
     starts, ends = cluster.offsets(item.keys, latest=False), cluster.offsets(item.keys, latest=True)
     partitions = [
         {
@@ -378,6 +383,7 @@ def _topic_details(cluster: Admin, item: TopicDescription, configs: list[ConfigD
 
 
 def _add_tiered_sizes(connection: Connection, topics: list[dict[str, Any]]) -> None:
+    """Add the local start offset and the local and remote sizes to each partition row of the topics."""
     try:
         with BrokerPool(connection) as brokers:
             sizes = partition_sizes(brokers)

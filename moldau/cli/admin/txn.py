@@ -53,22 +53,22 @@ def list_transactions(
         _list_hanging(connection, output, _ms(older_than))
         return
     longer_ms = ANY_DURATION if longer_than is None else _ms(longer_than)
-    rows = [asdict(each) for each in transactions(connection, states, longer_ms)]
+    rows = [asdict(listing) for listing in transactions(connection, states, longer_ms)]
     emit_rows(output, ("transactional_id", "state", "producer_id", "coordinator"), rows)
 
 
 def _list_hanging(connection: Connection, output: str, older_ms: int) -> None:
     rows = [
         {
-            "at": f"{each.partition[0]}:{each.partition[1]}:{each.start_offset}",
-            "topic": each.partition[0],
-            "partition": each.partition[1],
-            "start_offset": each.start_offset,
-            "producer_id": each.producer_id,
-            "epoch": each.epoch,
-            "last_written": _time(each.last_ms),
+            "at": f"{hanging.partition[0]}:{hanging.partition[1]}:{hanging.start_offset}",
+            "topic": hanging.partition[0],
+            "partition": hanging.partition[1],
+            "start_offset": hanging.start_offset,
+            "producer_id": hanging.producer_id,
+            "epoch": hanging.epoch,
+            "last_written": _time(hanging.last_ms),
         }
-        for each in find_hanging(connection, older_ms)
+        for hanging in find_hanging(connection, older_ms)
     ]
     emit_rows(output, ("at", "producer_id", "epoch", "last_written"), rows)
 
@@ -79,16 +79,16 @@ def _list_hanging(connection: Connection, output: str, older_ms: int) -> None:
 @output_option
 def describe(connection: Connection, output: str, transactional_id: str) -> None:
     """Show a transaction: its producer, state and partitions."""
-    found = transaction(connection, transactional_id)
+    details = transaction(connection, transactional_id)
     item: dict[str, Any] = {
-        "transactional_id": found.transactional_id,
-        "state": found.state,
-        "producer_id": found.producer_id,
-        "epoch": found.epoch,
-        "timeout_ms": found.timeout_ms,
-        "started": _time(found.started_ms),
-        "coordinator": found.coordinator,
-        "partitions": [f"{topic}:{index}" for topic, index in found.partitions],
+        "transactional_id": details.transactional_id,
+        "state": details.state,
+        "producer_id": details.producer_id,
+        "epoch": details.epoch,
+        "timeout_ms": details.timeout_ms,
+        "started": _time(details.started_ms),
+        "coordinator": details.coordinator,
+        "partitions": [f"{topic}:{index}" for topic, index in details.partitions],
     }
     emit_object(output, item, lambda: table(tuple(item), [item]))
 
@@ -132,6 +132,7 @@ def _parse_position(text: str) -> tuple[str, int, int]:
 
 
 def _ms(duration: str) -> int:
+    """Convert an ISO-8601 duration such as PT10M to milliseconds."""
     try:
         return duration_s(f"-{duration}") * 1000
     except ValueError:

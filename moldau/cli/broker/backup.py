@@ -68,6 +68,7 @@ def backup(output: str, target: str, previous: str | None, keep: int | None, max
     """
 
     def wait() -> float:
+        """Wait for the other nodes' backups to start, and return the seconds waited."""
         message(f"the cluster has share groups: the backups of all its nodes must start within {max_skew:g} s")
         time.sleep(max_skew)
         return max_skew
@@ -98,7 +99,7 @@ def backup(output: str, target: str, previous: str | None, keep: int | None, max
 def _to_folder(
     paths: list[str], target: str, previous: str | None, wait: Callable[[], float]
 ) -> tuple[dict[str, Any], str]:
-    """Back up to a directory. Returns the result as a JSON object and as a line of text."""
+    """Back up to a directory, and return the result both as a JSON object and as a line of text."""
     place = FolderTarget(target, previous)
     try:
         manifest = back_up(paths, place, wait)
@@ -119,6 +120,7 @@ def _to_folder(
 
 
 def _to_archive(paths: list[str], target: str, wait: Callable[[], float]) -> BackupManifest:
+    """Back up to a new tar file or to standard output. Delete the file if the backup fails."""
     if target == STREAM:
         try:
             return back_up(paths, TarTarget(sys.stdout.buffer), wait)
@@ -144,6 +146,7 @@ def _to_archive(paths: list[str], target: str, wait: Callable[[], float]) -> Bac
 
 
 def _warn_if_unaligned(manifest: BackupManifest, advice: str) -> None:
+    """Warn if the backups of other nodes did not start at the same time as this backup."""
     if manifest.unaligned_nodes:
         nodes = ", ".join(map(str, manifest.unaligned_nodes))
         message(
@@ -158,7 +161,7 @@ def _note_tiered(manifest: BackupManifest, advice: str) -> None:
 
 
 def _check_outside(target: str, paths: list[str]) -> None:
-    """A backup in the data directory would be lost with it."""
+    """Raise CliError if the target is inside a data directory, where the backup would be lost with the data."""
     place = os.path.realpath(target)
     for path in paths:
         if target != STREAM and f"{place}/".startswith(f"{os.path.realpath(path)}/"):
@@ -166,11 +169,12 @@ def _check_outside(target: str, paths: list[str]) -> None:
 
 
 def _failure(error: OSError, target: str) -> StorageError:
-    """Adds the file name, which failed writes do not report."""
+    """Return the error to show for a failed backup. It names the target if the OSError has no file name."""
     return StorageError(f"{error.filename or target}: {error.strerror}. The incomplete backup was deleted")
 
 
 def _private(path: str, flags: int) -> int:
+    """Open a file, creating it with access for its owner only. This is an `opener` for `open`."""
     return os.open(path, flags, 0o600)
 
 

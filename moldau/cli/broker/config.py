@@ -134,18 +134,18 @@ def migrate(output: str, file: str | None, environment: bool, form: str, report:
 
 
 def _kafka_settings(file: str | None, *, environment: bool) -> dict[str, str]:
-    """The settings in a file and in the KAFKA_... variables."""
+    """Return the settings in a file, overridden by the KAFKA_... variables if `environment` is set."""
     from moldau.core.server.config.node_config import options
 
     if file is None and not environment:
         raise CliError("nothing to migrate", hint="give a FILE or --environment", code=Exit.USAGE)
-    found = read_file(file) if file is not None else {}
+    settings = read_file(file) if file is not None else {}
     if environment:
         variables, warnings = kafka_variables(options(), os.environ)
-        found |= variables
+        settings |= variables
         for warning in warnings:
             message(f"warning: {warning}")
-    return found
+    return settings
 
 
 @config.command()
@@ -159,7 +159,7 @@ def reference() -> None:
 def load_settings(
     *, files: tuple[str, ...], overrides: tuple[tuple[str, str], ...], no_environment: bool
 ) -> LoadedSettings:
-    """Merge all sources of settings as a broker does at startup. Raises ConfigError."""
+    """Merge all sources of settings as a broker does at startup. Raise ConfigError for an invalid setting."""
     from moldau.cli.common.data_dir import VARIABLE, default_data_dir
     from moldau.core.server.config.node_config import options
 

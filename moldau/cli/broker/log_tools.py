@@ -51,10 +51,10 @@ def dump(output: str, paths: tuple[str, ...], records: bool) -> None:
       moldau log dump data/__cluster_metadata-0/*.log
     """
     for path in paths:
-        found = dump_file(path, records=records, complain=message)
+        contents = dump_file(path, records=records, complain=message)
         if len(paths) > 1 and output == "table":
             message(path)
-        emit_pages(output, found.columns, found.rows)
+        emit_pages(output, contents.columns, contents.rows)
 
 
 @log.command()
@@ -105,12 +105,16 @@ def records(topic: str, paths: tuple[str, ...], as_new: bool, local_only: bool) 
 
 
 def print_stored_records(batches: Iterable[list[OfflineMessage]], layout: TopicLayout | None) -> None:
-    """Print lines for `produce -i ndjson`. With a layout, it keeps their partitions and timestamps."""
+    """Print records as lines for `produce -i ndjson`.
+
+    With a layout, each line gets a field `restore`, which makes `produce` keep the partition and the timestamp.
+    """
     restore = None if layout is None else layout._asdict()
     for batch in batches:
         lines = []
         for record in map(as_json, batch):
-            # An event's checks refer to the versions before its batch, and a copy has other batches.
+            # Drop the version checks of events. They refer to the stream versions before the original batch, and the
+            # copy is batched differently.
             record["headers"] = [header for header in record["headers"] if header["key"] != EXPECT_HEADER.decode()]
             lines.append(msgspec.json.encode(record if restore is None else {**record, "restore": restore}) + b"\n")
             restore = restore and {"partitions": restore["partitions"]}  # the settings are needed only once
@@ -181,15 +185,15 @@ def _verified(paths: Iterable[str], files: OsFiles) -> list[verify_repair.Partit
     return [verify_repair.verify_partition(partition, files) for partition in partitions]
 
 
-def _checked_row(found: verify_repair.PartitionReport) -> dict[str, Any]:
+def _checked_row(report: verify_repair.PartitionReport) -> dict[str, Any]:
     return {
-        "partition": os.path.basename(found.path),
-        "path": found.path,
-        "segments": len(found.segments),
-        "batches": found.batches,
-        "records": found.records,
-        "bytes": found.bytes,
-        "start": found.start,
-        "end": found.end,
-        "problems": len(found.problems),
+        "partition": os.path.basename(report.path),
+        "path": report.path,
+        "segments": len(report.segments),
+        "batches": report.batches,
+        "records": report.records,
+        "bytes": report.bytes,
+        "start": report.start,
+        "end": report.end,
+        "problems": len(report.problems),
     }

@@ -108,7 +108,7 @@ def verify(connection: Connection, output: str, topic: str | None, **given: Any)
     rows, uncompared = [], []
     for stored in topics:
         for partition, (problems, doubt) in verify_partitions(catalog, stored, logs):
-            code = _report(problems) or code  # at once, because the rest may take hours
+            code = _report(problems) or code  # report now, because the remaining checks may take hours
             if doubt:
                 _warn(doubt)
             if not (is_compared := partition in logs.of(stored)):
@@ -156,6 +156,7 @@ def records(topic: str, topic_id: str | None, kept: bool, history: str | None, a
     histories = _from_chosen(kept_histories(catalog.bucket, stored), history) if is_kept else []
 
     def read(partition: int) -> Iterable[list[Record]]:
+        """Return the record batches of a partition, from its log or from the history that --kept selects."""
         if not is_kept:
             return listed_records(catalog.bucket, stored.path(partition), stored.manifests[partition], complain)
         return kept_records(catalog.bucket, stored, partition, histories, complain, _warn) if histories else ()
@@ -233,7 +234,7 @@ def restore(
 
 
 def _catalog(given: dict[str, Any]) -> Catalog:
-    """The default is the store of this folder's platform."""
+    """Open the catalog of the configured bucket. The default is the bucket of this folder's platform."""
     settings, platform = running_settings_of(**given), platform_use().platform
     if platform is not None and not given["files"] and "moldau.remote.storage.url" not in settings:
         settings = {**platform.remote_settings, **settings}
@@ -241,17 +242,21 @@ def _catalog(given: dict[str, Any]) -> Catalog:
 
 
 def _topics(catalog: Catalog, name: str | None) -> Iterator[StoredTopic]:
-    """Manifests are loaded topic by topic. Raises CliError at once if the name or the URL is wrong."""
+    """Return an iterator over the bucket's topics with this name, or over all topics if `name` is None.
+
+    The manifests are loaded lazily, but a wrong name or URL raises CliError immediately.
+    """
     names, url = catalog.names(), catalog.config.url
     if not names and catalog.owner() is None:
         raise CliError(f"no cluster has written to {url}", hint="check moldau.remote.storage.url", code=Exit.NOT_FOUND)
     if name is not None and name not in names:
         hint = "`moldau remote list` shows its topics. A tenant's topic is stored as TENANT.TOPIC"
         raise CliError(f"{url} has no topic {name}", hint=hint, code=Exit.NOT_FOUND)
-    return (stored for each in (names if name is None else [name]) for stored in catalog.topics(each))
+    return (stored for topic in (names if name is None else [name]) for stored in catalog.topics(topic))
 
 
 def _chosen(topics: list[StoredTopic], topic_id: str | None) -> StoredTopic:
+    """Return the topic with this id, or the only topic if no id is given. Otherwise raise CliError."""
     matching = [topic for topic in topics if topic_id in (None, topic.id)]
     if len(matching) == 1:
         return matching[0]
@@ -262,7 +267,11 @@ def _chosen(topics: list[StoredTopic], topic_id: str | None) -> StoredTopic:
 
 
 def _from_chosen(histories: list[History], name: str | None) -> list[History]:
-    """The chosen history and the later ones. Lists them and raises CliError unless the choice is clear."""
+    """Return the history named by --history and all later ones.
+
+    A history is a series of segments that was left outside the log, for example by a takeover. If the name is unknown,
+    or is omitted although there are several histories, list them and raise CliError.
+    """
     names = [history.name for history in histories]
     if name in names:
         return histories[names.index(name) :]
@@ -282,6 +291,7 @@ def _from_chosen(histories: list[History], name: str | None) -> list[History]:
 
 
 def _history_rows(history: History) -> Iterator[dict[str, Any]]:
+    """Yield a table row for each partition of the history, with its offset range and last upload time."""
     for partition in sorted({*history.segments, *history.problems}):
         row: dict[str, Any] = {"history": history.name, "partition": partition}
         if segments := history.segments.get(partition):
@@ -292,7 +302,7 @@ def _history_rows(history: History) -> Iterator[dict[str, Any]]:
 
 
 def _owner(catalog: Catalog) -> tuple[str | None, list[str]]:
-    """The id of the owning cluster, and the problem if its file cannot be read."""
+    """Return the id of the cluster that owns the bucket's prefix, and any errors from reading that id."""
     try:
         owner = catalog.owner()
     except MoldauError as error:
@@ -313,6 +323,7 @@ def _warn(text: str) -> None:
 
 
 def _report(problems: list[str]) -> Exit:
+    """Print the problems as errors, and return the exit code."""
     for problem in problems:
         message(f"error: {printable(problem)}")
     return Exit.CHECK_FAILED if problems else Exit.OK

@@ -41,7 +41,10 @@ def restore_topic(
     yes: bool,
     output: str,
 ) -> Exit:
-    """All manifests of `topic` must be intact. -1 replicas means the broker's default."""
+    """Create a topic from its manifests in the bucket, and wait until its remote records can be read.
+
+    All manifests of `topic` must be intact. If `replicas` is -1, the broker's default applies.
+    """
     _check_tenants(connection, topic)
     cluster, owner = Admin(connection), catalog.owner()
     takeover = "" if owner is None or owner.cluster_id == cluster.description().id else owner.takeover
@@ -78,6 +81,7 @@ def restore_topic(
 
 
 def _confirm_event_store(topic: StoredTopic, *, yes: bool) -> None:
+    """Warn about what a restored event store may lack. Ask for confirmation if it has several partitions."""
     message("warning: the latest deletions of streams may not be in the bucket. Repeat them, and each `forget`")
     if topic.partitions > 1:
         message(
@@ -88,13 +92,16 @@ def _confirm_event_store(topic: StoredTopic, *, yes: bool) -> None:
 
 
 def _check_tenants(connection: Connection, topic: StoredTopic) -> None:
-    """Raises CliError if the topic would get another name, or lack its tenant, which cannot be created afterwards."""
+    """Raise CliError if the user belongs to a tenant, or if the topic's tenant is not known to exist.
+
+    A tenant's user would create the topic under another name. A tenant cannot be created after its topics.
+    """
     with BrokerPool(connection) as brokers:
-        own, tenants = own_tenant(brokers), visible_tenants(brokers)
+        user_tenant, tenants = own_tenant(brokers), visible_tenants(brokers)
     hint = "use an operator's login with --command-config FILE. Nothing was changed"
-    if own:
-        raise CliError(f"a user of tenant {own} cannot restore a topic", hint=hint, code=Exit.DENIED)
-    owner = max(manifest.tenant for manifest in topic.manifests.values())  # some may name none
+    if user_tenant:
+        raise CliError(f"a user of tenant {user_tenant} cannot restore a topic", hint=hint, code=Exit.DENIED)
+    owner = max(manifest.tenant for manifest in topic.manifests.values())  # some manifests may name no tenant
     if not owner or owner in (tenants or ()):
         return
     belongs = printable(f"topic {topic.name} belongs to tenant {owner}")
@@ -108,7 +115,7 @@ def _check_tenants(connection: Connection, topic: StoredTopic) -> None:
 
 
 def _is_restored(cluster: Admin, topic: StoredTopic) -> bool:
-    """Whether an earlier call has created the topic. Raises CliError if the name is taken by another one."""
+    """Return whether an earlier restore has created the topic. Raise CliError if another topic has its name."""
     try:
         (existing,) = cluster.topics([topic.name])
     except NotFound:
@@ -131,7 +138,10 @@ def _is_restored(cluster: Admin, topic: StoredTopic) -> bool:
 def _effective_configs(
     connection: Connection, topic: StoredTopic, replicas: int, configs: Mapping[str, str]
 ) -> dict[str, str]:
-    """Validate the topic, and add this cluster's defaults if the user may see them. Raises KafkaError."""
+    """Return the configs that the new topic would have, with the cluster's defaults if the user may see them.
+
+    Raise KafkaError if the cluster would reject the topic.
+    """
     entries = [CreatableTopicConfig(name, value) for name, value in configs.items()]
     wanted = CreatableTopic(topic.name, topic.partitions, replicas, configs=entries)
     with BrokerPool(connection) as brokers:
@@ -141,7 +151,7 @@ def _effective_configs(
 
 
 def _expiry(topic: StoredTopic, configs: Mapping[str, str]) -> str:
-    """What retention would delete; empty if nothing."""
+    """Return a description of the records that retention would delete, or "" if it would delete none."""
     if "delete" not in configs.get("cleanup.policy", "delete"):
         return ""
     if not configs.keys() >= {"retention.ms", "retention.bytes"}:
@@ -152,7 +162,7 @@ def _expiry(topic: StoredTopic, configs: Mapping[str, str]) -> str:
 
 
 def _offsets(connection: Connection, topic: StoredTopic, timestamp: int) -> dict[int, int]:
-    """By partition, without those that have no leader or respond with an error."""
+    """Return each partition's offset for `timestamp`, omitting partitions with an error or without a leader."""
     keys = [(topic.name, partition) for partition in topic.manifests]
     with suppress(Unreachable), BrokerPool(connection) as brokers:
         offsets = partition_offsets(brokers, cluster_state(brokers).leaders, keys, timestamp)
@@ -161,13 +171,17 @@ def _offsets(connection: Connection, topic: StoredTopic, timestamp: int) -> dict
 
 
 def _behind(topic: StoredTopic, ends: Mapping[int, int]) -> list[str]:
+    """Return the partitions whose end offset in the cluster has not reached the end offset in the bucket."""
     return [str(index) for index, manifest in topic.manifests.items() if ends.get(index, -1) < manifest.end_offset]
 
 
 def _print_offsets(connection: Connection, topic: StoredTopic, ends: Mapping[int, int], output: str) -> bool:
-    """Returns whether the start offsets are known. Retention and producers may already have moved them."""
+    """Print the restored topic's offset ranges, and return whether all start offsets could be read.
+
+    A range that differs from the bucket's is only a warning, because retention or producers may have moved it.
+    """
     starts = read_until(
-        lambda: _offsets(connection, topic, EARLIEST), lambda found: len(found) == len(ends), connection.timeout_s
+        lambda: _offsets(connection, topic, EARLIEST), lambda offsets: len(offsets) == len(ends), connection.timeout_s
     )
     rows = []
     for partition, manifest in topic.manifests.items():
@@ -183,7 +197,10 @@ def _print_offsets(connection: Connection, topic: StoredTopic, ends: Mapping[int
 
 
 def _check_readable(connection: Connection, topic: StoredTopic) -> None:
-    """Read from one segment for each key, which its leader must download and decrypt. Raises CliError."""
+    """Raise CliError if the cluster cannot download and decrypt the topic's remote records.
+
+    The check reads from one segment for each encryption key.
+    """
     samples = {
         segment.key.partition(":")[0]: (partition, max(segment.base_offset, manifest.start_offset))
         for partition, manifest in topic.manifests.items()
@@ -202,7 +219,7 @@ def _check_readable(connection: Connection, topic: StoredTopic) -> None:
 
 
 def _read_problem(connection: Connection, partition: PartitionKey, offset: int) -> str:
-    """Empty if the offset can be read, or was deleted by retention."""
+    """Return why the offset cannot be read, or "" if it can be read or was deleted by retention."""
     with BulkReader(connection, read_committed=False, partition_max_bytes=1) as reader:
         reader.seek({partition: offset})
         try:
@@ -214,12 +231,14 @@ def _read_problem(connection: Connection, partition: PartitionKey, offset: int) 
 
 
 def _print_problems(connection: Connection, topic: StoredTopic) -> None:
+    """Print the remote storage problems that the cluster reports for this topic."""
     for problem in remote_problems(connection):
         if any(partition.rpartition("-")[0] == topic.name for partition in problem.partitions):
             message(printable(f"{problem.summary}: {problem.reason}"))
 
 
 def _print_limits(takeover: str) -> None:
+    """Print what a restored topic lacks, and what the user should do next."""
     message(
         "note: records that were never uploaded are not included, and new records reuse their offsets. The offsets of "
         "consumer groups are not included either: set them with `moldau group reset`"

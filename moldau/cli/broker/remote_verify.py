@@ -20,9 +20,10 @@ from moldau.core.offline.remote.verification import damaged_objects
 
 @dataclass(frozen=True, slots=True)
 class LeaderLogs:
-    """`only_remote` has the offsets before each leader's local log, by the name and id of a topic in the bucket.
+    """The offsets that, according to the partition leaders, exist only in remote storage.
 
-    `failure` says why the cluster could not be asked.
+    `only_remote` maps a topic's name and id in the bucket to the offset range of each partition. If the cluster could
+    not be asked, `failure` has the reason.
     """
 
     bootstrap: str
@@ -31,10 +32,11 @@ class LeaderLogs:
     failure: str = ""
 
     def of(self, topic: StoredTopic) -> dict[int, range]:
+        """Return the topic's offsets that exist only in remote storage, by partition."""
         return self.only_remote.get((topic.name, topic.id), {})
 
     def note(self, uncompared: list[str]) -> str:
-        """The line about the partitions whose leaders' logs are unknown."""
+        """Return a note that explains why these partitions were not compared with their leaders' logs."""
         if self.failure:
             return f"note: not compared with the brokers' logs, for which -b names the cluster: {self.failure}"
         return (
@@ -44,7 +46,10 @@ class LeaderLogs:
 
 
 def leader_logs(connection: Connection, name: str | None) -> LeaderLogs:
-    """Those of one topic, or of all. Call it before the bucket is read: uploads may go on meanwhile."""
+    """Ask the leaders which offsets exist only in remote storage, for one topic or for all topics.
+
+    Call this before reading the bucket, because uploads may continue in the meantime.
+    """
     try:
         with BrokerPool(connection) as brokers:
             cluster = cluster_state(brokers)
@@ -57,7 +62,7 @@ def leader_logs(connection: Connection, name: str | None) -> LeaderLogs:
                 if not result.error_code
             }
             keys = [key for key in cluster.leaders if key[0] in folder_ids]
-            # In this order, records that are deleted in between do not look as if they were remote.
+            # Read the local starts first, so that records deleted between the two requests do not look remote.
             local_starts = partition_offsets(brokers, cluster.leaders, keys, EARLIEST_LOCAL)
             starts = partition_offsets(brokers, cluster.leaders, local_starts, EARLIEST)
     except (MoldauError, OSError) as error:
@@ -70,14 +75,20 @@ def leader_logs(connection: Connection, name: str | None) -> LeaderLogs:
 
 
 def missing_topics(catalog: Catalog, logs: LeaderLogs) -> Iterator[str]:
-    """The problems of topics that have remote records, but no folder. The cluster must be the prefix's owner."""
+    """Yield a message for each topic that has remote records but no folder in the bucket.
+
+    `logs` must come from the cluster that owns the bucket's prefix.
+    """
     for (name, topic_id), partitions in logs.only_remote.items():
         if any(partitions.values()) and topic_id not in catalog.ids(name):
             yield f"the cluster's topic {name} has records that are only remote, but the bucket lacks its id {topic_id}"
 
 
 def verify_partitions(catalog: Catalog, topic: StoredTopic, logs: LeaderLogs) -> Iterator[tuple[int, Findings]]:
-    """Each partition with all its problems. Outdated manifests may not know of partitions that were added."""
+    """Verify each partition of the topic in the bucket, and yield its number and its findings.
+
+    Partitions that only the leaders report are included, because outdated manifests may not list added partitions.
+    """
     only_remote = logs.of(topic)
     for partition in sorted({*range(topic.partitions), *(index for index in only_remote if only_remote[index])}):
         if partition in topic.problems:

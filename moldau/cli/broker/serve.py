@@ -118,14 +118,14 @@ def serve(
 
 
 def _serve_joined(bootstrap: str, profile: str | None, command_config: str | None, given: Mapping[str, Any]) -> int:
-    """Run a node of an existing cluster. If another new node takes its id first, it starts again with the next one."""
+    """Run a node that joins an existing cluster. If another new node takes its id first, retry with a new id."""
     from moldau.cli.broker.serve_join import JoiningNode, join_connection
     from moldau.core.server.cluster.join_state import NodeIdTaken
     from moldau.core.server.process import runner
 
-    own = _merge_sources(**given)
+    explicit = _merge_sources(**given)
     connection = join_connection(bootstrap, profile, command_config)
-    node = JoiningNode(connection, own.values, partial(_warn, own), partial(_inform, own))
+    node = JoiningNode(connection, explicit.values, partial(_warn, explicit), partial(_inform, explicit))
     environment = dict(os.environ)
     while True:
         settings = load_settings(**given, derived=node.settings())
@@ -135,11 +135,11 @@ def _serve_joined(bootstrap: str, profile: str | None, command_config: str | Non
         try:
             return runner.serve(settings.values)
         except NodeIdTaken as error:
-            if "node.id" in own.values:
+            if "node.id" in explicit.values:
                 raise
             _warn(settings, f"{error}: choosing another one")
             node.give_up_id(int(settings.values["node.id"]))
-            os.environ.update(environment)  # a start removes systemd's variables
+            os.environ.update(environment)  # starting the node has removed systemd's variables
 
 
 def _warn(settings: LoadedSettings, *warnings: str) -> None:
@@ -153,7 +153,7 @@ def _inform(settings: LoadedSettings, notice: str) -> None:
 
 
 def load_settings(**sources: Any) -> LoadedSettings:
-    """Merge all sources of settings, and check them together. Raises ConfigError."""
+    """Merge all sources of broker settings. Raise ConfigError if the result is invalid."""
     from moldau.core.server.config.node_config import config_warnings, parse_node_config
 
     settings = _merge_sources(**sources)
@@ -162,15 +162,15 @@ def load_settings(**sources: Any) -> LoadedSettings:
 
 
 def stored_join_settings(profile: str | None, command_config: str | None, **sources: Any) -> dict[str, str]:
-    """The settings that an earlier `serve --join` has stored in this node's directory; empty if there are none."""
+    """Return the settings that an earlier `serve --join` stored in this node's directory, if any."""
     from moldau.cli.broker.serve_join import join_connection, joined_settings
     from moldau.core.base.files import OsFiles
     from moldau.core.server.cluster.join_state import read_joined
 
-    own = _merge_sources(**sources).values
-    directory = own.get("metadata.log.dir") or own["log.dirs"].split(",")[0].strip()
+    explicit = _merge_sources(**sources).values
+    directory = explicit.get("metadata.log.dir") or explicit["log.dirs"].split(",")[0].strip()
     state = read_joined(OsFiles(), directory)
-    return {} if state is None else joined_settings(state, own, join_connection("", profile, command_config))
+    return {} if state is None else joined_settings(state, explicit, join_connection("", profile, command_config))
 
 
 def _merge_sources(
@@ -184,7 +184,11 @@ def _merge_sources(
     offline: bool = False,
     derived: Mapping[str, str] = {},
 ) -> LoadedSettings:
-    """`derived`: the settings of --join, which all other sources override. Raises ConfigError."""
+    """Merge the broker settings from options, environment variables and files.
+
+    `derived` has the settings that --join took from the cluster; all other sources override them. Raise ConfigError for
+    an invalid setting.
+    """
     from moldau.core.server.cluster.join_security import inter_broker_name
     from moldau.core.server.config.node_config import options
 
@@ -221,6 +225,7 @@ def _show_settings() -> None:
 
 
 def _endpoint(text: str, default_name: str) -> str:
+    """Expand a --listener value to NAME://HOST:PORT."""
     name, separator, address = text.rpartition("://")
     if not address.rpartition(":")[2].isdecimal():
         raise CliError(f"--listener {text}: expected HOST:PORT or NAME://HOST:PORT", code=Exit.USAGE)

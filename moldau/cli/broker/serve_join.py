@@ -1,4 +1,4 @@
-"""`moldau serve --join`: derives a new node's settings from a running cluster, or reads those of its first start."""
+"""`moldau serve --join`: derives a new node's settings from a running cluster, and reuses them at restarts."""
 
 from __future__ import annotations
 
@@ -48,11 +48,14 @@ from moldau.core.server.config.shared_settings import (
 Address = tuple[str, int]
 
 MARKER_DIRECTORY = "moldau.auto.format.marker.dir"
-RESTART_PROBE_S = 2.0  # a restart does not depend on the broker of --join
+RESTART_PROBE_S = 2.0  # short, because a node must restart even if the broker named by --join is down
 
 
 def join_connection(bootstrap: str, profile: str | None, command_config: str | None) -> Connection:
-    """As for other commands with -b: only a named profile applies, and a given file wins over it."""
+    """Return the connection to the cluster that the node joins.
+
+    As in other commands with -b, a profile applies only if the user names it. `command_config` overrides the profile.
+    """
     profile = profile or os.environ.get(VARIABLE) or None
     command_config = command_config or os.environ.get("MOLDAU_COMMAND_CONFIG")
     chosen = Profile() if profile is None else active_profile(Path.cwd(), profile)
@@ -67,9 +70,10 @@ def join_connection(bootstrap: str, profile: str | None, command_config: str | N
 
 
 def joined_settings(state: JoinState, own: Mapping[str, str], connection: Connection) -> dict[str, str]:
-    """The derived settings, with the login of `connection`. Raises CliError if a secret is missing.
+    """Return the settings taken from the cluster, with secrets filled in from the login of `connection`.
 
-    Omits the shared settings that the user sets, because a derived log.retention.ms would win over log.retention.hours.
+    Raise CliError if a secret is missing. A cluster-wide setting is omitted if the user sets it in `own`, in any unit.
+    Otherwise the cluster's log.retention.ms would override the user's log.retention.hours.
     """
     merged = {**state.settings, **own}
     logins = join_security.logins_from_client(merged, connection.settings)
@@ -84,7 +88,10 @@ def joined_settings(state: JoinState, own: Mapping[str, str], connection: Connec
 
 
 class JoiningNode:
-    """`own`: the user's settings, which win over the derived ones. `warn` prints a warning, `inform` a notice."""
+    """Derives, checks and stores the settings of a node that is started with --join.
+
+    `own` has the user's settings, which override the derived ones. `warn` prints a warning, and `inform` a notice.
+    """
 
     def __init__(
         self, connection: Connection, own: Mapping[str, str], warn: Callable[[str], None], inform: Callable[[str], None]
@@ -103,7 +110,10 @@ class JoiningNode:
         self._cluster_listeners: list[str] = []  # known only before the node has joined
 
     def settings(self) -> dict[str, str]:
-        """The derived settings, with the login. Needs the cluster only if the node has not joined yet."""
+        """Return the settings derived from the cluster, including the login.
+
+        A node that has already joined uses its stored settings, so it does not need a reachable cluster.
+        """
         state = join_state.read_joined(self._files, self._directory)
         if state is None:
             state = self._proposal = self._derive()
@@ -125,7 +135,7 @@ class JoiningNode:
             )
 
     def prepare(self) -> None:
-        """Store the settings of a node that has not joined yet. Call it once they are known to be valid."""
+        """Store the settings of a node that has not joined yet. Call this after the settings are validated."""
         if self._proposal is not None:
             join_state.propose(self._files, self._directory, self._log_dirs, self._proposal)
 
@@ -134,37 +144,38 @@ class JoiningNode:
         self._taken.add(node_id)
 
     def _derive(self) -> JoinState:
+        """Choose a new node's id, and derive its quorum, security and shared settings from the running cluster."""
         earlier = join_state.read_proposal(self._files, self._directory)
         self._check_format_markers()
         self._connection.check()
-        found = self._cluster_nodes()
-        cluster = existing_cluster(found)._replace(former_max_id=former_max_id(self._connection))
+        members = self._cluster_nodes()
+        cluster = existing_cluster(members)._replace(former_max_id=former_max_id(self._connection))
         if self._own.get("moldau.cluster.id", cluster.id) != cluster.id:
             raise CliError(f"{self._connection.bootstrap} is in cluster {cluster.id}, but moldau.cluster.id differs")
         node_id = max(next_node_id(cluster), max(self._taken, default=0) + 1)
-        if earlier is not None and self._is_own_registration(found, earlier_id := int(earlier.settings["node.id"])):
+        if earlier is not None and self._is_own_registration(members, earlier_id := int(earlier.settings["node.id"])):
             node_id = earlier_id
             cluster = cluster._replace(brokers={id: at for id, at in cluster.brokers.items() if id != node_id})
-        voter = self._advertised().get(found.listener.upper())
-        cluster = self._without_replaced_node(cluster, found.away - self._taken, voter)
+        voter = self._advertised().get(members.listener.upper())
+        cluster = self._without_replaced_node(cluster, members.away - self._taken, voter)
         controller = "" if voter is None else f"{f'[{voter[0]}]' if ':' in voter[0] else voter[0]}:{voter[1]}"
         settings = settings_to_join(cluster, int(self._own.get("node.id", node_id)), controller)
-        security = join_security.for_node(security_of_cluster(self._connection, found), self._own)
+        security = join_security.for_node(security_of_cluster(self._connection, members), self._own)
         self._cluster_listeners = security.listeners
         if problem := listener_settings_problem(security):
             hint = "upgrade one broker first, or run `moldau cluster join --save FILE` and add them to that file"
             raise CliError(problem, hint=hint)
         if security.is_audited and join_security.AUDIT_DIRECTORY not in self._own:
             self._warn(f"the other nodes keep an audit log, but this one does not: set {join_security.AUDIT_DIRECTORY}")
-        if not self._own.get("broker.rack") and (problem := missing_rack_problem(found)):
+        if not self._own.get("broker.rack") and (problem := missing_rack_problem(members)):
             self._warn(problem)
-        if controller and (problem := controller_settings_problem(found)):
+        if controller and (problem := controller_settings_problem(members)):
             hint = "run `moldau cluster join --controller HOST:PORT --save FILE`, and add their settings to that file"
             raise CliError(problem, hint=hint)
-        settings |= self._shared_settings(found) | security.settings
+        settings |= self._shared_settings(members) | security.settings
         repeated = settings.keys() & self._own.keys() & agreed(compare({0: settings, 1: self._own})).keys()
         state = JoinState(settings, security.secrets, tuple(sorted(repeated)))
-        self._check_login(found, state)
+        self._check_login(members, state)
         return state
 
     def _cluster_nodes(self) -> ClusterNodes:
@@ -181,7 +192,10 @@ class JoiningNode:
             ) from None
 
     def _check_cluster(self, state: JoinState) -> None:
-        """The stored settings lead to the cluster of the first start, whichever one --join names now."""
+        """Raise CliError if --join names a different cluster than at the node's first start.
+
+        The stored settings always lead to the first cluster. The check is skipped if the broker does not respond.
+        """
         try:
             with BrokerPool(self._connection.with_timeout_at_most(RESTART_PROBE_S)) as brokers:
                 cluster_id = describe_cluster(brokers).cluster_id
@@ -195,7 +209,10 @@ class JoiningNode:
             )
 
     def _check_role(self, state: JoinState) -> None:
-        """The listeners decide the roles only at the first start."""
+        """Raise CliError if the controller listener was added or removed after the node joined.
+
+        The listeners determine the node's roles only at its first start.
+        """
         listener = state.settings["controller.listener.names"]
         was_voter = CONTROLLER in state.settings["process.roles"]
         if "process.roles" in self._own or was_voter == (listener.upper() in self._advertised()):
@@ -209,7 +226,10 @@ class JoiningNode:
         raise CliError(f"this node joined as a broker only, but now has the listener {listener}", hint=hint)
 
     def _check_removed_settings(self, state: JoinState) -> None:
-        """The user may have removed a setting from all nodes, or may rely on the stored value. A guess can harm."""
+        """Raise CliError if a stored setting that the user also gave at the first start is no longer given.
+
+        The user may want the default now, or may rely on the stored value. A wrong guess could do harm.
+        """
         removed = [name for name in state.repeated if name in state.settings and not is_set(name, self._own)]
         if removed:
             raise CliError(
@@ -219,7 +239,10 @@ class JoiningNode:
             )
 
     def _check_format_markers(self) -> None:
-        """The id of a joined node is on its disk. If that is not mounted, any marker may be this node's."""
+        """Raise CliError if the data directory is empty although a marker file shows that the node had data.
+
+        A joined node's id is stored on its disk, which may not be mounted. So without node.id, any marker counts.
+        """
         folder = self._own.get(MARKER_DIRECTORY)
         if not folder or not self._files.exists(folder) or join_state.is_formatted(self._files, self._directory):
             return
@@ -234,7 +257,11 @@ class JoiningNode:
     def _without_replaced_node(
         self, cluster: ExistingCluster, stopped: Set[int], voter: Address | None
     ) -> ExistingCluster:
-        """A stopped node with this node's address has lost its disk. Only an explicit node.id takes its place."""
+        """Return the cluster without the stopped node that this node replaces, if there is one.
+
+        A stopped node with this node's address has lost its disk. Replacing it requires an explicit node.id, so raise
+        CliError if none is set.
+        """
         addresses = self._advertised().values()
         former = sorted(id for id, address in cluster.brokers.items() if id in stopped and address in addresses)
         if former and "node.id" not in self._own:
@@ -252,9 +279,12 @@ class JoiningNode:
             controllers={id: at for id, at in cluster.controllers.items() if (id, at) != (node_id, voter)},
         )
 
-    def _shared_settings(self, found: ClusterNodes) -> dict[str, str]:
-        """The settings on which the running brokers agree. Where they differ, the user's choice."""
-        compared = shared_settings_of_cluster(self._connection, found)
+    def _shared_settings(self, members: ClusterNodes) -> dict[str, str]:
+        """Return the cluster's values of the settings that should be equal on all nodes.
+
+        Where the running brokers differ, use the user's value. Raise CliError if the user has not set one.
+        """
+        compared = shared_settings_of_cluster(self._connection, members)
         if undecided := [text for name, text in differences(compared).items() if not is_set(name, self._own)]:
             raise CliError(
                 f"the cluster's nodes have different settings: {'; '.join(undecided)}",
@@ -266,7 +296,7 @@ class JoiningNode:
         return settings
 
     def _report(self, of_cluster: Mapping[str, str], used: Mapping[str, str]) -> None:
-        """Print the shared settings that this node takes over, and warn about those that it sets differently."""
+        """Print the settings that this node takes from the cluster, and warn where its own settings differ."""
         if taken := [f"{name}={value}" for name, value in sorted(used.items()) if is_shared(name)]:
             self._inform(f"settings taken over from the cluster: {', '.join(taken)}")
         for name in differences(compare({0: of_cluster, 1: {**used, **self._own}})):
@@ -275,13 +305,13 @@ class JoiningNode:
             elif join_security.is_security_setting(name):
                 self._warn(f"this node sets {name}, which the cluster did not set when the node joined")
 
-    def _is_own_registration(self, found: ClusterNodes, node_id: int) -> bool:
-        """Whether an interrupted first start of this node has registered the id."""
-        is_candidate = node_id in found.away and node_id not in self._taken
-        return is_candidate and found.brokers[node_id] in self._advertised().values()
+    def _is_own_registration(self, members: ClusterNodes, node_id: int) -> bool:
+        """Return whether an interrupted first start of this node has registered the id."""
+        is_candidate = node_id in members.away and node_id not in self._taken
+        return is_candidate and members.brokers[node_id] in self._advertised().values()
 
     def _advertised(self) -> dict[str, Address]:
-        """The addresses at which others reach this node, by listener name."""
+        """Return the addresses at which others reach this node, by listener name."""
         addresses = {}
         for key in ("listeners", "advertised.listeners"):
             for entry in filter(None, self._own.get(key, "").replace(" ", "").split(",")):
@@ -290,16 +320,19 @@ class JoiningNode:
                 addresses[name.upper()] = (socket.getfqdn() if host in WILDCARDS else host, port)
         return addresses
 
-    def _check_login(self, found: ClusterNodes, state: JoinState) -> None:
-        """A client's login may be unknown to the controllers. The node would retry it for a minute."""
+    def _check_login(self, members: ClusterNodes, state: JoinState) -> None:
+        """Raise ConfigError if the node would use the command's login and the controllers reject that login.
+
+        Without this check, the starting node would retry the login for a minute.
+        """
         borrowed = joined_settings(state, self._own, self._connection).keys() - state.settings.keys()
         if not borrowed:
             return
         user = self._connection.settings["sasl.username"]
-        if any(name.startswith(f"listener.name.{found.listener.lower()}.") for name in borrowed):
-            protocol = join_security.protocol_of({**state.settings, **self._own}, found.listener)
+        if any(name.startswith(f"listener.name.{members.listener.lower()}.") for name in borrowed):
+            protocol = join_security.protocol_of({**state.settings, **self._own}, members.listener)
             settings = {**self._connection.settings, "security.protocol": protocol}
-            for address in found.controllers.values():
+            for address in members.controllers.values():
                 try:
                     with suppress(Unreachable):
                         try_login(address, self._connection.timeout_s, settings)

@@ -173,9 +173,11 @@ def recover_quorum(
 
 
 def _recover(node: StoppedNode, configs: NodeConfig, metadata_from: str | None, *, dry_run: bool, yes: bool) -> None:
+    """Make a stopped controller the only voter, after checking its peers and asking for confirmation."""
     source = node.source(metadata_from)
 
     def checked_report() -> list[str]:
+        """Probe the other nodes and return the report's lines. Raise CliError if the recovery is not allowed."""
         peers = probe_peers(configs, source)
         if problem := refusal(node.key, source, peers):
             raise CliError(problem, code=Exit.CHECK_FAILED)
@@ -192,6 +194,7 @@ def _recover(node: StoppedNode, configs: NodeConfig, metadata_from: str | None, 
 
 
 def _rejoin(node: StoppedNode, *, dry_run: bool, yes: bool) -> None:
+    """Let a stopped node drop its metadata and rejoin a recovered quorum, after asking for confirmation."""
     node.check_rejoin()
     click.echo(
         f"Node {node.key.id} replaces its metadata, which ends at offset {node.own.end.offset}, with the cluster's.\n"
@@ -213,7 +216,10 @@ def print_random_id() -> None:
 def running_settings_of(
     *, data_dir: str | None, files: tuple[str, ...], overrides: tuple[tuple[str, str], ...]
 ) -> dict[str, str]:
-    """Like `settings_of`, for commands that only read: the default is the broker of this folder's platform."""
+    """Return the broker settings for a command that only reads the data directories.
+
+    Without a directory or a config file, the command uses the data of the platform that runs in this folder.
+    """
     defaults = {} if data_dir or files else platform_data_settings(dict(overrides))
     return settings_of(data_dir=data_dir, files=files, overrides=(*defaults.items(), *overrides))
 
@@ -221,7 +227,7 @@ def running_settings_of(
 def settings_of(
     *, data_dir: str | None, files: tuple[str, ...], overrides: tuple[tuple[str, str], ...]
 ) -> dict[str, str]:
-    """The broker settings that `settings_options` select, merged as `serve` does."""
+    """Return the broker settings that --data-dir, -c and -X select, merged as `serve` does."""
     settings = load_settings(data_dir=data_dir, listeners=(), files=files, overrides=overrides, dev=False, offline=True)
     for warning in settings.warnings:
         message(f"warning: {warning}")

@@ -101,7 +101,10 @@ def _require_node(connection: Connection, node: int) -> None:
 
 
 def _set_mark(connection: Connection, node: int, *, is_marked: bool) -> BalancerStatus:
-    """Return once the balancer has seen the change, so that the node can be stopped at once."""
+    """Set or remove a node's maintenance mark, and return the balancer's new status.
+
+    The call waits until the balancer has seen the change, so that the node can be stopped right afterwards.
+    """
 
     def is_applied(status: BalancerStatus) -> bool:
         return (node in status.maintenance_nodes) == is_marked
@@ -116,6 +119,7 @@ def _set_mark(connection: Connection, node: int, *, is_marked: bool) -> Balancer
 
 
 def _outcome(status: BalancerStatus, node: int, *, was_marked: bool) -> str:
+    """Return the message to print after a node's maintenance mark was set or removed."""
     if node not in status.maintenance_nodes:
         return f"the maintenance of node {node} has ended" if was_marked else f"node {node} was not marked"
     effect = "the balancer is paused" if status.enabled else "the balancer is off, and would be paused"
@@ -124,6 +128,7 @@ def _outcome(status: BalancerStatus, node: int, *, was_marked: bool) -> str:
 
 
 def _status(connection: Connection) -> BalancerStatus:
+    """Return the balancer's status. Raise CliError if the cluster offers no balancer."""
     try:
         with BrokerPool(connection) as brokers:
             status = balancer_status(brokers)

@@ -1,4 +1,4 @@
-"""The text form of the balancer's status, for a terminal of 100 columns. Pure."""
+"""Formats the balancer's status as text for a terminal of 100 columns. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _BROKER_COLUMNS = ("broker", "rack", "state", "replicas", "leaders", "bytes", "t
 
 
 def status_lines(status: BalancerStatus, now_ms: int, *, everything: bool = False) -> Iterator[str]:
-    """Without `everything`, only the first moves of each kind are listed."""
+    """Yield the balancer's status as text. Without `everything`, only the first moves of each kind are listed."""
     yield from _wrapped(f"Balancer {status.state}: {status.summary}")
     if status.seconds_left:
         label = "Time left" if status.state == "moving" else "Time needed"
@@ -63,7 +63,7 @@ def _broker_row(broker: BrokerLoad) -> OutputRow:
 
 
 def _move_lines(moves: Sequence[MoveStatus], more_columns: Sequence[str], now_ms: int) -> Iterator[str]:
-    """The reasons are the last column if they fit. Otherwise each is below its row."""
+    """Yield a table of replica moves. If the reasons do not fit in a column, each goes below its row."""
     rows = [
         {
             "partition": f"{move.topic}-{move.partition}",
@@ -89,7 +89,7 @@ def _move_lines(moves: Sequence[MoveStatus], more_columns: Sequence[str], now_ms
 
 
 def _wrapped(text: str, indent: str = "") -> list[str]:
-    """A command in backticks stays on one line, so that it can be copied."""
+    """Wrap text into lines. A command in backticks stays on one line, so that it can be copied."""
     joined = re.sub(r"`[^`]*`", lambda command: command[0].replace(" ", "\0"), text)
     lines = textwrap.wrap(
         joined, WIDTH, initial_indent=indent, subsequent_indent="  ", break_long_words=False, break_on_hyphens=False
@@ -98,7 +98,7 @@ def _wrapped(text: str, indent: str = "") -> list[str]:
 
 
 def _duration(seconds: float) -> str:
-    """The largest unit of which there are at least two."""
+    """Format a duration in the largest unit that gives a number of at least 2, such as "90 min" or "3 h"."""
     for unit, unit_s in (("d", 86_400), ("h", 3600), ("min", 60)):
         if seconds >= 2 * unit_s:
             return f"{round(seconds / unit_s)} {unit}"

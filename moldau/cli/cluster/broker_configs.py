@@ -27,7 +27,7 @@ HIDDEN = "[hidden]"
 OWN, CLUSTER_WIDE = "DYNAMIC_BROKER_CONFIG", "DYNAMIC_DEFAULT_BROKER_CONFIG"
 # Valid settings that brokers describe only once they are set.
 _UNLISTED = ("listener.name.", *RATES, "replica.alter.log.dirs.io.max.bytes.per.second")
-# A broker may normalize a value, so that it never matches: keep the wait short.
+# The wait is short, because a value that the broker normalizes never matches the value that was set.
 _PROPAGATION_S = 2.0
 
 
@@ -70,7 +70,9 @@ def alter(connection: Connection, output: str, node: int | None, **given: Any) -
             raise CliError(error.message or error.code.name, code=Exit.USAGE) from None
         if before and not given["dry_run"]:
             _wait_until_applied(brokers, node, setting, removing)
-    public = {name for each in before.values() for name, entry in each.items() if not entry.sensitive}.union(RATES)
+    public = {name for configs in before.values() for name, entry in configs.items() if not entry.sensitive}.union(
+        RATES
+    )
     values = {name: value if name in public else HIDDEN for name, value in setting.items()} | dict.fromkeys(removing)
     rows = [{"broker": "default" if node is None else node, "name": name, "value": values[name]} for name in values]
     emit_rows(output, ("name", "value", "broker"), rows)
@@ -80,15 +82,18 @@ def alter(connection: Connection, output: str, node: int | None, **given: Any) -
 
 
 def cluster_defaults(connection: Connection) -> list[dict[str, Any]]:
-    """The rows of `cluster config --default`."""
+    """Return the cluster-wide default configs as rows for `cluster config --default`."""
     with BrokerPool(connection) as brokers:
-        found = describe_broker_configs(brokers, None)
-    return [{"broker": "default", "name": each.name, "value": each.value, "source": each.source} for each in found]
+        entries = describe_broker_configs(brokers, None)
+    return [
+        {"broker": "default", "name": entry.name, "value": entry.value, "source": entry.source} for entry in entries
+    ]
 
 
 def _changes(
     file: str | None, pairs: tuple[tuple[str, str], ...], removing: tuple[str, ...]
 ) -> tuple[dict[str, str], list[str]]:
+    """Return the configs to set and the names to reset, from the options of `cluster alter`."""
     with usage_errors(file or ""):
         setting = parse_properties(properties_text(file))
     setting.update(pairs)
@@ -100,20 +105,20 @@ def _changes(
 
 
 def _broker_configs(brokers: BrokerPool, ids: Collection[int]) -> dict[int, dict[str, ConfigDescription]]:
-    """The settings of those brokers that respond: the default can be changed while one is down."""
-    found = {}
+    """Return the configs of each broker that responds, so that defaults can be changed while one is down."""
+    configs = {}
     for id in sorted(ids):
         with suppress(Unreachable):
-            found[id] = {each.name: each for each in describe_broker_configs(brokers, id)}
-    return found
+            configs[id] = {entry.name: entry for entry in describe_broker_configs(brokers, id)}
+    return configs
 
 
 def _wait_until_applied(brokers: BrokerPool, node: int | None, setting: dict[str, str], removing: list[str]) -> None:
-    """So that a `cluster config` right after this command shows the change."""
+    """Wait briefly until the broker reports a config change, so that a following `cluster config` shows it."""
     source = CLUSTER_WIDE if node is None else OWN
 
     def is_applied(settings: list[ConfigDescription]) -> bool:
-        now = {each.name: each.value for each in settings if each.source == source}
+        now = {entry.name: entry.value for entry in settings if entry.source == source}
         return not now.keys() & removing and all(now.get(name, "") in (value, None) for name, value in setting.items())
 
     read_until(lambda: describe_broker_configs(brokers, node), is_applied, _PROPAGATION_S)

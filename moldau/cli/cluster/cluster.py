@@ -64,8 +64,8 @@ def info(connection: Connection, output: str) -> None:
 @output_option
 def brokers(connection: Connection, output: str) -> None:
     """List the brokers."""
-    found = _description(connection)
-    rows = [{**asdict(broker), "controller": broker.id == found.controller} for broker in found.brokers]
+    description = _description(connection)
+    rows = [{**asdict(broker), "controller": broker.id == description.controller} for broker in description.brokers]
     emit_rows(output, ("id", "host", "port", "rack", "controller"), rows)
 
 
@@ -118,9 +118,9 @@ def config(connection: Connection, output: str, node: int | None, everything: bo
     if not nodes:
         raise CliError(f"broker {node} was not found", code=Exit.NOT_FOUND, hint="`moldau cluster brokers` lists them")
     rows = [
-        {"broker": each, "name": entry.name, "value": entry.value, "source": entry.source}
-        for each in nodes
-        for entry in admin.broker_configs(each)
+        {"broker": node_id, "name": entry.name, "value": entry.value, "source": entry.source}
+        for node_id in nodes
+        for entry in admin.broker_configs(node_id)
         if everything or entry.source != "DEFAULT_CONFIG"
     ]
     emit_rows(output, ("broker", "name", "value", "source"), rows)
@@ -132,7 +132,7 @@ def config(connection: Connection, output: str, node: int | None, everything: bo
 def logdirs(connection: Connection, output: str) -> None:
     """List the log directories of every broker."""
     columns = ("broker", "path", "error", "partitions", "bytes", "usable_bytes", "total_bytes")
-    emit_rows(output, columns, [asdict(each) for each in log_directories(connection)])
+    emit_rows(output, columns, [asdict(directory) for directory in log_directories(connection)])
 
 
 @cluster.command()
@@ -160,7 +160,7 @@ def quorum(connection: Connection, output: str) -> None:
 @output_option
 def apis(connection: Connection, output: str) -> None:
     """List the API versions that a broker supports."""
-    rows = [asdict(each) for each in supported_apis(connection)]
+    rows = [asdict(api) for api in supported_apis(connection)]
     emit_rows(output, ("key", "name", "min_version", "max_version"), rows)
 
 
@@ -179,13 +179,16 @@ def unregister(connection: Connection, node: int, yes: bool) -> None:
     if any(broker.id == node for broker in admin.description().brokers):
         raise CliError(f"broker {node} is running: stop it first")
     left = sum(node in partition.replicas for topic in admin.topics() for partition in topic.partitions)
-    said = f"{left} partitions still have a replica there (`moldau reassign plan --without {node}` moves them). "
-    confirm(f"{said if left else ''}Unregister broker {node}?", yes=yes)
+    warning = f"{left} partitions still have a replica there (`moldau reassign plan --without {node}` moves them). "
+    confirm(f"{warning if left else ''}Unregister broker {node}?", yes=yes)
     unregister_broker(connection, node)
 
 
 def _quorum(connection: Connection) -> QuorumInfo | None:
-    """The controller quorum; None if it may not be described. No broker can describe it while it has no leader."""
+    """Return the controller quorum, or None if the cluster or the user's rights do not allow describing it.
+
+    Any other failure returns LEADERLESS, because no broker can describe a quorum that has no leader.
+    """
     try:
         return describe_quorum(connection)
     except UnsupportedApi:
@@ -197,18 +200,22 @@ def _quorum(connection: Connection) -> QuorumInfo | None:
 
 
 def _description(connection: Connection) -> ClusterDescription:
-    """The cluster with its active controller. Metadata responses name an arbitrary broker as the controller."""
-    found = Admin(connection).description()
+    """Return the cluster's description, with the quorum's leader as its controller.
+
+    A Metadata response alone would name an arbitrary broker as the controller.
+    """
+    description = Admin(connection).description()
     quorum = _quorum(connection)
-    return found if quorum is None else replace(found, controller=quorum.leader)
+    return description if quorum is None else replace(description, controller=quorum.leader)
 
 
 def _health(connection: Connection) -> dict[str, Any]:
+    """Check the partitions, controllers, logins and remote storage, and return the report of `cluster health`."""
     admin, quorum = Admin(connection), _quorum(connection)
-    found = admin.description()
-    controller = found.controller if quorum is None else quorum.leader
+    description = admin.description()
+    controller = description.controller if quorum is None else quorum.leader
     silent = [] if quorum is None else quorum.silent_voters
-    alive = {broker.id for broker in found.brokers}
+    alive = {broker.id for broker in description.brokers}
     leaderless, under_replicated, partitions = [], [], 0
     not_eligible: list[dict[str, Any]] = []  # leaderless although a replica is running
     damaged = replica_health.damaged_replicas(connection)
@@ -234,7 +241,7 @@ def _health(connection: Connection) -> dict[str, Any]:
         "leaderless": leaderless,
         "under_replicated": under_replicated,
         "silent_controllers": silent,
-        "damaged": [asdict(each) for each in damaged],
+        "damaged": [asdict(replica) for replica in damaged],
         "no_eligible_leader": not_eligible,
         "remote_storage": [asdict(problem) for problem in remote],
         "rejected_logins": [{"broker": broker, "reason": reason} for broker, reason in rejected.items()],
@@ -242,7 +249,10 @@ def _health(connection: Connection) -> dict[str, Any]:
 
 
 def _without_balancer_copies(connection: Connection, admin: Admin, names: list[str]) -> list[str]:
-    """The metadata is read again, because a move may have ended before the balancer was asked."""
+    """Return the named partitions that still lag if replicas that the balancer is adding are ignored.
+
+    The metadata is read again, because a move may have ended before the balancer was asked.
+    """
     copies = read_copies(connection)
     lagging = {
         f"{topic.name}-{part.id}"
@@ -258,6 +268,7 @@ def _controller_label(controller: int) -> str:
 
 
 def _health_lines(item: dict[str, Any]) -> Iterator[str]:
+    """Yield the text output of `cluster health`: a summary line, followed by the problems and their hints."""
     yield (
         f"{'healthy' if item['healthy'] else 'NOT healthy'}  brokers {item['brokers']}  "
         f"controller {_controller_label(item['controller'])}  partitions {item['partitions']}"
@@ -269,8 +280,8 @@ def _health_lines(item: dict[str, Any]) -> Iterator[str]:
     if not_eligible := item["no_eligible_leader"]:
         only = not_eligible[0] if len(not_eligible) == 1 else {}
         yield f"    -> {replica_health.unclean_election_hint(**only)}"
-    for each in item["damaged"]:
-        yield f"  damaged: {replica_health.DamagedReplica(**each)}"
+    for replica in item["damaged"]:
+        yield f"  damaged: {replica_health.DamagedReplica(**replica)}"
     for problem in item["remote_storage"]:
         yield f"  {remote_health.RemoteProblem(**problem).summary}"
         yield f"    -> {problem['reason']}"

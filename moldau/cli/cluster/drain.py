@@ -41,10 +41,10 @@ def drain(connection: Connection, admin: Admin, node: int, *, yes: bool, rate: i
         confirm(f"Reassign the {len(targets)} partitions of node {node} to other brokers?", yes=yes)
     if any(broker.id == node for broker in admin.description().brokers):
         _cordon(connection, node)
-    # It may have got partitions until the cordon took effect.
+    # The node may have received new partitions before the cordon took effect.
     held = replicas_on(admin, node)
     if rate is not None:
-        throttle_moves_off(connection, node, rate)  # those of an interrupted run
+        throttle_moves_off(connection, node, rate)  # an interrupted run may have left moves running
     if held and (targets := _targets(connection, node)):
         if rate is not None:
             throttle_plan(connection, targets, rate)
@@ -55,9 +55,9 @@ def drain(connection: Connection, admin: Admin, node: int, *, yes: bool, rate: i
         if rate is not None:
             message(f"the throttle stays set; {HINT_WAIT}")
         raise
-    _check_no_hidden_topics(connection, admin, node)  # one may have been created before the cordon
+    _check_no_hidden_topics(connection, admin, node)  # a hidden topic may have been created before the cordon
     if rate is not None:
-        release_idle(connection, lambda _: True)  # also that of an interrupted run
+        release_idle(connection, lambda _: True)  # this includes the throttle of an interrupted run
 
 
 def _check_no_hidden_topics(connection: Connection, admin: Admin, node: int) -> None:
@@ -65,7 +65,7 @@ def _check_no_hidden_topics(connection: Connection, admin: Admin, node: int) -> 
     unlisted = _stored_topics(connection, node).difference(topic.name for topic in admin.topics())
     for name in sorted(unlisted):
         try:
-            admin.has_topic(name)  # it is no problem if the topic was just created or deleted
+            admin.has_topic(name)  # only an error matters: the topic may just have been created or deleted
         except KafkaException as error:
             raise CliError(
                 f"topic {name} may have replicas on node {node}, but cannot be described: {error_text(error)}",
@@ -74,7 +74,10 @@ def _check_no_hidden_topics(connection: Connection, admin: Admin, node: int) -> 
 
 
 def _stored_topics(connection: Connection, node: int) -> set[str]:
-    """The topics on the node's disks, whatever their ACLs. For a node that is down, those of all running brokers."""
+    """Return the names of the topics on the node's disks, including topics that ACLs hide.
+
+    If the node is down, return the topics of all running brokers instead.
+    """
     with BrokerPool(connection) as brokers:
         running = list(brokers.nodes())
         asked = [node] if node in running else running
@@ -96,6 +99,7 @@ def _check_no_election_pending(admin: Admin, node: int, held: Mapping[PartitionK
 
 
 def _targets(connection: Connection, node: int) -> dict[PartitionKey, tuple[int, ...]]:
+    """Plan the moves that drain a node, and return the new replicas of each affected partition."""
     try:
         moves = read_layout(connection).plan(without=[node], only_drains=True).moves
     except PlacementImpossible as error:
@@ -119,24 +123,24 @@ def _cordon(connection: Connection, node: int) -> None:
 
 
 def _wait_until_empty(connection: Connection, admin: Admin, node: int) -> None:
-    """Wait until the node has no replicas. Raises CliError if some are not being reassigned."""
-    said = idle = 0
+    """Wait until the node has no replicas. Raise CliError if replicas remain but none is being moved."""
+    reported = idle = 0
     while held := replicas_on(admin, node):
-        idle = 0 if any(node in each.removing for each in list_reassignments(connection)) else idle + 1
+        idle = 0 if any(node in move.removing for move in list_reassignments(connection)) else idle + 1
         if idle >= IDLE_LOOKS:
             names = ", ".join(f"{topic}-{index}" for topic, index in sorted(held)[:5])
             raise CliError(
                 f"node {node} still has {names}: they are new, or their reassignment was cancelled",
                 hint="run this command again",
             )
-        if len(held) != said:
-            said = len(held)
-            message(f"{said} partitions are still being copied")
+        if len(held) != reported:
+            reported = len(held)
+            message(f"{reported} partitions are still being copied")
         time.sleep(LOOK_S)
 
 
 def replicas_on(admin: Admin, node: int) -> dict[PartitionKey, PartitionInfo]:
-    """The partitions that are assigned to a node, even if it is not registered."""
+    """Return the partitions that are assigned to a node, even if the node is not registered."""
     return {
         (topic.name, part.id): part for topic in admin.topics() for part in topic.partitions if node in part.replicas
     }

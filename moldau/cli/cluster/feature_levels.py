@@ -34,7 +34,7 @@ def features(connection: Connection, output: str) -> None:
     Levels are numbers. For example, metadata.version 4.3-IV0 is 30.
     """
     with BrokerPool(connection) as brokers:
-        rows = [asdict(each) for each in describe_features(brokers)]
+        rows = [asdict(feature) for feature in describe_features(brokers)]
     emit_rows(output, ("name", "level", "min_supported", "max_supported"), rows)
 
 
@@ -72,6 +72,7 @@ def downgrade(connection: Connection, output: str, pairs: tuple[tuple[str, str],
 
 
 def _levels(pairs: tuple[tuple[str, str], ...]) -> dict[str, int]:
+    """Parse the --feature options into a level for each feature name."""
     levels: dict[str, int] = {}
     for name, text in pairs:
         if name in levels:
@@ -87,10 +88,11 @@ def _levels(pairs: tuple[tuple[str, str], ...]) -> dict[str, int]:
 def _update(
     connection: Connection, output: str, levels: dict[str, int], kind: int, *, dry_run: bool, yes: bool
 ) -> None:
+    """Upgrade or downgrade features to the given levels, and print the old and new levels."""
     with BrokerPool(connection) as brokers:
 
         def current() -> dict[str, int]:
-            return {each.name: each.level for each in describe_features(brokers)}
+            return {feature.name: feature.level for feature in describe_features(brokers)}
 
         before = current()
         for name, level in levels.items():
@@ -112,6 +114,7 @@ def _update(
 
 
 def _check(name: str, now: int | None, level: int, kind: int) -> None:
+    """Raise CliError for enabling an unknown feature, or for a level change in the wrong direction."""
     if now is None:
         if level > 0:
             raise CliError(f"the broker does not know the feature {name}", code=Exit.NOT_FOUND, hint=_HINT_LIST)

@@ -73,9 +73,9 @@ def join(connection: Connection, node_id: int | None, controller: str, save: cli
 
     `moldau serve --join` does this and starts the node, in one step.
 
-    They include the running brokers' security settings except secrets, and their other settings that are not about one
-    machine. If the node cannot join, the error says why. An id counts as free until its node runs, so use --id when you
-    prepare several nodes.
+    They include the running brokers' settings, except secrets and settings that are specific to one machine. If the
+    node cannot join, the error says why. An id counts as free until its node runs, so use --id when you prepare several
+    nodes.
 
     \b
     Example: add a broker
@@ -86,8 +86,8 @@ def join(connection: Connection, node_id: int | None, controller: str, save: cli
     from moldau.core.server.cluster.join_settings import next_node_id, settings_to_join
     from moldau.core.server.config.shared_settings import agreed, differences
 
-    found = nodes(connection)
-    cluster = existing_cluster(found)
+    members = nodes(connection)
+    cluster = existing_cluster(members)
     if node_id is None:
         node_id = next_node_id(cluster._replace(former_max_id=former_max_id(connection)))
     try:
@@ -95,17 +95,17 @@ def join(connection: Connection, node_id: int | None, controller: str, save: cli
     except ConfigError as error:
         raise CliError(str(error)) from None
     try:
-        security, shared = security_of_cluster(connection, found), shared_settings_of_cluster(connection, found)
+        security, shared = security_of_cluster(connection, members), shared_settings_of_cluster(connection, members)
     except CliError as error:
         message(f"warning: {error}; copy them from another node")
         security, shared = JoinSecurity({}, [], []), {}
     for difference in differences(shared).values():
         message(f"warning: {difference}; choose the value for the new node")
-    if controller and (problem := controller_settings_problem(found)):
+    if controller and (problem := controller_settings_problem(members)):
         message(f"warning: {problem}; copy them from a controller")
     if problem := listener_settings_problem(security):
         message(f"warning: {problem}; copy them from another node")
-    if problem := missing_rack_problem(found):
+    if problem := missing_rack_problem(members):
         message(f"warning: {problem}")
     lines = [f"{name}={_escaped(value)}" for name, value in {**settings, **agreed(shared), **security.settings}.items()]
     if security.secrets:
@@ -117,7 +117,7 @@ def join(connection: Connection, node_id: int | None, controller: str, save: cli
     else:
         save.write(text)
     file = "FILE" if save is None else save.name
-    second = f" --listener {found.listener}://{controller}" if controller else ""
+    second = f" --listener {members.listener}://{controller}" if controller else ""
     prefixes = ["" if name == "PLAINTEXT" else f"{name}://" for name in security.listeners] or [""]
     listeners = " ".join(f"--listener {prefix}HOST:PORT" for prefix in prefixes)
     message(f"node {node_id} can join: moldau serve -c {file} --data-dir DIR {listeners}{second}")
@@ -129,15 +129,15 @@ def join(connection: Connection, node_id: int | None, controller: str, save: cli
         message(f"the node needs {' and '.join(stores)}; its certificate must contain its host name")
 
 
-def existing_cluster(found: ClusterNodes) -> ExistingCluster:
-    """What a joining node needs to know of the cluster."""
+def existing_cluster(members: ClusterNodes) -> ExistingCluster:
+    """Return the facts about a cluster from which a joining node's settings are derived."""
     from moldau.core.server.cluster.join_settings import ExistingCluster
 
-    return ExistingCluster(found.cluster_id, found.levels, found.brokers, found.controllers, found.listener)
+    return ExistingCluster(members.cluster_id, members.levels, members.brokers, members.controllers, members.listener)
 
 
 def former_max_id(connection: Connection) -> int:
-    """The highest id of a node that the cluster has removed, or 0. Raises CliError if it cannot be read."""
+    """Return the highest id among the cluster's removed nodes, or 0. Raise CliError if the ids cannot be read."""
     try:
         return max(_listed_ids(connection, DEPARTED, MAX_ID), default=0)
     except MoldauError as error:
@@ -146,34 +146,37 @@ def former_max_id(connection: Connection) -> int:
 
 
 def _listed_ids(connection: Connection, *names: str) -> list[int]:
-    """The node ids in cluster-wide configs."""
+    """Return the node ids that are listed in the named cluster-wide configs."""
     with BrokerPool(connection) as brokers:
         entries = [entry for entry in describe_broker_configs(brokers, None, names) if entry.name in names]
     return [int(item) for entry in entries for item in (entry.value or "").split(",") if item.isdecimal()]
 
 
-def shared_settings_of_cluster(connection: Connection, found: ClusterNodes) -> dict[str, NodesByValue]:
-    """The running brokers' static settings that are not about one machine, and the dynamic ones that differ.
+def shared_settings_of_cluster(connection: Connection, members: ClusterNodes) -> dict[str, NodesByValue]:
+    """Return the values that the running brokers have for the settings that all nodes should share.
 
-    Raises CliError if one cannot be read, and ConfigError if a new node would lack a dynamic value of all brokers.
+    The result has the static settings, and any setting whose effective value differs between brokers. Raise CliError if
+    a broker's settings cannot be read. Raise ConfigError if all brokers use a per-broker dynamic value that a new node
+    would not inherit.
     """
     from moldau.core.server.config.shared_settings import agreed, compare
     from moldau.core.server.config.tls_config import LISTENER_PREFIX
 
     sources = {}
     with BrokerPool(connection) as brokers:
-        for node in sorted(found.brokers.keys() - found.away):
+        for node in sorted(members.brokers.keys() - members.away):
             try:
                 sources[node] = broker_config_sources(brokers, node)
             except MoldauError as error:
                 hint = "the node must be reachable, and this needs the right DescribeConfigs on the cluster"
                 raise CliError(f"the settings of node {node} cannot be read: {error_text(error)}", hint=hint) from None
     effective = compare(comparable_configs(sources), hiding_nodes(sources))
-    for static, default, own, _ in sources.values():
+    for static, default, per_broker, _ in sources.values():
         inherited = agreed(compare({0: {**static, **default}}))
         for name, value in agreed(effective).items():
-            # It may be temporary, so the new node must not store it. A listener's value cannot become a default.
-            if name in own and inherited.get(name) != value and not name.startswith(LISTENER_PREFIX):
+            # A per-broker value may be temporary, so the new node must not store it. Listener settings are exempt,
+            # because they cannot become cluster-wide defaults.
+            if name in per_broker and inherited.get(name) != value and not name.startswith(LISTENER_PREFIX):
                 raise ConfigError(
                     f"all brokers use {name}={value}, but a new one would not get a value from `moldau cluster alter "
                     f"ID`: reset it, or run `moldau cluster alter --default --set {name}={value}`"
@@ -182,34 +185,40 @@ def shared_settings_of_cluster(connection: Connection, found: ClusterNodes) -> d
     return compare({node: configs.static for node, configs in sources.items()}, hiding_nodes(sources)) | different
 
 
-def controller_settings_problem(found: ClusterNodes) -> str | None:
-    """Why the running brokers' settings are not enough for a new controller, or None."""
-    if found.controllers.keys().isdisjoint(found.brokers.keys() - found.away):
+def controller_settings_problem(members: ClusterNodes) -> str | None:
+    """Return a message if no running broker can supply the settings for a new controller, otherwise None."""
+    if members.controllers.keys().isdisjoint(members.brokers.keys() - members.away):
         return "the controllers' settings cannot be read, because none of them runs as a broker"
     return None
 
 
 def listener_settings_problem(security: JoinSecurity) -> str | None:
-    """Why a new node's listeners could be less strict than those of the others, or None."""
+    """Return a message if the settings of some listeners cannot be read, otherwise None.
+
+    Without these settings, a new node's listeners could be less strict than the rest of the cluster.
+    """
     if not security.unreadable:
         return None
     names = ", ".join(f"listener.name.{name.lower()}.*" for name in security.unreadable)
     return f"the settings {names} cannot be read, because brokers of an earlier release do not reveal them"
 
 
-def missing_rack_problem(found: ClusterNodes) -> str | None:
-    """The warning for a new node without a rack, or None if the cluster has no racks."""
-    if not found.racks:
+def missing_rack_problem(members: ClusterNodes) -> str | None:
+    """Return the warning for a new node without a rack, or None if the cluster has no racks."""
+    if not members.racks:
         return None
-    return f"the cluster's brokers have racks ({', '.join(sorted(found.racks))}): set broker.rack for the new node"
+    return f"the cluster's brokers have racks ({', '.join(sorted(members.racks))}): set broker.rack for the new node"
 
 
-def security_of_cluster(connection: Connection, found: ClusterNodes) -> JoinSecurity:
-    """The security settings of the running broker that reveals the most. Raises CliError if they cannot be read."""
+def security_of_cluster(connection: Connection, members: ClusterNodes) -> JoinSecurity:
+    """Return the security settings for a new node, from the running broker that reveals the most.
+
+    Raise CliError if no broker's settings can be read.
+    """
     from moldau.core.server.cluster.join_security import security_to_join
 
     problem, candidates = "no broker is running", []
-    for node in sorted(found.brokers.keys() - found.away):
+    for node in sorted(members.brokers.keys() - members.away):
         try:
             entries = Admin(connection).broker_configs(node)
         except (KafkaException, MoldauError) as error:
@@ -217,14 +226,14 @@ def security_of_cluster(connection: Connection, found: ClusterNodes) -> JoinSecu
         else:
             configured = {entry.name: entry.value for entry in entries if entry.source != "DEFAULT_CONFIG"}
             is_complete = not hides_listener_configs({entry.name for entry in entries})
-            candidates.append(security_to_join(configured, found.listener, is_complete=is_complete))
+            candidates.append(security_to_join(configured, members.listener, is_complete=is_complete))
     if not candidates:
         raise CliError(f"the cluster's security settings cannot be read: {problem}")
     return max(candidates, key=lambda security: (len(security.listeners), not security.unreadable))
 
 
 def _escaped(value: str) -> str:
-    """For a properties file. Principal mapping rules have backslashes."""
+    """Escape a value for a properties file. Principal mapping rules, for example, contain backslashes."""
     return value.replace("\\", "\\\\").replace("\n", "\\n")
 
 
@@ -243,31 +252,31 @@ def leave(connection: Connection, node: int, rate: int | None, yes: bool) -> Non
     leader, the command reports that and changes nothing. A broker that is down is removed too. It exits in the same way
     when it is started, and to return it also needs `moldau.rejoin.enable=true`.
 
-    Some nodes cannot end by themselves: those of Apache Kafka, of earlier releases, and of `serve --brokers`.
-    Stop such a node when it has been drained, and run the command again. Stop a controller-only node first.
+    Nodes of Apache Kafka, of earlier releases and of `serve --brokers` cannot shut down by themselves. Stop such a node
+    when it has been drained, and run the command again. Stop a controller-only node first.
     """
     from moldau.core.server.cluster.join_settings import static_quorum_problem
 
-    found, state = nodes(connection), quorum(connection)
-    voters = {each.id: each.directory_id for each in state.voters}
+    members, state = nodes(connection), quorum(connection)
+    voters = {voter.id: voter.directory_id for voter in state.voters}
     admin = Admin(connection)
-    if node not in found.brokers and node not in voters and not replicas_on(admin, node):
+    if node not in members.brokers and node not in voters and not replicas_on(admin, node):
         if not _has_departed(connection, node):
             hint = "`moldau cluster brokers` lists them"
             raise CliError(f"node {node} was not found", code=Exit.NOT_FOUND, hint=hint)
         message(f"node {node} has left the cluster")
         return
-    running = found.brokers.keys() - found.away
+    running = members.brokers.keys() - members.away
     settings = _settings_of(admin, node) if node in running else {}
-    others = running - {node}  # the last steps need one of them
+    others = running - {node}  # the last steps need another running broker
     ends_itself = LEAVE_REQUESTED in settings and not settings.get("moldau.shared.listeners") and bool(others)
     stays_voter = not ends_itself and settings.get(AUTO_JOIN) == "true"
     if node in voters:
-        if problem := static_quorum_problem(found.levels):
+        if problem := static_quorum_problem(members.levels):
             raise CliError(problem, hint=f"upgrade, and {AGAIN}; with Moldau's controllers, a majority is enough")
         _check_voter_removal(state, node, stays_voter=stays_voter)
     if node in running and (ends_itself or node in voters) and sys.stdin.isatty():
-        # Scripts for earlier releases omit --yes for a node without partitions.
+        # Ask only on a terminal: scripts for earlier releases omit --yes for a node without partitions.
         count = len(replicas_on(admin, node))
         partitions = f", and reassign its {count} partitions to other brokers" if count else ""
         confirm(f"Remove the running node {node} from the cluster{partitions}?", yes=yes)
@@ -291,19 +300,19 @@ def leave(connection: Connection, node: int, rate: int | None, yes: bool) -> Non
         return
     message(f"node {node} has been drained")
     if ends_itself:
-        servers = ",".join(join_address(*found.brokers[id]) for id in sorted(others))
+        servers = ",".join(join_address(*members.brokers[id]) for id in sorted(others))
         connection = connection.with_settings({"bootstrap.servers": servers})
     is_recorded = ends_itself or _record_departure(connection, node)
     if _remove_voter(connection, node) and ends_itself:
         _wait_until_observer(connection, node)
-    if node in found.brokers:
+    if node in members.brokers:
         _unregister(connection, node)
         _warn_about_cordon(connection, node, others)
     elif node in voters and node not in state.silent_voters:
         _check_stays_out(connection, node)
     if ends_itself:
         outlook = "it shuts down by itself"
-    elif is_recorded and node in found.brokers and _rejects_return(connection, node):
+    elif is_recorded and node in members.brokers and _rejects_return(connection, node):
         outlook = "it stays out if it is started"
     else:
         outlook = "keep it stopped, or it may join again"
@@ -311,8 +320,11 @@ def leave(connection: Connection, node: int, rate: int | None, yes: bool) -> Non
 
 
 def _check_voter_removal(state: QuorumInfo, node: int, *, stays_voter: bool = False) -> None:
-    """Raise CliError if the remaining controllers would have no majority. `stays_voter`: until it is stopped."""
-    others = {each.id for each in state.voters} - {node}
+    """Raise CliError if the controllers would have no majority without this node.
+
+    `stays_voter` means that the node remains a voter until it is stopped, because it has auto-join enabled.
+    """
+    others = {voter.id for voter in state.voters} - {node}
     if not others:
         hint = "`moldau serve --join` with a CONTROLLER listener adds another one"
         raise CliError(f"node {node} is the only controller", hint=hint)
@@ -330,14 +342,20 @@ def _check_voter_removal(state: QuorumInfo, node: int, *, stays_voter: bool = Fa
 
 
 def _has_departed(connection: Connection, node: int) -> bool:
-    """Scripts for earlier releases call `leave` again after they have stopped the node."""
+    """Return whether the cluster lists the node as having left.
+
+    Scripts for earlier releases call `leave` again after stopping the node, and that call must succeed.
+    """
     with suppress(MoldauError):
         return node in _listed_ids(connection, DEPARTED)
     return False
 
 
 def _record_departure(connection: Connection, node: int) -> bool:
-    """List a node that is down as departed. False if the cluster lacks that config, or the user the right to set it."""
+    """Add a stopped node to the cluster's list of departed nodes.
+
+    Return False if the cluster does not support that config, or if the user may not set it.
+    """
     try:
         with BrokerPool(connection) as brokers:
             _despite_election(lambda: alter_default_list(brokers, DEPARTED, str(node), is_listed=True), ErrorCode.NONE)
@@ -349,14 +367,17 @@ def _record_departure(connection: Connection, node: int) -> bool:
 
 
 def _rejects_return(connection: Connection, node: int) -> bool:
-    """Whether the controller remembers unregistered brokers. Those of Apache Kafka and earlier releases do not."""
+    """Return whether the controller remembers this unregistered node, and so would reject its return.
+
+    Controllers of Apache Kafka and of earlier releases do not remember unregistered nodes.
+    """
     with suppress(MoldauError):
         return max(_listed_ids(connection, MAX_ID), default=-1) >= node
     return False
 
 
 def _request_departure(connection: Connection, node: int) -> bool:
-    """Tell a running node that it is about to be removed. False if the active controller lacks the configs for that."""
+    """Tell a running node that it is about to be removed. Return False if the controller does not support this."""
     try:
         _announce_departure(connection, node)
     except Unreachable as error:
@@ -370,23 +391,26 @@ def _request_departure(connection: Connection, node: int) -> bool:
 
 
 def _announce_departure(connection: Connection, node: int) -> None:
-    """Set the configs of a departure, and wait until the node knows them."""
+    """Set the configs that tell a node to leave the cluster, and wait until the node has seen them."""
     now_ms = str(time.time_ns() // 1_000_000)
     with BrokerPool(connection) as brokers:
         alter_default_list(brokers, DEPARTED, str(node), is_listed=True)
         alter_broker_configs(brokers, node, {LEAVE_REQUESTED: now_ms})
 
         def knows() -> bool:
-            return any(each.value == now_ms for each in describe_broker_configs(brokers, node, [LEAVE_REQUESTED]))
+            return any(entry.value == now_ms for entry in describe_broker_configs(brokers, node, [LEAVE_REQUESTED]))
 
         if not read_until(knows, bool, connection.timeout_s):
             raise CliError(f"node {node} does not follow the metadata", code=Exit.TIMEOUT, hint=AGAIN)
 
 
 def _remove_voter(connection: Connection, node: int) -> bool:
-    """Remove the node from the voters; False if it is none. The quorum may have changed during the drain."""
+    """Remove the node from the quorum's voters, and return whether it was a voter.
+
+    The quorum is checked again, because it may have changed while the node was drained.
+    """
     state = _confirmed_quorum(connection, node)
-    voter = next((each for each in state.voters if each.id == node), None)
+    voter = next((replica for replica in state.voters if replica.id == node), None)
     if voter is not None:
         _check_voter_removal(state, node)
         _despite_election(lambda: remove_voter(connection, node, voter.directory_id), ErrorCode.VOTER_NOT_FOUND)
@@ -394,7 +418,11 @@ def _remove_voter(connection: Connection, node: int) -> bool:
 
 
 def _confirmed_quorum(connection: Connection, node: int) -> QuorumInfo:
-    """The quorum, in which only voters that fetch from now on count as running: one may have died a moment ago."""
+    """Return the quorum's state, after waiting for a majority of the other voters to fetch from the leader.
+
+    Only fetches during this call count, because a voter may have died a moment ago. If the wait times out, the voters
+    that have not fetched are marked as silent.
+    """
     start_s, waited_ms = time.monotonic(), 0
     while True:
         state = quorum(connection)
@@ -410,7 +438,10 @@ def _confirmed_quorum(connection: Connection, node: int) -> QuorumInfo:
 
 
 def _check_stays_out(connection: Connection, node: int) -> None:
-    """Watch a running controller-only node for a few seconds. Brokers cannot tell whether it has auto-join enabled."""
+    """Raise CliError if a removed controller-only node becomes a voter again within a few seconds.
+
+    Watching is the only way to know, because brokers cannot tell whether the node has auto-join enabled.
+    """
     for _ in range(ELECTION_LOOKS):
         time.sleep(LOOK_S)
         voters = []
@@ -424,7 +455,7 @@ def _check_stays_out(connection: Connection, node: int) -> None:
 
 
 def _unregister(connection: Connection, node: int) -> None:
-    """Unregister the broker, and wait until the next command would see that."""
+    """Unregister a drained broker, and wait until the cluster's metadata no longer lists it."""
     try:
         unregister = partial(unregister_broker, connection, node, only_if_drained=True)
         _despite_election(unregister, ErrorCode.BROKER_ID_NOT_REGISTERED)
@@ -440,7 +471,10 @@ def _unregister(connection: Connection, node: int) -> None:
 
 
 def _despite_election(change: Callable[[], None], done: ErrorCode) -> None:
-    """Repeat a change while no controller is active. `done`: the error if an earlier attempt has succeeded."""
+    """Call `change`, and retry for a few seconds while no controller is active.
+
+    The error code `done` counts as success: it means that an earlier attempt took effect.
+    """
     for attempts_left in reversed(range(ELECTION_LOOKS)):
         try:
             return change()
@@ -454,19 +488,23 @@ def _despite_election(change: Callable[[], None], done: ErrorCode) -> None:
 
 
 def _wait_until_observer(connection: Connection, node: int) -> None:
-    """Wait a few seconds until the node is an observer. A former active controller must first find the new one.
+    """Wait a few seconds for a removed voter to become an observer of the quorum.
 
-    If it were stopped earlier, it could not do a controlled shutdown and would count as running for a while.
+    A node that was the active controller must first find its successor. If it were stopped before that, it could not do
+    a controlled shutdown, and would count as running for a while.
     """
     for _ in range(ELECTION_LOOKS):
         with suppress(MoldauError, OSError):  # no active controller at the moment
-            if any(each.id == node and each.role == "observer" for each in quorum(connection).replicas):
+            if any(replica.id == node and replica.role == "observer" for replica in quorum(connection).replicas):
                 return
         time.sleep(LOOK_S)
 
 
 def _warn_about_cordon(connection: Connection, node: int, running: set[int]) -> None:
-    """A controller of Apache Kafka or of an earlier release keeps the configs of a broker that it unregisters."""
+    """Warn if a future node with this id may inherit the removed node's cordon.
+
+    A controller of Apache Kafka or of an earlier release keeps the configs of a broker that it unregisters.
+    """
     leader = quorum(connection).leader
     if leader in running and LEAVE_REQUESTED not in _settings_of(Admin(connection), leader):
         message(

@@ -88,7 +88,7 @@ def make_plan(
     ]
     emit_rows(output, ("topic", "partition", "from", "to", "bytes", "reason"), rows)
     message(f"{len(moves)} of {len(selected)} partitions change; {plan.copied_bytes:,} bytes have to be copied")
-    if save is not None:  # also without moves: `apply` must not find an earlier plan there
+    if save is not None:  # write an empty plan too, so that `apply` does not find an earlier one
         save.write(encode_plan({(move.topic, move.partition): move.after for move in moves}) + "\n")
 
 
@@ -141,15 +141,15 @@ def apply(
 @output_option
 def status(connection: Connection, output: str) -> None:
     """List the reassignments in progress."""
-    found = list_reassignments(connection)
-    emit_rows(output, ("topic", "partition", "replicas", "adding", "removing"), [asdict(each) for each in found])
-    report_throttle(connection, found)
-    if not found:
+    moves = list_reassignments(connection)
+    emit_rows(output, ("topic", "partition", "replicas", "adding", "removing"), [asdict(move) for move in moves])
+    report_throttle(connection, moves)
+    if not moves:
         message("no reassignment is in progress")
         return
-    busy = Counter(broker for each in found for broker in each.adding)
+    busy = Counter(broker for move in moves for broker in move.adding)
     copying = ", ".join(f"broker {broker} copies {count}" for broker, count in sorted(busy.items()))
-    message(f"{len(found)} in progress: {copying or 'replicas are being removed'}")
+    message(f"{len(moves)} in progress: {copying or 'replicas are being removed'}")
 
 
 @reassign_group.command()
@@ -160,8 +160,8 @@ def cancel(connection: Connection, topics: tuple[str, ...]) -> None:
 
     Partitions keep their original replicas, and their throttle is removed.
     """
-    found = [each for each in list_reassignments(connection) if not topics or each.topic in topics]
-    if found:
-        reassign(connection, {(each.topic, each.partition): None for each in found})
-    message(f"{len(found)} cancelled")
+    moves = [move for move in list_reassignments(connection) if not topics or move.topic in topics]
+    if moves:
+        reassign(connection, {(move.topic, move.partition): None for move in moves})
+    message(f"{len(moves)} cancelled")
     release_idle(connection, lambda key: not topics or key[0] in topics)

@@ -1,14 +1,8 @@
-"""The throttle of `moldau reassign` limits the bytes per second that each broker sends, and that it receives.
+"""Sets, reports and removes the replication throttle of `moldau reassign`.
 
-The rate is for all throttled replicas together. Units are `kB`, `MB`, `GB`, `KiB`, `MiB` and `GiB`. A reassignment
-finishes only if the rate is higher than the produce rate of its partitions. In-sync replicas are never throttled.
-
-Brokers do not remove a throttle themselves. After `--no-wait` or Ctrl-C, run `moldau reassign wait`. A leftover
-throttle slows down a replica that has to catch up later, and `moldau reassign status` warns about it.
-
-The commands use Kafka's settings `*.replication.throttled.replicas` on topics and `*.replication.throttled.rate` on
-brokers. They replace a rate that you set yourself. `wait`, `cancel` and `throttle off` also remove replicas that you
-listed yourself, except `*`. The rates are removed when no topic lists a replica.
+The throttle consists of Kafka's settings `*.replication.throttled.replicas` on topics and
+`*.replication.throttled.rate` on brokers. Brokers never remove these settings, so the commands do that when the moves
+have ended. A leftover throttle would slow down a replica that has to catch up later.
 """
 
 from __future__ import annotations
@@ -44,14 +38,14 @@ _RETRIABLE = (ErrorCode.REQUEST_TIMED_OUT, ErrorCode.NOT_CONTROLLER)
 
 
 class ByteRateParam(click.ParamType):
-    """Bytes per second. `Mb` is rejected, because it may mean megabits."""
+    """A click parameter for bytes per second, such as 50MB. `Mb` is rejected, because it may mean megabits."""
 
     name = "RATE"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
         rate = 0
-        if found := _RATE.fullmatch(str(value)):
-            number, prefix, binary = found.groups()
+        if match := _RATE.fullmatch(str(value)):
+            number, prefix, binary = match.groups()
             rate = int(Decimal(number) * (1024 if binary else 1000) ** " KMG".index((prefix or " ").upper()))
         if not 0 < rate < LONG_MAX:
             self.fail(f"{value!r} is not a rate: give bytes per second, such as 500000, 50MB or 1GiB", param, ctx)
@@ -98,7 +92,7 @@ def wait(connection: Connection) -> None:
 
 
 def throttle_plan(connection: Connection, targets: Mapping[PartitionKey, Sequence[int]], rate: int) -> None:
-    """Throttle the moves of a plan. This comes before they start, so that nothing is copied at full speed."""
+    """Throttle the moves of a plan. Call this before they start, so that nothing is copied at full speed."""
     adding = {(move.topic, move.partition): move.adding for move in list_reassignments(connection)}
     with BrokerPool(connection) as brokers:
         replicas = {(name, p.id): p.replicas for name, topic in all_topics(brokers).items() for p in topic.partitions}
@@ -115,19 +109,23 @@ def throttle_moves_off(connection: Connection, node: int, rate: int) -> None:
 def _operators_moves(
     connection: Connection, selected: Callable[[PartitionReassignment], bool]
 ) -> list[PartitionReassignment]:
-    """The selected moves that are copying. Warns about the balancer's, which have their own throttle."""
+    """Return the selected reassignments that are copying data and were started by an operator.
+
+    The balancer's moves have their own throttle, so they are left out with a warning.
+    """
     moves = [move for move in list_reassignments(connection) if move.adding and selected(move)]
     copies = read_copies(connection) if moves else NO_COPIES
-    own = [move for move in moves if (move.topic, move.partition) not in copies]
-    if len(own) < len(moves):
+    manual = [move for move in moves if (move.topic, move.partition) not in copies]
+    if len(manual) < len(moves):
         message(
-            f"warning: {len(moves) - len(own)} moves are the balancer's and keep their rate; "
+            f"warning: {len(moves) - len(manual)} moves are the balancer's and keep their rate; "
             f"`moldau cluster alter --default --set {THROTTLE}=BYTES` changes it"
         )
-    return own
+    return manual
 
 
 def _set(connection: Connection, moves: Sequence[PartitionReassignment], rate: int) -> None:
+    """Throttle the moves to `rate` bytes per second per broker, and print the outcome."""
     with BrokerPool(connection) as brokers:
         unreachable = throttling.set_throttle(brokers, moves, rate, connection.timeout_s)
     for id in unreachable:
@@ -136,7 +134,7 @@ def _set(connection: Connection, moves: Sequence[PartitionReassignment], rate: i
 
 
 def release(connection: Connection, is_finished: Callable[[PartitionKey], bool]) -> bool:
-    """Remove the throttle of finished partitions. Returns whether any had one."""
+    """Remove the throttle of finished partitions, and return whether any of them was throttled."""
     with BrokerPool(connection) as brokers:
         released = throttling.remove_throttle(brokers, is_finished, connection.timeout_s)
     if released:
@@ -151,7 +149,7 @@ def release_idle(connection: Connection, selected: Callable[[PartitionKey], bool
 
 
 def wait_and_release(connection: Connection, keys: Collection[PartitionKey] | None) -> None:
-    """Wait for the moves of these partitions, or of all, and remove their throttle."""
+    """Wait until these partitions have moved, and remove their throttle. None selects all partitions."""
 
     def selected(key: PartitionKey) -> bool:
         return keys is None or key in keys

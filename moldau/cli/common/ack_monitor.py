@@ -19,7 +19,7 @@ _THROTTLED = (
 
 
 class AckMonitor:
-    """Watches a producer's acknowledgements. Raises the cause, such as a full disk, when they stop."""
+    """Watches a producer's acknowledgements. If they stop, it raises an error with the cause, such as a full disk."""
 
     def __init__(self, trouble: FailureWatch, timeout_s: float, now_s: Callable[[], float] = time.monotonic) -> None:
         self._trouble = trouble
@@ -31,16 +31,17 @@ class AckMonitor:
         self._has_noted_throttle = False
 
     def throttled(self, event: ThrottleEvent) -> None:
-        """The producer's `throttle_cb`. A pause that a broker has announced does not count as silence."""
+        """Record a broker's throttle time, so that it does not count as a stall. Use this as `throttle_cb`."""
         self._throttled_until_s = max(self._throttled_until_s, self._now_s() + event.throttle_time)
         if event.throttle_time >= 1 and not self._has_noted_throttle:
             self._has_noted_throttle = True
             message(_THROTTLED)
 
     def check(self, sent: int, missing: int, *, waiting: bool) -> None:
-        """Call this a few times a second with the numbers of sent and of unacknowledged records.
+        """Raise an error if the producer has stalled. Call this a few times a second.
 
-        `waiting` means that the caller is blocked. Then `timeout_s` without an acknowledgement raises KafkaException.
+        `missing` is the number of sent records that are not acknowledged. If the caller is blocked (`waiting`),
+        `timeout_s` without an acknowledgement raises KafkaException.
         """
         self._trouble.check()
         now_s = self._now_s()

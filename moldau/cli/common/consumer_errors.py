@@ -12,7 +12,7 @@ _ABOUT_GROUPS = COORDINATOR_NOT_READY | {ErrorCode.GROUP_AUTHORIZATION_FAILED}
 
 
 def affects_groupless_consumer(error: Any) -> bool:
-    """Whether a consumer that joins no group must handle this error.
+    """Return whether a consumer that joins no group must handle this error.
 
     librdkafka still looks up the coordinator of its group.id, which may be unavailable or not authorized.
     """
@@ -20,7 +20,7 @@ def affects_groupless_consumer(error: Any) -> bool:
 
 
 def stalled_read(key: tuple[str, int], timeout_s: float) -> CliError:
-    """The error for a partition whose remaining records do not arrive."""
+    """Return the error for a partition whose remaining records do not arrive."""
     return CliError(
         f"timed out: {key[0]}-{key[1]} has more records, but none arrived for {timeout_s:g} s",
         code=Exit.TIMEOUT,

@@ -10,15 +10,15 @@ VARIABLE = "MOLDAU_DATA_DIR"
 
 
 def default_data_dir() -> str:
-    """$XDG_DATA_HOME/moldau, usually ~/.local/share/moldau; /var/lib/moldau for a user without a home directory."""
+    """Return $XDG_DATA_HOME/moldau, or /var/lib/moldau for a user without a home directory."""
     base = os.environ.get("XDG_DATA_HOME") or os.path.expanduser("~/.local/share")
     return os.path.join("/var/lib" if base.startswith("~") else base, "moldau")
 
 
 def check_data_dir(path: str) -> None:
-    """Raise ConfigError if `log.dirs`, which is a list, would split one directory at a comma.
+    """Raise ConfigError if a directory's path has a comma, at which the list `log.dirs` would split it.
 
-    The list is taken as intended if all its entries are absolute or exist, or if one of them has a broker's data.
+    The path is accepted as an intended list if each entry is absolute or exists, or if an entry has a broker's data.
     """
     if "," not in path:
         return
@@ -34,11 +34,12 @@ def check_data_dir(path: str) -> None:
 
 
 def _shown(path: str) -> str:
+    """Return the path with the home directory abbreviated as ~."""
     home = os.path.expanduser("~")
     return "~" + path[len(home) :] if path.startswith(home + os.sep) else path
 
 
-# None if neither the option nor the variable is set.
+# The command gets None if neither the option nor the variable is set.
 data_dir_option = click.option(
     "--data-dir",
     envvar=VARIABLE,

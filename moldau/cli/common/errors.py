@@ -34,6 +34,8 @@ TRACEBACK = "MOLDAU_TRACEBACK"
 
 
 class Exit(IntEnum):
+    """The exit codes of the `moldau` command."""
+
     OK = 0
     ERROR = 1
     USAGE = 2
@@ -45,7 +47,7 @@ class Exit(IntEnum):
 
 
 class CliError(Exception):
-    """`message` names the cause, `hint` the next command to try."""
+    """An error that is printed without a traceback. `message` names the cause, and `hint` says what to try next."""
 
     def __init__(self, message: str, *, hint: str | None = None, code: Exit = Exit.ERROR) -> None:
         super().__init__(message)
@@ -58,7 +60,7 @@ class CliError(Exception):
 def usage_errors(
     source: str = "", *, hint: str | None = None, caught: type[Exception] | tuple[type[Exception], ...] = ValueError
 ) -> Iterator[None]:
-    """Report the `caught` exceptions as invalid input. `source` names the option or file that it came from."""
+    """Turn the `caught` exceptions into usage errors. `source` names the option or file with the invalid input."""
     try:
         yield
     except caught as error:
@@ -68,7 +70,7 @@ def usage_errors(
 _HINT_START_BROKER = (
     "`moldau up` or `moldau serve` starts a broker; -b HOST:PORT or MOLDAU_BOOTSTRAP selects another address"
 )
-# A client is created only after a TCP connection has succeeded.
+# The port is known to be open, because a client is created only after a TCP connection has succeeded.
 _HINT_TLS_OR_LOGIN = (
     "the port is open; if the listener requires TLS or SASL, pass client settings with --command-config FILE"
 )
@@ -151,7 +153,7 @@ _BY_CODE: dict[int, tuple[Exit, str | None]] = {
 
 
 def describe_error(error: BaseException) -> CliError | None:
-    """The message, hint and exit code for an exception; None if it indicates a bug in Moldau."""
+    """Return the message, hint and exit code for an exception, or None if it indicates a bug in Moldau."""
     if isinstance(error, CliError):
         return error
     for kind, (exit_code, hint) in _BY_CLASS.items():
@@ -168,7 +170,7 @@ def describe_error(error: BaseException) -> CliError | None:
 
 
 def needs_diagnosis(error: BaseException) -> bool:
-    """Whether the error only says that the cluster is unavailable, without the cause."""
+    """Return whether the error only says that the cluster is unavailable, without giving the cause."""
     if isinstance(error, Unreachable):
         return not isinstance(
             error, InvalidAddress | NotListening | ServerUnresponsive | AdvertisedUnreachable | OffsetsUnknown
@@ -178,8 +180,9 @@ def needs_diagnosis(error: BaseException) -> bool:
 
 
 def _from_kafka(code: int, text: str) -> CliError:
+    """Convert an error code and text from Kafka or librdkafka to a CliError with a hint."""
     exit_code, hint = _BY_CODE.get(code, (Exit.ERROR, None))
-    if "No provider for SASL mechanism GSSAPI" in text:  # librdkafka's default; it advises recompiling
+    if "No provider for SASL mechanism GSSAPI" in text:  # GSSAPI is the default; librdkafka advises recompiling
         text = "sasl.mechanism is not set, or is GSSAPI, which this build of confluent-kafka lacks"
         hint = _HINT_CREDENTIALS
     elif setting := re.search(r"(ssl\.\w+\.location) failed: .*(BIO|system) lib", text):

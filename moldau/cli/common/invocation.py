@@ -15,9 +15,9 @@ NAME = "moldau"
 
 
 def command_prefix(*, anywhere: bool = False) -> str:
-    """What to type in this terminal: `moldau`, `.venv/bin/moldau` or `.venv/bin/python -m moldau`.
+    """Return the command that runs Moldau in this terminal, such as `moldau` or `.venv/bin/moldau`.
 
-    With `anywhere` it also works in another directory.
+    With `anywhere`, the command also works from another directory.
     """
     typed = Path(sys.argv[0])
     if typed.name not in (NAME, "__main__.py"):
@@ -30,9 +30,9 @@ def command_prefix(*, anywhere: bool = False) -> str:
 
 
 def python_command(*, anywhere: bool = False) -> str:
-    """What to type for the interpreter that has Moldau and its extras."""
-    found = shutil.which("python")
-    is_ours = found is not None and Path(found).parent.resolve() == Path(sys.executable).parent.resolve()
+    """Return the shell command for the Python interpreter in which Moldau is installed."""
+    on_path = shutil.which("python")
+    is_ours = on_path is not None and Path(on_path).parent.resolve() == Path(sys.executable).parent.resolve()
     return "python" if is_ours else _interpreter(anywhere)
 
 
@@ -46,10 +46,10 @@ def with_invocation(text: str) -> str:
 
 
 def activation_command() -> str:
-    """The shell command that makes `moldau` available in a new terminal; empty if none is needed."""
+    """Return the shell command that makes `moldau` available in a new terminal, or "" if none is needed."""
     folder = Path(sys.prefix) / "bin"
     paths = os.environ.get("PATH", os.defpath).split(os.pathsep)
-    elsewhere = os.pathsep.join(each for each in paths if Path(each) != folder)
+    elsewhere = os.pathsep.join(path for path in paths if Path(path) != folder)
     if sys.prefix == sys.base_prefix or _is_ours(shutil.which(NAME, path=elsewhere)):
         return ""
     script = folder / "activate"
@@ -58,18 +58,19 @@ def activation_command() -> str:
     return f"alias {NAME}={_from_home(folder / NAME)}"
 
 
-def _is_ours(found: str | None) -> bool:
-    """Whether the executable, after following links, belongs to the running environment."""
-    return found is not None and Path(found).resolve().parent == Path(sys.prefix).resolve() / "bin"
+def _is_ours(executable: str | None) -> bool:
+    """Return whether the executable, after following links, belongs to the running Python environment."""
+    return executable is not None and Path(executable).resolve().parent == Path(sys.prefix).resolve() / "bin"
 
 
 def _from_here(path: str) -> str:
+    """Return the path relative to the current directory if it is inside it, and otherwise unchanged."""
     here = f"{os.getcwd()}{os.sep}"
     return path.removeprefix(here)
 
 
 def _from_home(path: Path) -> str:
-    """The path quoted for a shell, with ~ for the home directory outside of the quotes."""
+    """Quote a path for a shell, abbreviating the home directory as an unquoted ~."""
     home = Path.home()
     if path.is_relative_to(home):
         return f"~/{shlex.quote(str(path.relative_to(home)))}"

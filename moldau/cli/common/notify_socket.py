@@ -37,7 +37,7 @@ class NotifyListener:
         return self._socket.fileno()
 
     def receive(self, timeout_s: float) -> dict[str, str]:
-        """The next message, such as {"READY": "1"}; empty if none comes in time."""
+        """Return the next notification, such as {"READY": "1"}, or {} if none arrives in time."""
         self._socket.settimeout(timeout_s)
         try:
             message = self._socket.recv(_DATAGRAM_MAX).decode(errors="replace")

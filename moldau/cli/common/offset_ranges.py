@@ -18,7 +18,7 @@ _FIRST_MS = 1_293_840_000_000
 def offset_ranges_of(
     cluster: Admin, keys: Sequence[PartitionKey]
 ) -> tuple[dict[PartitionKey, int], dict[PartitionKey, int]]:
-    """The log start offset and end offset of each partition. Raises CliError if any of them is unknown."""
+    """Return the start offsets and the end offsets of the partitions. Raise CliError if an offset is unknown."""
     starts, ends = cluster.offsets(keys, latest=False), cluster.offsets(keys, latest=True)
     try:
         require_offsets(keys, starts, ends)

@@ -36,7 +36,7 @@ class NumberRange(click.FloatRange):
 
 
 class KeyValueParam(click.ParamType):
-    """KEY=VALUE on the command line; a pair in Python."""
+    """A click parameter that parses KEY=VALUE into a (key, value) tuple."""
 
     name = "KEY=VALUE"
 
@@ -53,7 +53,7 @@ KEY_VALUE = KeyValueParam()
 
 
 def option_group(*options: Callable[[Any], Any]) -> Callable[[F], F]:
-    """One decorator for several options and arguments, given in the order of the help text."""
+    """Combine several click options and arguments into one decorator. The help lists them in the given order."""
 
     def decorate(command: F) -> F:
         for option in reversed(options):
@@ -64,13 +64,13 @@ def option_group(*options: Callable[[Any], Any]) -> Callable[[F], F]:
 
 
 def command_config_option(text: str) -> Callable[[F], F]:
-    """--command-config, with `text` as its help."""
+    """Return the option --command-config, with `text` as its help."""
     file = click.Path(exists=True, dir_okay=False)
     return click.option("--command-config", envvar="MOLDAU_COMMAND_CONFIG", type=file, metavar="FILE", help=text)
 
 
 def timeout_option(default_s: float, text: str) -> Callable[[F], F]:
-    """--timeout, as the argument `timeout_s`."""
+    """Return the option --timeout, which the command receives as `timeout_s`."""
     seconds = NumberRange(0.1, 3600.0)  # librdkafka's maximum
     return click.option("--timeout", "timeout_s", type=seconds, default=default_s, show_default=True, help=text)
 
@@ -83,7 +83,7 @@ output_option = click.option(
     show_default=True,
     help="The output format.",
 )
-# Place it above `connection_options_without_x`, which consumes the settings.
+# Apply this decorator above `connection_options_without_x`, which consumes the settings.
 client_overrides = click.option(
     "-X",
     "client_settings",
@@ -95,17 +95,23 @@ client_overrides = click.option(
 
 
 def connection_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Turns -X, -b, --profile, --command-config and --timeout into `connection`."""
+    """Add -X, -b, --profile, --command-config and --timeout to a command, which receives a `connection`."""
     return client_overrides(connection_options_without_x(command))
 
 
 def deferred_connection_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """For commands whose program or files may name a cluster. They look for the folder's platform themselves."""
+    """Add the connection options to a command, without defaulting to the platform in the current folder.
+
+    This is for commands whose program or files may name a cluster. They look for the platform themselves.
+    """
     return client_overrides(connection_options_without_x(command, finds_platform=False))
 
 
 def connection_options_without_x(command: Callable[..., Any], *, finds_platform: bool = True) -> Callable[..., Any]:
-    """For commands whose -X sets something else, or that place `client_overrides` themselves."""
+    """Add the connection options except -X to a command, which receives a `connection`.
+
+    This is for commands whose -X sets something else, or that add `client_overrides` themselves.
+    """
 
     @click.option("-b", "--bootstrap", envvar="MOLDAU_BOOTSTRAP", metavar="HOST:PORT", help=_BOOTSTRAP_HELP)
     @click.option("--profile", envvar=VARIABLE, metavar="NAME", help="A connection profile (see `moldau profile`).")
@@ -120,6 +126,7 @@ def connection_options_without_x(command: Callable[..., Any], *, finds_platform:
         timeout_s: float,
         **kwargs: Any,
     ) -> Any:
+        """Build the connection from the options, run the command, and add causes and hints to its errors."""
         from moldau.client.config import Connection, follow_settings_file, from_java, properties_text
 
         validate_text_params(click.get_current_context())
@@ -128,7 +135,7 @@ def connection_options_without_x(command: Callable[..., Any], *, finds_platform:
         command_config = command_config or chosen.command_config
         try:
             file = properties_text(command_config)
-            # A profile's login must not replace that of a file which the user names, such as a tenant's.
+            # A profile's login must not replace the login in a file that the user names, such as a tenant's file.
             from_file = from_java(parse_properties(file)) if is_given else {}
             pairs = {**{key: value for key, value in chosen.settings.items() if key not in from_file}, **pairs}
             servers = bootstrap or chosen.bootstrap
@@ -167,7 +174,10 @@ def connection_options_without_x(command: Callable[..., Any], *, finds_platform:
 
 
 def warn_of_overridden_profile(option: str, variable: str, in_profile: str) -> None:
-    """A forgotten variable wins over a named profile, and the command then reaches another cluster."""
+    """Warn if an environment variable overrides the address of the named profile.
+
+    A forgotten variable would otherwise send the command to another cluster unnoticed.
+    """
     context = click.get_current_context()
     is_from_variable = context.get_parameter_source(option) is ParameterSource.ENVIRONMENT
     if is_from_variable and in_profile and in_profile != context.params[option]:
@@ -177,7 +187,10 @@ def warn_of_overridden_profile(option: str, variable: str, in_profile: str) -> N
 
 
 def _explain_address(error: Exception, used: str, in_file: str | None, file: str | None) -> None:
-    """A login can fail because MOLDAU_BOOTSTRAP or the current profile sent it to another listener than its file's."""
+    """After a connection error, print a note if the address in the settings file was overridden.
+
+    MOLDAU_BOOTSTRAP or the current profile may have sent the file's login to the wrong listener.
+    """
     from moldau.client.config import with_hosts
 
     source = click.get_current_context().get_parameter_source("bootstrap")
@@ -189,9 +202,9 @@ def _explain_address(error: Exception, used: str, in_file: str | None, file: str
 
 
 def validate_text_params(context: click.Context) -> None:
-    """Reject empty arguments, and values that are not UTF-8: C libraries crash on the resulting lone surrogates.
+    """Raise click.BadParameter for an empty argument, or for a value that is not valid UTF-8.
 
-    File names are exempt. Raises click.BadParameter.
+    Python decodes invalid bytes to lone surrogates, on which C libraries crash. File names are exempt.
     """
     for parameter in context.command.params:
         if isinstance(parameter.type, click.Path):
@@ -206,11 +219,12 @@ def validate_text_params(context: click.Context) -> None:
 
 
 def _texts(value: Any) -> Iterator[str]:
+    """Yield the strings in a parameter's value, which may be a nested tuple."""
     if isinstance(value, str):
         yield value
     elif isinstance(value, tuple):
-        for each in value:
-            yield from _texts(each)
+        for item in value:
+            yield from _texts(item)
 
 
 _BOOTSTRAP_HELP = f"The brokers.  [env: MOLDAU_BOOTSTRAP; default: this folder's platform, or {DEFAULT_BOOTSTRAP}]"

@@ -26,7 +26,8 @@ WIDEST_CELL = 100
 SHORTEST_PATH = 12
 FORMATS = ("table", "json", "ndjson", "name")
 
-# Also line separators, overrides of the text direction and lone surrogates; not the joiners that some scripts need.
+# Matches control characters, line separators, text direction overrides and lone surrogates. Zero-width joiners are not
+# matched, because some writing systems need them.
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff]")
 
 OutputRow = Mapping[str, Any]
@@ -51,7 +52,10 @@ def read_if_reachable(read: Callable[[], T]) -> T | None:
 
 
 class ClientErrorPrinter:
-    """An `error_cb` that prints client errors as warnings: each code once a minute, since clients retry forever."""
+    """An `error_cb` that prints client errors as warnings.
+
+    Clients retry forever, so each error code is printed at most once a minute.
+    """
 
     def __init__(self, now_s: Callable[[], float] = time.monotonic) -> None:
         self._now_s = now_s
@@ -80,7 +84,7 @@ def emit_rows(form: str, columns: Sequence[str], rows: Sequence[OutputRow]) -> N
 
 
 def emit_pages(form: str, columns: Sequence[str], rows: Iterable[OutputRow]) -> None:
-    """Like `emit_rows`, but streaming. A table is aligned page by page."""
+    """Print rows as they arrive, without holding all of them in memory. A table is aligned page by page."""
     separator = "["
     for page in batched(rows, ROWS_PER_PAGE):
         if form == "json":
@@ -110,7 +114,10 @@ def emit_object(form: str, item: OutputRow, text: Callable[[], Iterable[str]]) -
 
 
 def table(columns: Sequence[str], rows: Iterable[OutputRow]) -> list[str]:
-    """Aligned lines with a header. Numbers are right-aligned; very long cells do not widen their column."""
+    """Return the lines of an aligned table with a header.
+
+    Numbers are right-aligned. Very long cells do not widen their column.
+    """
     cells = [[_cell(row.get(column)) for column in columns] for row in rows]
     widths = [
         max([len(column), *(len(line[i]) for line in cells if len(line[i]) <= WIDEST_CELL)])
@@ -122,7 +129,7 @@ def table(columns: Sequence[str], rows: Iterable[OutputRow]) -> list[str]:
 
 
 def path_table(columns: Sequence[str], rows: Sequence[OutputRow], width: int) -> list[str]:
-    """A `table` whose first column has paths. They lose their beginning if the table would exceed `width`."""
+    """Return the lines of a table whose first column has paths, which are shortened so that it fits `width`."""
     first = columns[0]
     without_paths = table(columns, [{**row, first: ""} for row in rows])
     room = max(SHORTEST_PATH, width - max(map(len, without_paths)) + len(first))
@@ -130,12 +137,15 @@ def path_table(columns: Sequence[str], rows: Sequence[OutputRow], width: int) ->
 
 
 def shorten_path(path: str, width: int) -> str:
-    """A path of at most `width` characters. It loses its beginning."""
+    """Shorten a path to at most `width` characters, by replacing its beginning with an ellipsis."""
     return path if len(path) <= width else f"…{path[len(path) - width + 1 :]}"
 
 
 def confirm(question: str, *, yes: bool) -> None:
-    """Ask before an irreversible action. Raises CliError without a terminal, and click's Exit if the user declines."""
+    """Ask for confirmation of an irreversible action, and exit if the user declines.
+
+    `yes` skips the question. Without it, raise CliError if standard input is not a terminal.
+    """
     if yes:
         return
     if not sys.stdin.isatty():
@@ -154,14 +164,17 @@ def _aligned(cells: Sequence[str], widths: Sequence[int], right: Sequence[bool])
 
 
 def _json(value: object, **options: Any) -> str:
-    """`json.dumps` that writes a Decimal as a number. The encoder has no hook for that, so its quotes are removed."""
+    """Encode a value as JSON, writing each Decimal as a number.
+
+    The encoder has no hook for numbers, so a Decimal is written as a marked string whose quotes are then removed.
+    """
     mark = os.urandom(16).hex()
     text = json.dumps(value, default=lambda number: f"{mark}{Decimal.__str__(number)}{mark}", **options)
     return text.replace(f'"{mark}', "").replace(f'{mark}"', "")
 
 
 def printable(text: str) -> str:
-    """Escape control characters. Clients choose many names, which must neither add rows nor control the terminal."""
+    """Escape control characters, so that a name chosen by a client cannot add rows or control the terminal."""
     return _CONTROL.sub(lambda match: repr(match[0])[1:-1], text)
 
 

@@ -1,16 +1,12 @@
-"""A command uses the addresses and the login of the platform in its folder, unless you choose others.
+"""Lets a command default to the addresses and the login of the platform that `moldau up` runs in its folder.
 
-- The nearest folder with a platform counts, from the current one upwards. If several platforms run there,
-  `platform.toml` is preferred. `moldau up` must run as the same user and see the same `/tmp`.
-- The login of `[client]` is used whole or not at all. With `--command-config` or any security setting of your own, only
-  the platform's address, protocol and certificate authority are used.
-- A command does not get the login if it could pass it on to another address. This applies to `connect run` and
-  `connect preview`, and when `--connect` or `MOLDAU_REGISTRY` names a server outside the platform.
-- `moldau streams` uses the platform for each program in its file, even one that `--without` has left out. Another
-  program keeps the address in its code, if it has one.
-- `backup`, `storage info`, `doctor` and `debug bundle` also use the broker's data directory. `serve`, `restore` and
-  `storage format` never do. If the platform is stopped, `backup` needs `--data-dir`. `remote` uses the broker's store.
-- If you choose the address of the platform's own broker, `connector` and `schema` still find its worker and registry.
+The defaults apply only if the user has not chosen a cluster. Two rules protect the platform's login:
+
+- It is never mixed with the user's security settings. If the user gives any, the platform supplies only its address,
+  protocol and certificate authority.
+- A command does not get the login if it could send it to an address outside the platform.
+
+Commands that only read a broker's files, such as `backup`, also default to the platform's data directory.
 """
 
 from __future__ import annotations
@@ -43,7 +39,7 @@ _DATA_KEYS = ("log.dirs", "log.dir", "metadata.log.dir")
 
 @dataclass(slots=True)
 class PlatformUse:
-    """What the running command has decided so far."""
+    """Records whether the running command uses this folder's platform, and which notes it has printed."""
 
     is_overridden: bool = False  # the user has chosen a cluster
     platform: RunningPlatform | None = None  # set once the command uses it
@@ -52,25 +48,29 @@ class PlatformUse:
     notes: set[str] = field(default_factory=set)
 
     def note(self, subject: str, text: str) -> None:
-        """Print one line for each subject, however many addresses the command looks up."""
+        """Print a note, at most once for each subject."""
         if subject not in self.notes:
             self.notes.add(subject)
             message(text)
 
     def adopt(self, platform: RunningPlatform, what: str) -> None:
+        """Record that the command uses this platform, and tell the user."""
         self.platform = platform
         self.hint = "`moldau status` shows whether the platform's parts are running"
         self.note("used", f"using {platform.name}: {what}")
 
 
 def platform_use() -> PlatformUse:
-    """Return the state of the running command. Outside a command, no platform is used."""
+    """Return the running command's record of which platform it uses. Outside a command, no platform is used."""
     context = click.get_current_context(silent=True)
     return PlatformUse(is_overridden=True) if context is None else context.meta.setdefault(__name__, PlatformUse())
 
 
 def running_platform(fallback: str, section: str = "bootstrap") -> RunningPlatform | None:
-    """Return this folder's platform if it runs with `section`. If it does not, say that `fallback` is used."""
+    """Return this folder's platform if it is running and has `section`, otherwise None.
+
+    If the platform is stopped or lacks the section, print a note that the command uses `fallback`.
+    """
     use = platform_use()
     if use.is_overridden:
         return None
@@ -92,7 +92,10 @@ def running_platform(fallback: str, section: str = "bootstrap") -> RunningPlatfo
 
 
 def _cluster_options(file: Path) -> str:
-    """Return the options for the existing cluster that a platform file names without variables, if it does."""
+    """Return the command-line options for the external cluster that a platform file names.
+
+    Return "" if the file names no such cluster, or if the values contain variables.
+    """
     from moldau.cli.platform.platform_file import read_document
 
     try:
@@ -112,7 +115,7 @@ def _cluster_options(file: Path) -> str:
 
 
 def platform_at(servers: str) -> RunningPlatform | None:
-    """Return this folder's platform if `servers`, which the user has chosen, are its brokers."""
+    """Return this folder's platform if `servers` names one of its brokers, otherwise None."""
     with suppress(CliError):
         platform = find_platform(Path.cwd())
         if isinstance(platform, RunningPlatform) and is_same_cluster(servers, platform.addresses["bootstrap"]):
@@ -121,7 +124,7 @@ def platform_at(servers: str) -> RunningPlatform | None:
 
 
 def is_same_cluster(servers: str, others: str) -> bool:
-    """Whether two lists of brokers have an address in common. No name is resolved."""
+    """Return whether two lists of brokers have an address in common. Host names are not resolved."""
     from moldau.client.config import with_hosts
 
     first, second = (with_hosts(text).replace("localhost:", "127.0.0.1:").split(",") for text in (servers, others))
@@ -129,30 +132,41 @@ def is_same_cluster(servers: str, others: str) -> bool:
 
 
 def names_cluster(settings: Mapping[str, str]) -> bool:
+    """Return whether the client settings contain broker addresses."""
     return any(settings.get(key) for key in _ADDRESS_KEYS)
 
 
 def has_own_login(settings: Mapping[str, str]) -> bool:
-    """Whether the user has given security settings. A file of client settings counts even if it is empty."""
+    """Return whether the user has given security settings. A --command-config file counts even if it is empty."""
     is_file_given = bool(click.get_current_context().params.get("command_config"))
     return is_file_given or any(key.startswith(LOGIN_PREFIXES) for key in settings)
 
 
 def without_login(client: Mapping[str, str], own: Mapping[str, str]) -> dict[str, str]:
-    """Return the platform's protocol, and its certificate authority unless `own` names one."""
+    """Reduce the platform's client settings to the security protocol and the certificate authority.
+
+    The certificate authority is dropped too if the user's settings, `own`, name one.
+    """
     has_own_ca = any(key.startswith("ssl.ca.") for key in own)
     kept = ("security.protocol",) if has_own_ca else ("security.protocol", "ssl.ca.")
     return {key: value for key, value in client.items() if key.startswith(kept)}
 
 
 def platform_connection(own: Connection, *, lends_login: bool = True) -> Connection:
-    """Return the connection to this folder's platform, or `own` if there is none or the user has chosen a cluster."""
+    """Return the connection to this folder's platform.
+
+    Return the command's `own` connection if no platform is running, or if the user has chosen a cluster.
+    """
     platform = running_platform(own.bootstrap)
     return own if platform is None else connect_to(platform, own, lends_login=lends_login)
 
 
 def connect_to(platform: RunningPlatform, own: Connection, *, lends_login: bool = True) -> Connection:
-    """Return `own` with the platform's address and settings, and make its registry the command's default."""
+    """Return the command's `own` connection, changed to the platform's address and client settings.
+
+    The platform's schema registry becomes the command's default. The platform's login is left out if the user has given
+    a login, if `lends_login` is false, or if it could be sent to an address outside the platform.
+    """
     from moldau.client.config import follow_inherited_settings
 
     servers, client, remark = platform.addresses["bootstrap"], platform.client, ""
@@ -174,6 +188,7 @@ def connect_to(platform: RunningPlatform, own: Connection, *, lends_login: bool 
 
 
 def _knows_other_address(platform: RunningPlatform, settings: Mapping[str, str]) -> bool:
+    """Return whether the command's options or settings could send its login to a server outside the platform."""
     options = click.get_current_context().params
     urls = [os.environ.get(REGISTRY_VARIABLE), *map(options.get, _URL_OPTIONS)]
     is_passed_on = any(
@@ -183,13 +198,16 @@ def _knows_other_address(platform: RunningPlatform, settings: Mapping[str, str])
 
 
 def platform_url(section: str) -> str | None:
-    """Return the address of a part, if the command is connected to a platform that has it."""
+    """Return the address of a service, such as "connect", of the platform that the command uses, or None."""
     platform = platform_use().platform
     return None if platform is None else platform.addresses.get(section)
 
 
 def platform_data_settings(own: Mapping[str, str]) -> dict[str, str]:
-    """Return the broker settings that locate the platform's data, unless `own` or a variable locates other data."""
+    """Return the broker settings that point to the data directories of this folder's running platform.
+
+    Return {} if there is no such platform, or if the user's settings (`own`) or variables name a data directory.
+    """
     from moldau.cli.common.data_dir import default_data_dir
 
     variables = (f"{prefix}_{key.upper().replace('.', '_')}" for prefix in ("MOLDAU", "KAFKA") for key in _DATA_KEYS)
@@ -201,7 +219,7 @@ def platform_data_settings(own: Mapping[str, str]) -> dict[str, str]:
     platform = running_platform(default_data_dir(), "broker")
     if platform is None:
         return {}
-    # Relative paths, because a comma in the project's path would split the list.
+    # The paths are relative, because a comma in the project's path would split the list.
     settings = {key: ",".join(map(os.path.relpath, paths)) for key, paths in platform.data_dirs.items() if paths}
     platform_use().adopt(platform, f"data directory {settings['log.dirs']}")
     if platform.brokers > 1:
@@ -211,7 +229,10 @@ def platform_data_settings(own: Mapping[str, str]) -> dict[str, str]:
 
 
 def _warn_of_stopped_broker() -> None:
-    """A backup of the default directory lacks the platform's data. It is no error, because scripts may mean it."""
+    """Warn that a backup will miss the platform's data, if the platform is stopped or uses an external cluster.
+
+    This is not an error, because a script may really mean to back up the default directory.
+    """
     from moldau.cli.platform.platform_file import parse_platform, read_document
 
     file = find_platform(Path.cwd())

@@ -29,18 +29,18 @@ TIMEOUT_S = 10.0
 
 @dataclass(frozen=True, slots=True)
 class RunningPlatform:
-    """The response to DESCRIBE. Paths are absolute."""
+    """The addresses and settings that a running `moldau up` reports for DESCRIBE. Paths are absolute."""
 
     socket_path: str
     file: str = ""  # empty for the default platform
     addresses: Mapping[str, str] = field(default_factory=dict)  # by section, and `bootstrap`
     client: Mapping[str, str] = field(default_factory=dict, repr=False)
-    pem_files: Mapping[str, str] = field(default_factory=dict)  # where the inline certificates of `client` are renewed
+    pem_files: Mapping[str, str] = field(default_factory=dict)  # the source files of the certificates in `client`
     programs: Mapping[str, Mapping[str, str]] = field(default_factory=dict, repr=False)  # settings, by MODULE:NAME
     data_dirs: Mapping[str, list[str]] = field(default_factory=dict)  # by the broker's setting
     metrics: str = ""  # the broker's moldau.metrics.listener
-    brokers: int = 0  # `data_dirs` are those of the first
-    remote_settings: Mapping[str, str] = field(default_factory=dict, repr=False)  # the broker's, for its store
+    brokers: int = 0  # their number; `data_dirs` belong to the first broker
+    remote_settings: Mapping[str, str] = field(default_factory=dict, repr=False)  # the broker's tiered storage
 
     @property
     def name(self) -> str:
@@ -53,19 +53,22 @@ def sockets_directory() -> Path:
 
 
 def is_private(directory: Path) -> bool:
-    """Whether it is a directory, not a link, that only this user can enter. Raises OSError."""
+    """Return whether the path is a real directory that only this user can access. Raise OSError if it is missing."""
     status = directory.lstat()
     return stat.S_ISDIR(status.st_mode) and status.st_uid == os.geteuid() and not status.st_mode & 0o077
 
 
 def socket_prefix(folder: Path) -> str:
-    """The folder is the working directory of `up`, so its inode cannot be reused while `up` runs."""
+    """Return the prefix of the socket names of a folder's platforms: the folder's device and inode numbers.
+
+    The folder is the working directory of `moldau up`, so its inode cannot be reused while `up` runs.
+    """
     status = folder.stat()
     return f"{status.st_dev:x}-{status.st_ino:x}-"
 
 
 def sockets_of(folder: Path) -> list[Path]:
-    """Return the sockets of a folder's platforms, including those of killed ones."""
+    """Return the control sockets of a folder's platforms, including sockets left by killed processes."""
     directory = sockets_directory()
     try:
         prefix = socket_prefix(folder)
@@ -76,7 +79,10 @@ def sockets_of(folder: Path) -> list[Path]:
 
 
 def ask(socket_path: str, request: str, timeout_s: float = TIMEOUT_S) -> Any:
-    """Return the response, or None if that platform has ended. Raises CliError if it hangs."""
+    """Send a request to a running `moldau up`, and return its response.
+
+    Return None if the process has ended. Raise CliError if it does not respond in time.
+    """
     with socket.socket(socket.AF_UNIX) as connection:
         connection.settimeout(timeout_s)
         try:
@@ -99,7 +105,10 @@ def platforms_in(folder: Path, timeout_s: float = TIMEOUT_S) -> list[RunningPlat
 
 
 def find_platform(start: Path, timeout_s: float = TIMEOUT_S) -> RunningPlatform | Path | None:
-    """Return the nearest platform from `start` upwards; for a stopped one, its file. Raises CliError."""
+    """Return the nearest platform from `start` upwards, or its file if the platform is not running.
+
+    Return None if there is no platform. Raise CliError if the choice is ambiguous or a platform does not respond.
+    """
     for folder in (start, *start.parents):
         running = platforms_in(folder, timeout_s)
         running = [platform for platform in running if Path(platform.file).name == DEFAULT_FILE] or running

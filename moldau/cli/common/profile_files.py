@@ -27,6 +27,8 @@ _TEXT_KEYS = ("bootstrap", "command_config", "registry")
 
 @dataclass(frozen=True, slots=True)
 class Profile:
+    """The saved addresses and client settings for one cluster."""
+
     bootstrap: str = ""
     command_config: str = ""
     settings: Mapping[str, str] = field(default_factory=dict)
@@ -45,7 +47,7 @@ class Profiles:
         return Profiles(self.current or weaker.current, {**weaker.named, **self.named})
 
     def get(self, name: str) -> Profile:
-        """The profile of that name. Raises ConfigError."""
+        """Return the profile with this name. Raise ConfigError if it does not exist."""
         if name not in self.named:
             raise ConfigError(
                 f"profile {name} does not exist; available profiles: {', '.join(sorted(self.named)) or 'none'}"
@@ -54,13 +56,13 @@ class Profiles:
 
 
 def user_file() -> Path:
-    """$XDG_CONFIG_HOME/moldau/config.toml, usually ~/.config/moldau/config.toml."""
+    """Return the path of the user's profiles, usually ~/.config/moldau/config.toml."""
     base = os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")
     return Path(base) / "moldau" / "config.toml"
 
 
 def project_file(start: Path) -> Path | None:
-    """The nearest `.moldau.toml` from `start` upwards, not beyond the root of its git checkout."""
+    """Return the nearest `.moldau.toml` from `start` upwards. The search stops at the root of a git checkout."""
     for directory in (start, *start.parents):
         if (directory / PROJECT_FILE).is_file():
             return directory / PROJECT_FILE
@@ -70,7 +72,7 @@ def project_file(start: Path) -> Path | None:
 
 
 def read(path: Path | None) -> Profiles:
-    """The profiles in a file; none if it does not exist. Raises ConfigError."""
+    """Return the profiles in a file. A missing file has no profiles, and an invalid file raises ConfigError."""
     if path is None or not path.is_file():
         return Profiles()
     try:
@@ -85,19 +87,22 @@ def read(path: Path | None) -> Profiles:
 
 
 def all_profiles(here: Path) -> Profiles:
-    """The project's and the user's profiles; the project's take precedence. Raises ConfigError."""
+    """Return the project's and the user's profiles, merged so that the project's take precedence."""
     return read(project_file(here)).over(read(user_file()))
 
 
 def active_profile(here: Path, named: str | None) -> Profile:
-    """The profile that a command uses: the named one, else the current one, else an empty one. Raises ConfigError."""
+    """Return the named profile, or by default the current one. If neither is set, return an empty profile.
+
+    Raise ConfigError if the profile does not exist.
+    """
     known = all_profiles(here)
     name = named or known.current
     return known.get(name) if name else Profile()
 
 
 def write(path: Path, profiles: Profiles) -> None:
-    """Replace the user's file; only its owner may read it, since settings may hold passwords."""
+    """Replace the file of profiles atomically. Only its owner may read it, because it may hold passwords."""
     path.parent.mkdir(parents=True, exist_ok=True)
     temporary = path.with_suffix(".tmp")
     descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
@@ -107,6 +112,7 @@ def write(path: Path, profiles: Profiles) -> None:
 
 
 def to_text(profiles: Profiles) -> str:
+    """Return the profiles as TOML."""
     lines = [f"current = {_quoted(profiles.current)}"] if profiles.current else []
     for name, profile in sorted(profiles.named.items()):
         lines += ["", f"[profile.{_quoted(name)}]"]
@@ -118,6 +124,7 @@ def to_text(profiles: Profiles) -> str:
 
 
 def _profile(path: Path, name: str, table: Any) -> Profile:
+    """Validate a [profile.NAME] table, and convert it to a Profile."""
     where = f"{path}: profile {name}"
     if not isinstance(table, dict) or table.keys() - {*_TEXT_KEYS, "settings"}:
         raise ConfigError(f"{where}: only bootstrap, command_config, settings and registry are allowed")
@@ -133,7 +140,8 @@ def _text(value: Any) -> str:
 
 
 def _quoted(text: str) -> str:
-    escaped = "".join(_ESCAPES.get(each, each if each.isprintable() else f"\\U{ord(each):08x}") for each in text)
+    """Return the text as a TOML string literal."""
+    escaped = "".join(_ESCAPES.get(char, char if char.isprintable() else f"\\U{ord(char):08x}") for char in text)
     return f'"{escaped}"'
 
 

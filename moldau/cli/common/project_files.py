@@ -12,7 +12,7 @@ from moldau.cli.common.errors import CliError
 
 
 def write_project(directory: Path, files: Mapping[str, bytes], hint: str) -> None:
-    """Write all files or none, and overwrite nothing. Raises CliError, with `hint` if a file exists."""
+    """Write all files of a new project, or none. If a file already exists, raise CliError with `hint`."""
     if existing := [name for name in files if os.path.lexists(directory / name)]:
         raise CliError(f"{directory.absolute()} already contains {', '.join(existing)}; nothing was written", hint=hint)
     written: list[Path] = []

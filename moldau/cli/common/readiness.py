@@ -23,7 +23,11 @@ _REASON_MAX = 500  # characters, so that a notification fits into a datagram
 
 
 class StartProgress(NamedTuple):
-    """Only `waiting` delays `ready`: a script may create a missing topic or start a database after that line."""
+    """The reasons why a started service is not working yet.
+
+    Only `waiting` delays the line `ready` of `moldau up`. A `problem` does not, because a script may wait for that line
+    before it creates a missing topic or starts a database.
+    """
 
     waiting: str = ""  # work that the part finishes by itself
     problem: str = ""
@@ -31,7 +35,7 @@ class StartProgress(NamedTuple):
 
 @cache
 def service_manager() -> SystemdNotifier:
-    """This process's connection to its service manager. Without one, notifications are dropped."""
+    """Return this process's connection to its service manager. Without a manager, notifications are dropped."""
     return notifier()
 
 
@@ -53,10 +57,10 @@ def _notify_reason(name: str, text: str) -> None:
 
 
 def notify_waiting(progress: Callable[[], StartProgress]) -> None:
-    """Report each change of `progress` in the background, until it is empty. Call this before `notify_ready`.
+    """Report each change of `progress` to the service manager, from a thread, until the service is working.
 
-    READY ends the time limit of a start, which a long restore must not exceed. `moldau up` prints `ready` only when no
-    part waits any more. systemd ignores these notifications.
+    Call this before `notify_ready`. A service sends READY early, so that a long restore does not exceed the time limit
+    for starting. `moldau up` then prints `ready` once no service is waiting. systemd ignores these notifications.
     """
 
     def follow() -> None:
@@ -74,7 +78,7 @@ def notify_waiting(progress: Callable[[], StartProgress]) -> None:
 
 
 def notify_until_running(report: Callable[[], Any]) -> None:
-    """`notify_waiting` for the report of a stream program, a projection or a subscription."""
+    """Report the startup progress of a stream program, a projection or a subscription until it is running."""
 
     def progress() -> StartProgress:
         current = report()
@@ -88,7 +92,7 @@ def notify_until_running(report: Callable[[], Any]) -> None:
 
 
 def notify_ready_when(is_ready: Callable[[], bool]) -> None:
-    """For a command that blocks before it is ready: poll `is_ready` in the background."""
+    """Poll `is_ready` in a background thread, and notify the service manager once it returns true."""
 
     def wait() -> None:
         while not is_ready():

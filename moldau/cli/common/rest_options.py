@@ -51,7 +51,7 @@ def rest_options(
     profile_help: str,
     timeout_s: float = 10.0,
 ) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
-    """A decorator that turns the options of `RestLogin` into `client`, which is open while the command runs."""
+    """Return a decorator that adds the options of `RestLogin` to a command, and passes it an open `client`."""
 
     def decorate(command: Callable[..., Any]) -> Callable[..., Any]:
         @url_option
@@ -73,36 +73,43 @@ def rest_options(
 
 
 def rest_target(login: RestLogin, section: str, default_url: str) -> tuple[str, dict[str, str]]:
-    """Return the URL and the client settings for a registry or a worker, which is `section` in a platform file."""
+    """Return the URL and the client settings for a schema registry or a Connect worker.
+
+    `section` is "registry" or "connect". The URL comes from the options, the profile, this folder's platform or
+    `default_url`, in this order.
+    """
     profile = profile_for(login.url, login.profile)
-    own = client_settings(profile, login.command_config, login.settings)
+    settings = client_settings(profile, login.command_config, login.settings)
     url = login.url or (profile.registry if section == "registry" else "")
     if url:
         if section == "registry":
             warn_of_overridden_profile("url", REGISTRY_VARIABLE, profile.registry)
-        return url, own
-    servers = os.environ.get("MOLDAU_BOOTSTRAP") or profile.bootstrap or own.get("bootstrap.servers", "")
-    is_chosen = servers or login.profile or profile != Profile() or names_cluster(own)
+        return url, settings
+    servers = os.environ.get("MOLDAU_BOOTSTRAP") or profile.bootstrap or settings.get("bootstrap.servers", "")
+    is_chosen = servers or login.profile or profile != Profile() or names_cluster(settings)
     platform = platform_at(servers) if is_chosen else running_platform(default_url, section)
     if platform is None or section not in platform.addresses:
         if is_chosen:
             message(
                 f"note: this command uses {default_url}, whichever cluster that serves; --{section} URL selects another"
             )
-        return default_url, own
+        return default_url, settings
     url = platform.addresses[section]
     platform_use().adopt(platform, f"{section} {re.sub('//[^/]*@', '//', url)}")
-    client = without_login(platform.client, own) if is_chosen or has_own_login(own) else platform.client
-    return url, {**client, **own}
+    client = without_login(platform.client, settings) if is_chosen or has_own_login(settings) else platform.client
+    return url, {**client, **settings}
 
 
 def profile_for(url: str | None, name: str | None) -> Profile:
-    """The current profile's credentials are never sent to a URL that was given explicitly."""
+    """Return the profile to use for a REST API.
+
+    With an explicit URL, only a named profile applies, so that the current profile's credentials are not sent there.
+    """
     return Profile() if url and name is None else active_profile(Path.cwd(), name)
 
 
 def client_settings(profile: Profile, command_config: str | None, given: Iterable[tuple[str, str]]) -> dict[str, str]:
-    """The settings of the file, the profile and -X, in librdkafka's names. Raises CliError."""
+    """Return the merged client settings of the file, the profile and -X, under librdkafka's names."""
     from moldau.client.config import from_java, properties_text
 
     file = command_config or profile.command_config

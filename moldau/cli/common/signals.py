@@ -70,7 +70,7 @@ def run_until_signal(work: Coroutine[Any, Any, T]) -> T:
 
 
 def _not_ignored(*numbers: int) -> list[int]:
-    """Return the signals that the process does not ignore. An ignored one must stay so, as `nohup` requires."""
+    """Return the signals that the process does not ignore. An ignored signal must stay ignored for `nohup`."""
     return [number for number in numbers if signal.getsignal(number) is not signal.SIG_IGN]
 
 
@@ -78,12 +78,13 @@ def _not_ignored(*numbers: int) -> list[int]:
 def deferred_interrupts() -> Iterator[Callable[[], None]]:
     """Defer KeyboardInterrupt until the yielded function is called or the block ends.
 
-    Raised at an arbitrary point, it can leave a lock held (`subprocess.Popen.poll` has one), and the next user of that
-    lock hangs. A second signal raises immediately, in case the next call never comes.
+    A KeyboardInterrupt at an arbitrary point can leave a lock held, for example in `subprocess.Popen.poll`, and the
+    next user of that lock hangs. A second signal raises immediately, in case the next call never comes.
     """
     signalled = held = False
 
     def hold(_number: int, _frame: object) -> None:
+        """Remember the first signal, and raise KeyboardInterrupt at any later one."""
         nonlocal signalled, held
         if signalled:
             held = False
@@ -96,14 +97,19 @@ def deferred_interrupts() -> Iterator[Callable[[], None]]:
             held = False
             raise KeyboardInterrupt
 
-    raising = [each for each in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP) if callable(signal.getsignal(each))]
+    raising = [
+        number for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP) if callable(signal.getsignal(number))
+    ]
     with signal_handler(hold, raising):
         yield let_through
     let_through()
 
 
 class ShutdownGuard:
-    """After a signal, the next `check` raises KeyboardInterrupt, and the process exits within `grace_s` in any case.
+    """A context manager that stops a command promptly after a signal, even if it is blocked in librdkafka.
+
+    After a signal, the next `check` raises KeyboardInterrupt. If the block has not ended within `grace_s`, the process
+    exits.
 
     The exception is deferred because it becomes a SystemError if it is raised in a librdkafka callback. While a
     librdkafka call blocks, Python runs no signal handlers, so a thread watches the signal wakeup descriptor instead.
@@ -144,7 +150,7 @@ class ShutdownGuard:
             raise KeyboardInterrupt
 
     def begin(self) -> None:
-        """Start the grace period without a signal."""
+        """Start the grace period for shutting down, as if a signal had arrived."""
         self._raised = True
         os.write(self._writer, _BEGIN)
 
@@ -152,6 +158,7 @@ class ShutdownGuard:
         self._signalled = True
 
     def _watch(self) -> None:
+        """Wait for a stop signal, and exit the process if the guarded block outlasts the grace period."""
         while number := os.read(self._reader, 1):
             if number == _BEGIN or number[0] in _STOP_SIGNALS:
                 if not self._over.wait(self._grace_s):
@@ -165,7 +172,6 @@ class ShutdownGuard:
 
 
 def no_exit_message() -> str:
-    """The default exit message: none."""
     return ""
 
 

@@ -23,7 +23,7 @@ _SYNONYMS = {
     "consumer-groups": ("group",),
     "share-groups": ("group",),
 }
-# By the words after `moldau`.
+# Commands that users look for in the wrong group, keyed by the words after `moldau`.
 _ELSEWHERE = {
     **{f"topic {verb}": verb for verb in ("consume", "produce")},
     **{f"connect {verb}": f"connector {verb}" for verb in ("list", "status", "create", "delete", "pause", "restart")},

@@ -1,4 +1,4 @@
-"""Hints for the errors that a tenant's user gets, whose standard codes would point to another cause."""
+"""Adds hints to the errors of a tenant's users, for whom the standard hints would suggest the wrong cause."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from moldau.cli.common.errors import CliError, Exit, describe_error
 if TYPE_CHECKING:
     from moldau.client.config import Connection
 
-# Parts of the broker's texts.
+# Fragments of the broker's error messages.
 _NAMES_THE_LIMIT = " is limited by "
 _SUSPENDED = " is suspended"
 _NOT_FOR_TENANTS = "is not available to a tenant"
 
 
 def describe_tenant_error(error: BaseException, connection: Connection) -> CliError | None:
-    """The error with a hint that fits a tenant's user; None if the usual description does."""
+    """Return the error with a hint for a tenant's user, or None if the standard description is right."""
     from moldau.client.diagnostics.shared_topics import READ_ONLY, share_aware_advice
     from moldau.client.diagnostics.tenant_limits import limit_note
 
@@ -37,7 +37,7 @@ def describe_tenant_error(error: BaseException, connection: Connection) -> CliEr
 
 
 def check_own_name(tenant: str, who: str) -> None:
-    """Reject a user or principal that is written with the prefix of the tenant that it is meant for."""
+    """Raise CliError if a user or principal name already includes the prefix of its tenant."""
     from moldau.client.admin.tenant_limits import full_name_problem
 
     if tenant and (problem := full_name_problem(tenant, who)) is not None:

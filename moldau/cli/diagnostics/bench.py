@@ -111,6 +111,7 @@ def latency(connection: Connection, output: str, **given: Any) -> None:
 
 
 def _consume(connection: Connection, topic: str, count: int, check: Callable[[], None]) -> BenchResult:
+    """Read up to `count` records from the start of a topic, and return the measured throughput."""
     consumer = connection.consumer(
         {
             "group.id": f"moldau-bench-{uuid.uuid4().hex[:8]}",
@@ -122,37 +123,38 @@ def _consume(connection: Connection, topic: str, count: int, check: Callable[[],
         }
     )
 
-    (found,) = Admin(connection).topics([topic])
-    ends = Admin(connection).required_offsets(found.keys, latest=True)
+    (description,) = Admin(connection).topics([topic])
+    ends = Admin(connection).required_offsets(description.keys, latest=True)
     starts = Admin(connection).required_offsets(ends, latest=False)
     count = min(count, sum(ends[key] - starts[key] for key in ends))
     measured = BenchResult()
-    going = {part.id for part in found.partitions}
+    unfinished = {part.id for part in description.partitions}
     try:
-        consumer.assign([TopicPartition(topic, part.id, OFFSET_BEGINNING) for part in found.partitions])
-        started = heard = time.perf_counter()
-        while going and measured.records < count:
+        consumer.assign([TopicPartition(topic, part.id, OFFSET_BEGINNING) for part in description.partitions])
+        started = last_received = time.perf_counter()
+        while unfinished and measured.records < count:
             check()
-            if time.perf_counter() - heard > connection.timeout_s:
+            if time.perf_counter() - last_received > connection.timeout_s:
                 raise KafkaException(KafkaError(KafkaError._TIMED_OUT))
             for record in consumer.consume(min(10_000, count - measured.records), 0.2):
                 error = record.error()
                 if error is not None:
                     if error.code() == KafkaError._PARTITION_EOF:
-                        going.discard(record.partition())
+                        unfinished.discard(record.partition())
                     elif affects_groupless_consumer(error):
                         measured.failed += 1
                     continue
                 measured.records += 1
                 measured.bytes += len(record.value() or b"") + len(record.key() or b"")
-                heard = time.perf_counter()
-        measured.seconds = heard - started
+                last_received = time.perf_counter()
+        measured.seconds = last_received - started
     finally:
         consumer.close()
     return measured
 
 
 def _produce(connection: Connection, topic: str, given: dict[str, Any], check: Callable[[], None]) -> BenchResult:
+    """Produce records as the options specify, and return the throughput and the acknowledgement latencies."""
     measured, count, size, rate = BenchResult(), given["count"], given["size"], given["rate"]
     trouble = FailureWatch(connection)
     acknowledgements = AckMonitor(trouble, connection.timeout_s)
@@ -191,7 +193,7 @@ def _produce(connection: Connection, topic: str, given: dict[str, Any], check: C
         while producer.flush(0.1):
             check_waiting()
     except BaseException:
-        producer.purge()  # or it would keep writing to a topic that is being deleted
+        producer.purge()  # otherwise the producer would keep writing to a topic that is being deleted
         raise
     measured.seconds = clock() - started
     measured.failed = sent - measured.records
@@ -199,14 +201,15 @@ def _produce(connection: Connection, topic: str, given: dict[str, Any], check: C
 
 
 def _end_to_end(connection: Connection, topic: str, given: dict[str, Any], check: Callable[[], None]) -> BenchResult:
+    """Measure the latency from producer to consumer. Each record carries its send time as its key."""
     measured, clock = BenchResult(), time.perf_counter
     producer = connection.producer({"acks": given["acks"], "linger.ms": 0})
     consumer = connection.consumer({"group.id": "moldau-bench", "enable.auto.commit": False})
     consumer.assign([TopicPartition(topic, 0, 0)])
     filler, started, sent = b"x" * given["size"], clock(), 0
-    heard = started
+    last_received = started
     try:
-        while measured.records < given["count"] and clock() - heard < connection.timeout_s:
+        while measured.records < given["count"] and clock() - last_received < connection.timeout_s:
             check()
             for _ in range(records_due(started, clock(), given["rate"], sent, given["count"] - sent)):
                 producer.produce(topic, filler, key=b"%.9f" % clock())
@@ -214,11 +217,11 @@ def _end_to_end(connection: Connection, topic: str, given: dict[str, Any], check
             producer.poll(0)
             record = consumer.poll(0.0005)
             if record is not None and record.error() is None:
-                heard = clock()
+                last_received = clock()
                 measured.records += 1
                 measured.bytes += len(record.value() or b"")
-                measured.latencies.add((heard - float(record.key() or 0)) * 1e6)
-        measured.seconds = heard - started
+                measured.latencies.add((last_received - float(record.key() or 0)) * 1e6)
+        measured.seconds = last_received - started
         measured.failed = sent - measured.records
     finally:
         consumer.close()
@@ -227,10 +230,10 @@ def _end_to_end(connection: Connection, topic: str, given: dict[str, Any], check
 
 
 @contextmanager
-def _topic(connection: Connection, given: str | None, partitions: int, ending: ShutdownGuard) -> Iterator[str]:
-    """The given topic, or a temporary one."""
-    if given is not None:
-        yield given
+def _topic(connection: Connection, topic: str | None, partitions: int, ending: ShutdownGuard) -> Iterator[str]:
+    """Yield the name of the given topic, or create a temporary topic and delete it afterwards."""
+    if topic is not None:
+        yield topic
         return
     cluster, name = Admin(connection), f"moldau-bench-{uuid.uuid4().hex[:8]}"
     ending.exit_message = lambda: with_invocation(
@@ -245,6 +248,7 @@ def _topic(connection: Connection, given: str | None, partitions: int, ending: S
 
 
 def _show(output: str, measured: BenchResult) -> None:
+    """Print a benchmark's result. Raise CliError if any record failed."""
     row = measured.row()
     emit_object(output, row, lambda: [f"{name.replace('_', ' ')}: {value:,}" for name, value in row.items()])
     if measured.failed:

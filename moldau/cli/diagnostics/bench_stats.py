@@ -25,7 +25,7 @@ class LatencyHistogram:
         self.largest_us = max(self.largest_us, latency_us)
 
     def quantile_us(self, share: float) -> float:
-        """The latency at quantile `share`; 0 if the histogram is empty."""
+        """Return the latency at quantile `share`, or 0 if the histogram is empty."""
         wanted, seen = share * self.number, 0
         for index, count in enumerate(self.counts):
             seen += count
@@ -60,5 +60,8 @@ class BenchResult:
 
 
 def records_due(started: float, now: float, rate: float | None, done: int, batch: int) -> int:
-    """The number of records to send at `now` to keep `rate` per second, at most `batch`. None means no limit."""
+    """Return how many records to send now to keep up `rate` records per second, but at most `batch`.
+
+    A rate of None is unlimited.
+    """
     return batch if rate is None else max(0, min(batch, int((now - started) * rate) - done))

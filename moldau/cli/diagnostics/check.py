@@ -54,7 +54,10 @@ def check(address: str | None, timeout_s: float, output: str) -> int:
 
 
 def _check_through_platform(platform: RunningPlatform, timeout_s: float, output: str) -> int:
-    """For a broker without a metrics listener: `moldau up` knows whether it runs and responds."""
+    """Ask `moldau up` whether its broker is ready, print the result, and return the exit code.
+
+    This is for a broker without a known metrics listener.
+    """
     report = ask(platform.socket_path, STATUS, timeout_s) or {"parts": []}
     state = next((row["state"] for row in report["parts"] if row["part"] == "broker"), "stopped")
     reasons = [] if state == "running" else [f"the broker is {state}"]
@@ -63,7 +66,7 @@ def _check_through_platform(platform: RunningPlatform, timeout_s: float, output:
 
 
 def _probe_address(address: str) -> tuple[str, int]:
-    """The host and port to connect to. A wildcard address becomes the loopback address."""
+    """Return the host and port to connect to. A wildcard address becomes the loopback address."""
     host, _, port = address.rpartition("://")[2].rpartition(":")
     host = host.strip("[]")
     if not port.isdecimal() or int(port) > 65535:
@@ -72,13 +75,16 @@ def _probe_address(address: str) -> tuple[str, int]:
 
 
 def _get(host: str, port: int, timeout_s: float) -> tuple[int, str]:
-    """Status and body of /readyz. Raises OSError, or ValueError if the response is not from a broker."""
+    """Request /readyz, and return the HTTP status and the body.
+
+    Raise OSError if the connection fails, and ValueError if the response is not from a broker.
+    """
     with socket.create_connection((host, port), timeout=timeout_s) as connection:
         connection.sendall(f"GET /readyz HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode())
-        said = b""
-        while len(said) < RESPONSE_MAX and (data := connection.recv(RESPONSE_MAX)):
-            said += data
-    head, _, body = said.partition(b"\r\n\r\n")
+        response = b""
+        while len(response) < RESPONSE_MAX and (data := connection.recv(RESPONSE_MAX)):
+            response += data
+    head, _, body = response.partition(b"\r\n\r\n")
     line = head.split(b"\r\n")[0].split(b" ")
     if len(line) < 2 or not line[0].startswith(b"HTTP/1.") or b"application/json" not in head:
         raise ValueError("the response is not from a Moldau broker")

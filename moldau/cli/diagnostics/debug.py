@@ -59,22 +59,24 @@ def bundle(
     except FileExistsError:
         raise CliError(f"{path} already exists: choose another file name") from None
     with open(handle, "wb") as stream:
-        said = pack(parts(connection, places), redactor, stream)
-    for name, outcome in said.items():
+        outcomes = pack(parts(connection, places), redactor, stream)
+    for name, outcome in outcomes.items():
         if outcome != "ok":
             message(f"{name}: {redactor(outcome)}")
-    click.echo(
-        f"{path}: {sum(each == 'ok' for each in said.values())} of {len(said)} parts, {os.path.getsize(path)} bytes"
-    )
+    collected = sum(outcome == "ok" for outcome in outcomes.values())
+    click.echo(f"{path}: {collected} of {len(outcomes)} parts, {os.path.getsize(path)} bytes")
 
 
 def _remote_keys(settings: dict[str, str]) -> set[str]:
-    """The encryption keys of tiered storage, without their names."""
+    """Return the encryption keys of tiered storage, without their names."""
     return set(re.findall(r":\s*([^\s,]{8,})", settings.get("moldau.remote.storage.keys", "")))
 
 
 def _settings(**given: Any) -> dict[str, str]:
-    """The broker's settings. Invalid ones do not stop the command: they may be the reason for the report."""
+    """Return the broker's settings. If they are invalid, print the error and return only the data directory.
+
+    Invalid settings must not stop the command, because they may be the reason for the bug report.
+    """
     try:
         return running_settings_of(**given)
     except ConfigError as error:

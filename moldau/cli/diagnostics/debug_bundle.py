@@ -43,7 +43,7 @@ BundlePart = tuple[str, Callable[[], Any]]
 
 
 class BundleSources(NamedTuple):
-    """Where to collect from. An empty value skips that source."""
+    """The sources from which a debug bundle is collected. An empty value skips that source."""
 
     data_dirs: Sequence[str]
     logs: Sequence[str]
@@ -52,7 +52,7 @@ class BundleSources(NamedTuple):
 
 
 def parts(connection: Connection, places: BundleSources) -> Iterator[BundlePart]:
-    """Each part's file name in the archive, and the function that collects it."""
+    """Yield the file name of each part of a debug bundle, with the function that collects its content."""
     yield "versions.json", versions
     yield "machine.json", lambda: [check.row() for check in machine(places.data_dirs[0])]
     yield "broker.json", lambda: _broker(places.data_dirs)
@@ -68,26 +68,27 @@ def parts(connection: Connection, places: BundleSources) -> Iterator[BundlePart]
         yield "journal.txt", lambda: _journal(places.unit)
 
 
-def pack(found: Iterator[BundlePart], redactor: Redactor, stream: Any) -> dict[str, str]:
+def pack(collectors: Iterator[BundlePart], redactor: Redactor, stream: Any) -> dict[str, str]:
     """Write the archive and return each part's outcome. Sizes are limited by PART_MAX and BUNDLE_MAX."""
-    said: dict[str, str] = {}
+    outcomes: dict[str, str] = {}
     left = BUNDLE_MAX
     folder = time.strftime("moldau-debug-%Y%m%d-%H%M%S", time.gmtime())
     with tarfile.open(fileobj=stream, mode="w:gz") as archive:
-        for name, make in found:
+        for name, make in collectors:
             text, outcome = _collect(make)
             content = redactor(text).encode(errors="replace")
             if len(content) > min(PART_MAX, left):
                 content = content[-min(PART_MAX, left) :]
                 outcome = "too long: only the end is included"
             left -= len(content)
-            said[name] = outcome
+            outcomes[name] = outcome
             _add(archive, f"{folder}/{name}", content)
-        _add(archive, f"{folder}/parts.json", redactor(_json(said)).encode())
-    return said
+        _add(archive, f"{folder}/parts.json", redactor(_json(outcomes)).encode())
+    return outcomes
 
 
 def _collect(make: Callable[[], Any]) -> tuple[str, str]:
+    """Collect one part of a debug bundle, and return its text and its outcome: "ok" or the error."""
     try:
         content = make()
     except Exception as error:  # noqa: BLE001 - the other parts are still needed
@@ -101,7 +102,7 @@ def _json(content: Any) -> str:
 
 
 def _plain(value: Any) -> Any:
-    """Converts what JSON does not allow: dataclasses, sets, and tuples as keys."""
+    """Convert dataclasses, sets and tuple keys recursively to values that JSON supports."""
     if dataclasses.is_dataclass(value):
         value = {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
     if isinstance(value, Mapping):
@@ -121,18 +122,18 @@ def _add(archive: tarfile.TarFile, name: str, content: bytes) -> None:
 
 
 def versions() -> dict[str, Any]:
-    """The versions of Moldau, Python and every installed package."""
+    """Return the versions of Moldau, Python and every installed package."""
     return {
         "moldau": __version__,
         "python": platform.python_version(),
         "system": platform.platform(),
         "cores": os.cpu_count(),
-        "packages": dict(sorted((each.metadata["Name"], each.version) for each in metadata.distributions())),
+        "packages": dict(sorted((package.metadata["Name"], package.version) for package in metadata.distributions())),
     }
 
 
 def _broker(data_dirs: Sequence[str]) -> Any:
-
+    """Return the state of the data directories, and of the broker process that uses them."""
     state: dict[str, Any] = {"directories": [describe(path) for path in data_dirs]}
     broker = connect_to_broker(list(data_dirs))
     if broker is None:
@@ -142,7 +143,7 @@ def _broker(data_dirs: Sequence[str]) -> Any:
 
 
 def _files(data_dirs: Sequence[str]) -> Iterator[str]:
-    """Size, modification time and path of each file; never its content."""
+    """Yield a line with the size, modification time and path of each file in the data directories."""
     count = 0
     for top in data_dirs:
         for folder, _, names in os.walk(top):
@@ -166,18 +167,18 @@ def _ask(connection: Connection, request: Callable[[BrokerPool], Any]) -> Any:
 
 
 def _settings(connection: Connection) -> Any:
-    """Non-default broker and topic configs. Brokers hide sensitive values; secret-like names are hidden too."""
+    """Return the non-default configs of brokers and topics, hiding values whose names suggest a secret."""
 
     cluster = Admin(connection)
-    found = {f"broker {each.id}": cluster.broker_configs(each.id) for each in cluster.description().brokers}
-    found |= {f"topic {each.name}": cluster.topic_configs(each.name) for each in cluster.topics()[:500]}
+    by_resource = {f"broker {broker.id}": cluster.broker_configs(broker.id) for broker in cluster.description().brokers}
+    by_resource |= {f"topic {topic.name}": cluster.topic_configs(topic.name) for topic in cluster.topics()[:500]}
     return {
         name: {
-            each.name: "[hidden]" if is_secret_name(each.name) else each.value
-            for each in configs
-            if each.source != "DEFAULT_CONFIG"
+            entry.name: "[hidden]" if is_secret_name(entry.name) else entry.value
+            for entry in configs
+            if entry.source != "DEFAULT_CONFIG"
         }
-        for name, configs in found.items()
+        for name, configs in by_resource.items()
     }
 
 
@@ -193,7 +194,7 @@ def _metrics(address: str) -> str:
 
 
 def tail(path: str) -> str:
-    """The end of a text file."""
+    """Return the last lines of a text file."""
     with open(path, "rb") as file:
         size = file.seek(0, os.SEEK_END)
         file.seek(max(0, size - PART_MAX))

@@ -51,7 +51,7 @@ def doctor(connection: Connection, output: str, data_dir: str | None, strict: bo
         for line in lines(findings):
             click.echo(line)
     else:
-        emit_rows(output, ("check", "status", "found"), [each.row() for each in findings])
+        emit_rows(output, ("check", "status", "found"), [finding.row() for finding in findings])
     code = exit_code(findings, strict=strict)
     if code and not chosen["machine_only"] and platform_use().hint:
         message(f"hint: {platform_use().hint}")

@@ -1,4 +1,4 @@
-"""The checks of `moldau doctor` about the balancer. Mere imbalance is no warning, because the cluster works."""
+"""The balancer checks of `moldau doctor`. Imbalance alone causes no warning, because the cluster still works."""
 
 from __future__ import annotations
 
@@ -17,7 +17,10 @@ DETAILS = "`moldau cluster balancer` shows the brokers' load and the moves"
 
 
 def balancer(connection: Connection) -> Iterator[CheckResult]:
-    """Nothing if the cluster has no balancer. Skipped without the permission to describe the cluster."""
+    """Yield the results of the balancer checks, or nothing if the cluster has no balancer.
+
+    If the status cannot be read, for example without the right to describe the cluster, the check is skipped.
+    """
     try:
         with BrokerPool(connection.with_timeout_at_most(STATUS_TIMEOUT_S)) as brokers:
             status = balancer_status(brokers)
@@ -29,7 +32,7 @@ def balancer(connection: Connection) -> Iterator[CheckResult]:
 
 
 def balancer_results(status: BalancerStatus) -> Iterator[CheckResult]:
-    """Its state, its problems, and the maintenance marks."""
+    """Yield check results for the balancer's state, its problems, and the nodes marked for maintenance."""
     severity = CheckStatus.WARN if status.state == "paused" else CheckStatus.OK
     hint = DETAILS if status.planned or status.running or status.state == "paused" else ""
     if len(status.brokers) > 1 or hint:  # a single broker has nothing to balance
@@ -38,6 +41,6 @@ def balancer_results(status: BalancerStatus) -> Iterator[CheckResult]:
         yield CheckResult(CHECK, CheckStatus.WARN, problem, DETAILS)
     running = {broker.id for broker in status.brokers if broker.state in ("active", "cordoned")}
     for node in status.maintenance_nodes:
-        found = f"node {node} is marked for maintenance{', although it is running' if node in running else ''}"
+        summary = f"node {node} is marked for maintenance{', although it is running' if node in running else ''}"
         hint = f"the balancer replaces no lost replica until `moldau cluster maintenance {node} --end`"
-        yield CheckResult("maintenance", CheckStatus.WARN, found, hint)
+        yield CheckResult("maintenance", CheckStatus.WARN, summary, hint)

@@ -1,22 +1,6 @@
-"""`moldau doctor` checks a cluster as a client sees it.
+"""The cluster checks of `moldau doctor`, which examine a cluster as a client sees it.
 
-The most common problem is an advertised address that clients cannot reach, so each one is tried.
-
-| Check | Fails | Warns |
-|---|---|---|
-| Connection | No response, or not a Kafka broker | A metadata version older than Kafka 4 |
-| Advertised addresses | Not reachable | A loopback address, seen from another machine |
-| Partitions | No leader; a damaged replica | Replicas are out of sync; compaction waits for them |
-| Replication | | A topic has one replica, or `__consumer_offsets` fewer than three, despite enough brokers |
-| Log directories | A disk is full or has failed | A broker is fenced |
-| Tiered storage | Nothing is uploaded; remote records cannot be read | A deleted topic's objects cannot be deleted |
-| Quorum | | Two voters; a voter does not fetch; a controller does not vote |
-| Login | One of the brokers rejects it | |
-| Settings | | The brokers' files differ in a setting that is not about one machine; a broker lacks a listener |
-| Balancer | | It has a problem or is paused; a node is in maintenance |
-| Dead letters | A share group cannot write them | |
-| Transactions | One hangs, and has written nothing for 15 minutes | |
-| With `--write` | The record does not arrive; the clocks differ by a minute | The clocks differ by a second |
+The most common problem is an advertised address that clients cannot reach, so every advertised address is tried.
 """
 
 from __future__ import annotations
@@ -109,7 +93,7 @@ def cluster(connection: Connection, *, write: bool) -> Iterator[CheckResult]:
             "the port is open, but Kafka requests get no response: check TLS, SASL and the address",
         )
         return
-    brokers = [AdvertisedAddress(each.id, each.host or "", each.port) for each in metadata.brokers.values()]
+    brokers = [AdvertisedAddress(broker.id, broker.host or "", broker.port) for broker in metadata.brokers.values()]
     yield check_result(
         "metadata",
         f"cluster {metadata.cluster_id}, brokers: {len(brokers)}, topics: {len(metadata.topics)}",
@@ -138,7 +122,7 @@ def cluster(connection: Connection, *, write: bool) -> Iterator[CheckResult]:
 
 
 def protocol(connection: Connection) -> CheckResult:
-    """The APIs and finalized features of the bootstrap broker."""
+    """Report the bootstrap broker's APIs and finalized features. Warn if it has no metadata.version."""
     try:
         with BrokerPool(connection) as brokers:
             request = ApiVersionsRequest("moldau-doctor", __version__)
@@ -187,7 +171,7 @@ def addresses(
 
 
 def is_local(host: str) -> bool:
-    """Whether the host is a loopback name or address."""
+    """Return whether the host is a loopback name or address."""
     return is_loopback(host.lower())
 
 
@@ -197,7 +181,10 @@ def is_local(host: str) -> bool:
 def partitions(
     topics: Any, brokers: int, running: Set[int] = frozenset(), copies: Copies = NO_COPIES
 ) -> Iterator[CheckResult]:
-    """Check leaders and ISRs in the cluster's metadata. `topics`: confluent-kafka's TopicMetadata by name."""
+    """Check that all partitions have a leader and are in sync, and that the group topics have enough replicas.
+
+    `topics` has confluent-kafka's TopicMetadata by topic name.
+    """
     every = [(name, part) for name, topic in topics.items() for part in topic.partitions.values()]
     leaderless = [f"{name}-{part.id}" for name, part in every if part.leader < 0]
     behind = [f"{name}-{part.id}" for name, part in every if _lagging(name, part, copies)]
@@ -230,7 +217,7 @@ def partitions(
 
 
 def single_replicas(topics: Any, brokers: int) -> Iterator[CheckResult]:
-    """Topics that have only one replica although the cluster has several brokers."""
+    """Yield a warning if topics have only one replica although the cluster has several brokers."""
     single = [
         name for name, topic in topics.items() if any(len(part.replicas) == 1 for part in topic.partitions.values())
     ]
@@ -248,7 +235,7 @@ def single_replicas(topics: Any, brokers: int) -> Iterator[CheckResult]:
 
 
 def damage(replicas: Sequence[DamagedReplica]) -> Iterator[CheckResult]:
-    """Replicas with a damaged or missing segment."""
+    """Yield a failed check if any replica has a damaged or missing segment."""
     if replicas:
         hint = (
             "a broker copies the partition again once another replica is in sync; if there is none, stop the broker "
@@ -258,7 +245,10 @@ def damage(replicas: Sequence[DamagedReplica]) -> Iterator[CheckResult]:
 
 
 def remote_storage(problems: Sequence[RemoteProblem]) -> Iterator[CheckResult]:
-    """The problems of tiered storage. Without uploads the disks fill; objects that stay only cost money."""
+    """Yield a check result for each problem of tiered storage.
+
+    Objects that cannot be deleted only cost money, so they are a warning. All other problems are failures.
+    """
     for problem in problems:
         status = CheckStatus.WARN if problem.kind == "purge" else CheckStatus.FAIL
         yield CheckResult("tiered storage", status, problem.summary, problem.reason)
@@ -269,27 +259,27 @@ def _lagging(topic: str, part: Any, copies: Copies) -> set[int]:
 
 
 def out_of_sync(topics: Any, copies: Copies = NO_COPIES) -> dict[str, set[int]]:
-    """The brokers with a replica that is out of sync, by topic."""
-    found = {
+    """Return the ids of the brokers that have an out-of-sync replica, by topic."""
+    lagging = {
         name: {id for part in topic.partitions.values() for id in _lagging(name, part, copies)}
         for name, topic in topics.items()
     }
-    return {name: ids for name, ids in found.items() if ids}
+    return {name: ids for name, ids in lagging.items() if ids}
 
 
 def compaction(lagging: Mapping[str, set[int]], compacted: Set[str]) -> Iterator[CheckResult]:
-    """Compacted topics whose tombstones and transaction markers are kept for a replica that is out of sync."""
+    """Yield a warning if compacted topics must keep tombstones and markers for an out-of-sync replica."""
     if compacted:
         ids = ", ".join(map(str, sorted({id for name in compacted for id in lagging[name]})))
-        found = (
+        summary = (
             f"delayed in {some_of(sorted(compacted))}: tombstones and transaction markers stay until all are in sync"
         )
         hint = f"bring back broker {ids}, or move its replicas away with `moldau reassign plan --without ID`"
-        yield CheckResult("compaction", CheckStatus.WARN, found, hint)
+        yield CheckResult("compaction", CheckStatus.WARN, summary, hint)
 
 
 def log_dirs(connection: Connection) -> CheckResult:
-    """Check that the brokers can write. Skipped without the permission to describe the cluster."""
+    """Check that the brokers can write to their disks. Skip the check if the user may not describe them."""
     check = "log directories"
     quick = connection.with_timeout_at_most(PROBE_TIMEOUT_S)
     try:
@@ -303,7 +293,7 @@ def log_dirs(connection: Connection) -> CheckResult:
         hint = "free disk space, delete topics, shorten retention, or move replicas away with `moldau reassign plan`"
         return CheckResult(check, CheckStatus.FAIL, str(trouble), hint)
     if fenced:
-        # Its threshold for a full disk may be higher than ours, so even one that reports some space is not well.
+        # A broker may need more free space than this check does, so warn even if a fenced broker reports some space.
         states = [f"broker {id} is fenced, {_free_space(of_broker)}" for id, of_broker in sorted(fenced.items())]
         hint = "it is stopped, starting, or short of disk space: see its log, or remove it with `moldau cluster leave`"
         return CheckResult(check, CheckStatus.WARN, "; ".join(states), hint)
@@ -311,6 +301,7 @@ def log_dirs(connection: Connection) -> CheckResult:
 
 
 def _free_space(directories: Sequence[LogDirDescription] | None) -> str:
+    """Describe a fenced broker's free disk space, as the end of a sentence."""
     if not directories:
         return "and does not respond"
     return f"with {max(0, min(directory.usable_bytes for directory in directories)) >> 20} MiB free"
@@ -327,11 +318,11 @@ def controllers(connection: Connection) -> Iterator[CheckResult]:
 
 
 def voters(replicas: Sequence[QuorumNodeInfo]) -> Iterator[CheckResult]:
-    """How many controller failures the quorum tolerates. A single controller is a choice, and no finding."""
+    """Check how many controller failures the quorum tolerates. A single controller is taken as intended."""
     members = [replica for replica in replicas if replica.role != "observer"]
     if len(members) < 2:
         return
-    silent = [str(one.id) for one in members if one.role == "voter" and not 0 <= one.silent_ms <= VOTER_SILENT_MS]
+    silent = [str(node.id) for node in members if node.role == "voter" and not 0 <= node.silent_ms <= VOTER_SILENT_MS]
     spare = max(0, (len(members) - 1) // 2 - len(silent))
     text = f"{len(members)} voters, of which {spare or 'none'} may {'still ' if silent else ''}fail"
     if silent:
@@ -346,7 +337,7 @@ def voters(replicas: Sequence[QuorumNodeInfo]) -> Iterator[CheckResult]:
 
 
 def dead_letters(connection: Connection) -> Iterator[CheckResult]:
-    """The share groups that cannot write their dead letters, among those that the user may describe."""
+    """Yield a failed check if a share group that the user may describe cannot write its dead letters."""
     try:
         with BrokerPool(connection.with_timeout_at_most(PROBE_TIMEOUT_S)) as brokers:
             groups = [find_share_group(brokers, group.name) for group in share_groups(brokers)]
@@ -360,13 +351,13 @@ def dead_letters(connection: Connection) -> Iterator[CheckResult]:
 
 
 def hanging_transactions(connection: Connection) -> Iterator[CheckResult]:
-    """The partitions with a transaction that no coordinator will end, among those that the user may read."""
+    """Yield a failed check if a partition that the user may read has a hanging transaction."""
     try:
-        found = find_hanging(connection.with_timeout_at_most(PROBE_TIMEOUT_S), HANGING_MS)
+        hanging = find_hanging(connection.with_timeout_at_most(PROBE_TIMEOUT_S), HANGING_MS)
     except (MoldauError, OSError) as error:
         yield CheckResult("transactions", CheckStatus.SKIPPED, str(error))
         return
-    if names := sorted({f"{each.partition[0]}-{each.partition[1]}" for each in found}):
+    if names := sorted({f"{txn.partition[0]}-{txn.partition[1]}" for txn in hanging}):
         text = f"one hangs, so read_committed consumers wait, in {some_of(names)}"
         yield CheckResult("transactions", CheckStatus.FAIL, text, "see `moldau txn list --hanging` and `txn abort`")
 
@@ -375,7 +366,7 @@ def hanging_transactions(connection: Connection) -> Iterator[CheckResult]:
 
 
 def round_trip(connection: Connection) -> Iterator[CheckResult]:
-    """Create a topic, produce and consume a record, and delete the topic. The record carries the broker's time."""
+    """Check producing, consuming and the broker's clock, with one record in a temporary topic."""
     name = f"{PREFIX}{uuid.uuid4().hex[:12]}"
     admin = Admin(connection)
     try:
@@ -389,6 +380,7 @@ def round_trip(connection: Connection) -> Iterator[CheckResult]:
 
 
 def _produce_and_consume(connection: Connection, topic: str) -> Iterator[CheckResult]:
+    """Send one record to the topic and read it back. Yield a result for each step and for the clock skew."""
     failures: list[Any] = []
     producer = connection.producer({"acks": "all", "message.timeout.ms": int(connection.timeout_s * 1000)})
     sent_ms = time.time() * 1000
@@ -396,8 +388,8 @@ def _produce_and_consume(connection: Connection, topic: str) -> Iterator[CheckRe
     producer.flush(connection.timeout_s)
     stored_ms = time.time() * 1000
     if failures != [None]:
-        found = failures[0].str() if failures else "no response in time"
-        yield CheckResult("produce", CheckStatus.FAIL, found, "the broker's log may say more")
+        reason = failures[0].str() if failures else "no response in time"
+        yield CheckResult("produce", CheckStatus.FAIL, reason, "the broker's log may say more")
         return
     yield CheckResult("produce", CheckStatus.OK, f"acknowledged by all after {stored_ms - sent_ms:.1f} ms")
     with closing(connection.consumer({"group.id": topic, "enable.auto.commit": False})) as consumer:
@@ -405,21 +397,24 @@ def _produce_and_consume(connection: Connection, topic: str) -> Iterator[CheckRe
         message = consumer.poll(connection.timeout_s)
     problem = None if message is None else message.error()
     if message is None or problem is not None:
-        found = "no record arrived in time" if problem is None else problem.str()
-        yield CheckResult("consume", CheckStatus.FAIL, found, "the broker's log may say more")
+        reason = "no record arrived in time" if problem is None else problem.str()
+        yield CheckResult("consume", CheckStatus.FAIL, reason, "the broker's log may say more")
         return
     yield CheckResult("consume", CheckStatus.OK, "the record came back")
     yield skew(message.timestamp()[1] - sent_ms, stored_ms - sent_ms)
 
 
 def skew(after_ms: float, took_ms: float) -> CheckResult:
-    """Estimate clock skew: the broker's timestamp is `after_ms` after the start of a send that took `took_ms`."""
+    """Check the difference between the broker's clock and this machine's.
+
+    The estimate comes from a send that took `took_ms`, and that the broker timestamped `after_ms` after it began.
+    """
     off_ms = after_ms if after_ms < 0 else max(0.0, after_ms - took_ms)
     size_ms = abs(off_ms)
     problem = CheckStatus.FAIL if size_ms > SKEW_FAIL_MS else CheckStatus.WARN if size_ms > SKEW_WARN_MS else None
-    found = f"within {max(took_ms, size_ms):.0f} ms of this machine's"
+    summary = f"within {max(took_ms, size_ms):.0f} ms of this machine's"
     if problem is not None:
-        found = f"{size_ms / 1000:.1f} s {'behind' if off_ms < 0 else 'ahead of'} this machine's"
+        summary = f"{size_ms / 1000:.1f} s {'behind' if off_ms < 0 else 'ahead of'} this machine's"
     return check_result(
-        "broker's clock", found, problem, "this affects timestamp lookups and retention: synchronise the clocks"
+        "broker's clock", summary, problem, "this affects timestamp lookups and retention: synchronise the clocks"
     )

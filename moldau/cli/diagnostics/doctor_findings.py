@@ -30,24 +30,26 @@ class CheckResult:
         return {"check": self.check, "status": self.status.value, "found": self.found, "hint": self.hint or None}
 
 
-def check_result(check: str, found: str, problem: CheckStatus | None, hint: str) -> CheckResult:
-    """An OK finding if `problem` is None; otherwise one with that status and the hint."""
-    return CheckResult(check, CheckStatus.OK, found) if problem is None else CheckResult(check, problem, found, hint)
+def check_result(check: str, summary: str, problem: CheckStatus | None, hint: str) -> CheckResult:
+    """Return an OK result if `problem` is None, and otherwise a result with that status and the hint."""
+    return (
+        CheckResult(check, CheckStatus.OK, summary) if problem is None else CheckResult(check, problem, summary, hint)
+    )
 
 
 def exit_code(findings: Iterable[CheckResult], *, strict: bool) -> Exit:
-    """CHECK_FAILED if a check failed; with `strict`, also if one warned."""
+    """Return CHECK_FAILED if a check failed, and otherwise OK. With `strict`, warnings count as failures."""
     bad = {CheckStatus.FAIL, CheckStatus.WARN} if strict else {CheckStatus.FAIL}
-    return Exit.CHECK_FAILED if any(each.status in bad for each in findings) else Exit.OK
+    return Exit.CHECK_FAILED if any(finding.status in bad for finding in findings) else Exit.OK
 
 
 def lines(findings: Sequence[CheckResult]) -> Iterator[str]:
-    """The text form: each finding with its hint, then the count for each status."""
-    width = max((len(each.check) for each in findings), default=0)
-    for each in findings:
-        yield f"{each.status.value:<7}  {each.check:<{width}}  {each.found}"
-        if each.hint:
-            yield f"{'':<7}  {'':<{width}}  -> {each.hint}"
-    counts = {status: sum(each.status is status for each in findings) for status in CheckStatus}
+    """Yield the findings and their hints as lines of text, followed by the count for each status."""
+    width = max((len(finding.check) for finding in findings), default=0)
+    for finding in findings:
+        yield f"{finding.status.value:<7}  {finding.check:<{width}}  {finding.found}"
+        if finding.hint:
+            yield f"{'':<7}  {'':<{width}}  -> {finding.hint}"
+    counts = {status: sum(finding.status is status for finding in findings) for status in CheckStatus}
     yield ""
     yield ", ".join(f"{count} {status.value}" for status, count in counts.items() if count)

@@ -1,15 +1,5 @@
-"""`moldau doctor` checks the machine that it runs on.
+"""The machine checks of `moldau doctor`: Python, libraries, limits, memory, clock and disk.
 
-| Check | Fails | Warns |
-|---|---|---|
-| Python | No C extension for checksums | Built without optimisations; uvloop or another library is missing |
-| File descriptors | | Fewer than 65,536 allowed |
-| Memory | | Less than 512 MiB available |
-| Clock | | Not synchronised |
-| Data directory | Less than 1 GiB free | Less than 10 GiB free; an in-memory or network file system |
-| A synced write | An error, or more than 50 ms | More than 10 ms, or implausibly fast |
-
-Implementation:
 The checks take their observations as arguments, so that tests can simulate a bad machine.
 """
 
@@ -63,7 +53,8 @@ def machine(data_dir: str) -> Iterator[CheckResult]:
 
 
 def versions() -> CheckResult:
-    found = [
+    """Report the versions of Moldau, Python, the system and the main libraries. Warn if a library is missing."""
+    installed = [
         f"moldau {__version__}",
         f"Python {platform.python_version()}",
         f"{platform.system()} {platform.release()}",
@@ -71,11 +62,11 @@ def versions() -> CheckResult:
     missing = []
     for name in LIBRARIES:
         try:
-            found.append(f"{name} {importlib.metadata.version(name)}")
+            installed.append(f"{name} {importlib.metadata.version(name)}")
         except importlib.metadata.PackageNotFoundError:
             missing.append(name)
     problem = CheckStatus.WARN if missing else None
-    return check_result("versions", ", ".join(found), problem, f"not installed: {', '.join(missing)}")
+    return check_result("versions", ", ".join(installed), problem, f"not installed: {', '.join(missing)}")
 
 
 def python(base: str, arguments: str, system: str) -> CheckResult:
@@ -95,6 +86,7 @@ def python(base: str, arguments: str, system: str) -> CheckResult:
 
 
 def event_loop() -> CheckResult:
+    """Check that uvloop is installed."""
     try:
         importlib.import_module("uvloop")
     except ImportError:
@@ -103,6 +95,7 @@ def event_loop() -> CheckResult:
 
 
 def checksums() -> CheckResult:
+    """Check that CRC-32C checksums use the C extension."""
     kind = getattr(importlib.import_module("google_crc32c"), "implementation", "")
     return check_result(
         "checksums",
@@ -113,7 +106,7 @@ def checksums() -> CheckResult:
 
 
 def descriptors(soft: int, hard: int) -> CheckResult:
-    """A broker raises its soft limit itself, so the hard one counts."""
+    """Check the limit on open files. Only the hard limit matters, because a broker raises its soft limit."""
     endless = hard == resource.RLIM_INFINITY
     return check_result(
         "descriptors",
@@ -124,6 +117,7 @@ def descriptors(soft: int, hard: int) -> CheckResult:
 
 
 def memory(table: Path) -> CheckResult:
+    """Check the available memory. `table` is a file in the format of /proc/meminfo."""
     try:
         rows = dict(line.split(":", 1) for line in table.read_text().splitlines())
         available = int(rows["MemAvailable"].split()[0]) * 1024
@@ -138,7 +132,7 @@ def memory(table: Path) -> CheckResult:
 
 
 def clock_state() -> int | None:
-    """The clock state from adjtimex(2); None if the system lacks that call."""
+    """Return the clock state from adjtimex(2), or None if the system lacks that call."""
     try:
         return int(ctypes.CDLL(None, use_errno=True).adjtimex(ctypes.create_string_buffer(256)))
     except AttributeError:
@@ -146,6 +140,7 @@ def clock_state() -> int | None:
 
 
 def clock(state: int | None) -> CheckResult:
+    """Check that the system clock is synchronised, given its state from adjtimex(2)."""
     if state is None or state < 0:
         return CheckResult(
             "clock", CheckStatus.SKIPPED, "this system does not report whether its clock is synchronised"
@@ -182,6 +177,7 @@ def disk(data_dir: Path) -> Iterator[CheckResult]:
 
 
 def writable(place: Path, data_dir: Path) -> CheckResult:
+    """Check that this user can write to `place`, which is the data directory or its nearest existing parent."""
     what = str(data_dir) if place == data_dir.absolute() else f"{data_dir} (does not exist yet)"
     problem = None if os.access(place, os.W_OK | os.X_OK) else CheckStatus.WARN
     return check_result("data directory", what, problem, f"this user cannot write to {place}; the broker's user must")
@@ -198,6 +194,7 @@ def disk_space(place: Path, free: int) -> CheckResult:
 
 
 def file_system(place: Path, kind: str) -> CheckResult:
+    """Check that the data directory is neither in memory nor on a network file system."""
     if not kind:
         return CheckResult("file system", CheckStatus.SKIPPED, "this system does not report the type")
     if kind in IN_MEMORY:
@@ -207,12 +204,12 @@ def file_system(place: Path, kind: str) -> CheckResult:
 
 
 def sync_method(kind: str, *, kernel_reports: bool) -> CheckResult:
-    """The method that a broker would use by default to sync many files there."""
+    """Report the method that a broker would use by default to sync many files on this kind of file system."""
     return CheckResult("sync method", CheckStatus.OK, str(choose_sync_method(kind, kernel_reports=kernel_reports)))
 
 
 def measure(place: Path, now: Callable[[], float] = time.perf_counter) -> float:
-    """The median latency in ms of appending and syncing one page. Raises OSError."""
+    """Return the median time in milliseconds to append and sync one page in a directory."""
     took: list[float] = []
     with tempfile.TemporaryFile(dir=place) as file:
         begun = now()
@@ -225,16 +222,19 @@ def measure(place: Path, now: Callable[[], float] = time.perf_counter) -> float:
 
 
 def syncs(place: Path, took_ms: float) -> CheckResult:
-    found = f"{took_ms:.2f} ms for a synced append at {place}"
+    """Check that the measured time of a synced write is neither too slow nor implausibly fast."""
+    summary = f"{took_ms:.2f} ms for a synced append at {place}"
     if took_ms < SYNC_UNREAL_MS:
-        return CheckResult("sync", CheckStatus.WARN, found, "too fast for a disk: it may be in memory or ignore fsync")
+        return CheckResult(
+            "sync", CheckStatus.WARN, summary, "too fast for a disk: it may be in memory or ignore fsync"
+        )
     problem = CheckStatus.FAIL if took_ms > SYNC_BAD_MS else CheckStatus.WARN if took_ms > SYNC_SLOW_MS else None
     hint = "acks=all waits for it: use a better disk, or moldau.durability=page-cache, which is Kafka's own behaviour"
-    return check_result("sync", found, problem, hint)
+    return check_result("sync", summary, problem, hint)
 
 
 def size(count: int) -> str:
-    """A byte count as text, such as 1.5 GiB."""
+    """Format a byte count as text, such as 1.5 GiB."""
     value, units = float(count), ["TiB", "GiB", "MiB", "KiB", "B"]
     while value >= 1024 and len(units) > 1:
         value /= 1024

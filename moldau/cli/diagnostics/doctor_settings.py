@@ -1,4 +1,4 @@
-"""The checks of `moldau doctor` about the brokers' files: they agree, and nodes with the controller role vote."""
+"""The settings checks of `moldau doctor`: the brokers' settings must agree, and every controller must be a voter."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ HINT = (
 
 
 def static_settings(connection: Connection, node_ids: Collection[int]) -> Iterator[CheckResult]:
-    """Nothing for a single broker. Skipped without the permission to describe the cluster's configs."""
+    """Check that the brokers have the same settings, and that every broker with the controller role is a voter.
+
+    Yield nothing for a single broker. Skip the check if the brokers' configs cannot be read.
+    """
     if len(node_ids) < 2:
         return
     quick = connection.with_timeout_at_most(PROBE_TIMEOUT_S)
@@ -33,29 +36,35 @@ def static_settings(connection: Connection, node_ids: Collection[int]) -> Iterat
         return
     static = comparable_configs(sources)
     yield from settings_results(static, hiding_nodes(sources))
-    with suppress(MoldauError, OSError):  # the check of the quorum reports that
+    with suppress(MoldauError, OSError):  # the quorum check already reports this error
         yield from controllers_without_vote(static, voting_nodes(quorum(quick)))
 
 
 def voting_nodes(state: QuorumInfo) -> set[int]:
-    """The voters' ids, except where the node has a new disk: its voter is silent, and it fetches as an observer."""
+    """Return the ids of the nodes that vote in the quorum.
+
+    A node whose disk was replaced is left out: it is still listed as a voter, but fetches only as an observer.
+    """
     observers = {replica.id for replica in state.replicas if replica.role == "observer"}
     return {voter.id for voter in state.voters} - observers.intersection(state.silent_voters)
 
 
 def controllers_without_vote(static: Mapping[int, Mapping[str, str]], voters: Collection[int]) -> Iterator[CheckResult]:
-    """Brokers with the controller role that are no voters, as after a recovery of the quorum."""
+    """Yield a warning for each broker that has the controller role but is not a voter.
+
+    This can happen after a recovery of the quorum.
+    """
     controllers = [node for node, settings in static.items() if "controller" in settings.get("process.roles", "")]
     for node in sorted(set(controllers).difference(voters)):
-        found = f"node {node} has the controller role, but is not a voter"
+        summary = f"node {node} has the controller role, but is not a voter"
         hint = "it cannot replace a failed controller: restart it with controller.quorum.auto.join.enable=true"
-        yield CheckResult("quorum", CheckStatus.WARN, found, hint)
+        yield CheckResult("quorum", CheckStatus.WARN, summary, hint)
 
 
 def settings_results(static: Mapping[int, Mapping[str, str]], hiding: Collection[int] = ()) -> list[CheckResult]:
-    """A warning for each setting that differs, and for each listener that some brokers lack.
+    """Return a warning for each setting that differs, and for each listener that some brokers lack.
 
-    `static`: the settings by node id. `hiding`: the nodes that do not reveal their per-listener settings.
+    `static` has the settings by node id. `hiding` lists the nodes that do not reveal their per-listener settings.
     """
     from moldau.core.server.config.shared_settings import compare, differences
 
@@ -63,8 +72,8 @@ def settings_results(static: Mapping[int, Mapping[str, str]], hiding: Collection
     results = [*(CheckResult(CHECK, CheckStatus.WARN, text, HINT) for text in different), *_missing_listeners(static)]
     results = results or [CheckResult(CHECK, CheckStatus.OK, f"the same on {len(static)} brokers")]
     if hiding:
-        found = f"listener.name.* of node {', '.join(map(str, hiding))}: an earlier release does not reveal them"
-        results.append(CheckResult(CHECK, CheckStatus.SKIPPED, found))
+        summary = f"listener.name.* of node {', '.join(map(str, hiding))}: an earlier release does not reveal them"
+        results.append(CheckResult(CHECK, CheckStatus.SKIPPED, summary))
     return results
 
 

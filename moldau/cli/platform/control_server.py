@@ -25,7 +25,7 @@ _RENEW_S = 2.0
 
 
 class ControlServer:
-    """Serves the platform of the current directory. No request changes anything."""
+    """Reports a running platform's addresses and status on a Unix socket. All requests are read-only."""
 
     def __init__(self, supervisor: PlatformSupervisor) -> None:
         self._supervisor = supervisor
@@ -33,7 +33,7 @@ class ControlServer:
         self._path = ""
 
     async def listen(self) -> None:
-        """Only warns if the socket cannot be created, because the platform works without it."""
+        """Create the control socket. A failure is only a warning, because the platform works without the socket."""
         directory = platform_socket.sockets_directory()
         try:
             directory.mkdir(0o700, exist_ok=True)
@@ -41,14 +41,17 @@ class ControlServer:
                 raise PermissionError(f"{directory} must belong to you and have the mode 700")
             _remove_stale_sockets()
             name = platform_socket.socket_prefix(Path()) + os.urandom(6).hex()
-            # Under another name until it listens, so that no other `up` removes it as stale.
+            # Use a hidden name until the socket listens, so that no other `up` removes it as stale.
             self._server = await asyncio.start_unix_server(self._serve, directory / f".{name}")
             self._path = str((directory / f".{name}").rename(directory / name))
         except OSError as error:
             self._supervisor.note(f"warning: other commands will not find this platform, and need -b: {error}")
 
     async def keep_listening(self) -> None:
-        """Run until cancelled. Cleaners of /tmp remove old files, so keep the socket new, and replace a removed one."""
+        """Touch the socket file regularly, and recreate it if it is removed, until cancelled.
+
+        Programs that clean /tmp would otherwise remove it as an old file.
+        """
         while True:
             await asyncio.sleep(_RENEW_S)
             if self._path:
@@ -79,6 +82,7 @@ class ControlServer:
             writer.close()
 
     def _describe(self) -> RunningPlatform:
+        """Return the addresses, client settings and data directories that other commands use as defaults."""
         platform = self._supervisor.platform
         file = platform.file
         broker = next((part.checked for part in self._supervisor.of_kind(PartKind.BROKER)), CheckResult())
@@ -102,14 +106,14 @@ class ControlServer:
 
 
 def _program_settings(section: Mapping[str, str], state: Path) -> dict[str, str]:
-    """Return the settings that decide where a program's state is: its directory, and the login of its tenant."""
+    """Return the settings that locate a stream program's state: state.dir, and the login that selects its tenant."""
     login = from_java({key: value for key, value in section.items() if key.startswith(LOGIN_PREFIXES)})
     directory = os.path.expanduser(section.get("state.dir", str(state / "streams")))
     return {**_with_absolute_paths(login), "state.dir": os.path.abspath(directory)}
 
 
 def _with_absolute_paths(settings: Mapping[str, str]) -> dict[str, str]:
-    """A command may run in a folder below the platform's."""
+    """Make the file paths in client settings absolute, because a command may run in a subfolder of the platform."""
     return {
         key: os.path.abspath(value) if key.endswith((".location", ".keytab")) and os.path.exists(value) else value
         for key, value in settings.items()
@@ -117,7 +121,10 @@ def _with_absolute_paths(settings: Mapping[str, str]) -> dict[str, str]:
 
 
 def _remove_stale_sockets() -> None:
-    """Those of all folders, because the folder of a killed platform may never be used again."""
+    """Delete this user's control sockets on which no process listens.
+
+    This covers the platforms of all folders, because the folder of a killed platform may never be used again.
+    """
     for path in platform_socket.sockets_directory().glob("[!.]*"):
         with socket.socket(socket.AF_UNIX) as probe, suppress(OSError):
             probe.setblocking(False)

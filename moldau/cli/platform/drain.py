@@ -1,4 +1,4 @@
-"""Decides, from successive samples of the pipeline, whether records are still under way after the sources stopped."""
+"""Decides which parts a shutdown should wait for, because they still have records to process."""
 
 from __future__ import annotations
 
@@ -10,22 +10,23 @@ _CONSUMING = (NodeState.RUNNING, NodeState.STARTING, NodeState.REBALANCING)
 
 
 def pending_nodes(before: PipelineGraph, now: PipelineGraph, own: Collection[str]) -> list[PipelineNode]:
-    """The nodes among `own` ids that are worth waiting for.
+    """Return the pipeline nodes that a shutdown should wait for, based on two successive samples.
 
-    A failed or paused node will not catch up, and neither will one whose input another producer keeps writing.
+    Only the platform's nodes, whose ids are in `own`, are considered. A node is left out if it will not catch up: it
+    has failed, it is paused, or an outside producer keeps writing its input.
     """
     sizes = {node.id: node.records for node in before.nodes if node.kind is NodeKind.TOPIC}
     written = {edge.target for edge in now.edges if edge.source in own}
-    fed = {
+    fed_externally = {
         node.id
         for node in now.nodes
         if node.id in sizes and node.id not in written and (node.records or 0) > (sizes[node.id] or 0)
     }
-    while more := {edge.target for edge in now.edges if edge.source in fed} - fed:
-        fed |= more
-    return [node for node in now.nodes if node.id in own and node.id not in fed and _is_behind(node)]
+    while more := {edge.target for edge in now.edges if edge.source in fed_externally} - fed_externally:
+        fed_externally |= more
+    return [node for node in now.nodes if node.id in own and node.id not in fed_externally and _is_behind(node)]
 
 
 def _is_behind(node: PipelineNode) -> bool:
-    """A process that is too busy to respond has an unknown lag."""
+    """Return whether a node may still have input to process. An unreachable node may just be busy, so it counts."""
     return node.state is NodeState.UNREACHABLE or (node.state in _CONSUMING and bool(node.lag))

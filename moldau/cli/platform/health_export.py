@@ -33,7 +33,8 @@ def pause_s(timeout_ms: int, sample_s: float) -> float:
 class HealthExporter:
     """Logs changes of health with `note`, and serves the latest sample as metrics.
 
-    An error may quote a record and the metrics need no login, so they have errors only `with_errors`.
+    The metrics include error texts only if `with_errors` is set, because an error may quote a record and the metrics
+    need no login.
     """
 
     def __init__(self, note: Callable[[str], None], *, with_errors: bool) -> None:
@@ -42,7 +43,7 @@ class HealthExporter:
         self._parts: list[tuple[PipelineNode, PartHealth]] = []
 
     def update(self, graph: PipelineGraph) -> None:
-        """Replace the exported sample."""
+        """Replace the exported sample, and log each part that has developed a problem or has recovered."""
         before = {node.id: health.state for node, health in self._parts if health.is_problem}
         self._parts = [(node, node.health) for node in graph.nodes if node.health]
         for node, health in self._parts:

@@ -33,19 +33,20 @@ async def watch_health(supervisor: PlatformSupervisor, exporter: HealthExporter)
 
 
 async def observe(supervisor: PlatformSupervisor) -> PipelineGraph:
-    """Probe the servers and services, and return a new sample that has a node for each."""
+    """Probe the platform's servers and services, and return a new pipeline graph that includes their state."""
     probes = (_service_node(part, supervisor.is_cluster_down) for part in supervisor.of_kind(*SERVERS))
     supervisor.services = await asyncio.gather(*probes)
     return await supervisor.sample()
 
 
 async def _service_node(part: SupervisedPart, is_cluster_down: bool) -> PipelineNode:
+    """Probe a server or service, and return its node for the pipeline graph."""
     spec, group = part.spec, part.spec.values.get("group")
     state = _NODE_STATES.get(part.state, NodeState.STARTING if part.waits_for else NodeState.RUNNING)
     if spec.kind is PartKind.CONNECT and part.state is PartState.RUNNING:
         state = NodeState.RUNNING  # a worker waits for its connectors, which have nodes of their own
     if state is NodeState.RUNNING and spec.url:
-        # A broker would count a probe as a failed login.
+        # Do not probe a broker, which would count the probe as a failed login.
         is_down = is_cluster_down if spec.kind is PartKind.BROKER else await asyncio.to_thread(_hangs, spec.url)
         state = NodeState.UNREACHABLE if is_down else state
     progress = PartProgress(

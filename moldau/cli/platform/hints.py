@@ -1,4 +1,4 @@
-"""The commands' hints name flags that `moldau up` does not have. These name the keys of its file instead."""
+"""Rewrites hints for `moldau up`, so that they name keys of the platform file instead of command-line flags."""
 
 from __future__ import annotations
 
@@ -19,11 +19,12 @@ _IN_THE_FILE = {
 
 
 def platform_hint(hint: str) -> str:
+    """Replace the command-line flags in a hint with the equivalent keys of the platform file."""
     for flags, keys in _IN_THE_FILE.items():
         hint = hint.replace(flags, keys)
     return hint
 
 
 def program_advice(line: str, section: str) -> str:
-    """Replace the flags of `moldau streams run` in a stream program's warning."""
+    """Replace the rebuild flags in a stream program's warning with the equivalent --set of `moldau up`."""
     return _EDIT_FLAG.sub(lambda flag: f"--set {section}.{flag[1] or flag[2]}=true", line)

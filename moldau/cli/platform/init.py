@@ -55,7 +55,7 @@ def init(kind: str, directory: Path | None) -> None:
 
 
 def _project_files(kind: str) -> dict[str, bytes]:
-    """The content of each file, by its path in the project."""
+    """Return the content of each file of a project template, by its path in the project."""
     folder = TEMPLATES / kind
     paths = [
         path for path in folder.rglob("*") if path.is_file() and "__pycache__" not in path.parts[len(folder.parts) :]

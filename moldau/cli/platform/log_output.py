@@ -1,4 +1,4 @@
-"""The output of `moldau up` without a terminal: the parts' lines on standard output, each after its part's name."""
+"""The output of `moldau up` without a terminal: the lines of all parts, each prefixed with its part's name."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ import threading
 from collections import deque
 from collections.abc import Sequence
 
-LINES_MAX = 10_000  # that wait for a slow reader
+LINES_MAX = 10_000  # the most lines that are buffered for a slow reader
 
-# What a command prints when it has started. `up` says it better, and scripts wait for its own `ready`.
+# The startup lines of the parts' commands. They are hidden, because scripts wait for the `ready` of `up` itself.
 _GREETING = re.compile(r"moldau is ready: |Ctrl-C stops (it|them)\)?$")
 _ROUTINE = re.compile(r"\S+ +(\S+ +)?(INFO|DEBUG) ")
 _STANDARD_OUTPUT = 1
@@ -18,17 +18,20 @@ _FLUSH_S = 2.0
 
 
 def without_greetings(lines: Sequence[str]) -> list[str]:
-    """Also drops empty lines, such as the one that a command prints after ^C. The log files keep them."""
+    """Return the lines without startup messages and empty lines. The log files keep all lines."""
     return [line for line in lines if line and not _GREETING.search(line)]
 
 
 def is_routine(part: str, line: str) -> bool:
-    """Whether a line is a server's account of its normal work, which its log file keeps."""
+    """Return whether a line is an INFO or DEBUG message of the broker or the registry."""
     return part in ("broker", "registry") and _ROUTINE.match(line) is not None
 
 
 class LogOutput:
-    """A thread writes, so that a reader that stalls or has gone cannot keep `up` from restarting a part."""
+    """Writes the parts' lines to standard output from a separate thread.
+
+    A reader that stalls or has gone therefore cannot keep `up` from restarting a part.
+    """
 
     def __init__(self, names: Sequence[str], *, is_brief: bool = False) -> None:
         self._is_brief = is_brief
@@ -41,6 +44,7 @@ class LogOutput:
         self._thread.start()
 
     def write(self, part: str, lines: Sequence[str]) -> None:
+        """Queue a part's lines for output. Lines that do not fit into the buffer are skipped and counted."""
         if self._is_brief:
             lines = [line for line in lines if not is_routine(part, line)]
         shown = [f"{part:<{self._width}} | {line}" for line in without_greetings(lines)]
@@ -51,7 +55,7 @@ class LogOutput:
             self._changed.notify()
 
     def announce(self, text: str) -> None:
-        """A line of its own, which is never skipped."""
+        """Queue a line without a part's prefix. It is printed even if the buffer is full."""
         with self._changed:
             self._lines.append(text)
             self._changed.notify()
@@ -63,6 +67,7 @@ class LogOutput:
         self._thread.join(_FLUSH_S)
 
     def _run(self) -> None:
+        """Write the queued lines to standard output until the output is closed."""
         while True:
             with self._changed:
                 self._changed.wait_for(lambda: self._lines or self._is_closed)

@@ -39,7 +39,7 @@ def not_installed(extras: Iterable[str]) -> list[str]:
 
 
 def extras_hint(specs: Iterable[PartSpec], problems: Sequence[str]) -> str | None:
-    """Return one command that installs all that is missing, or None if no problem is a missing package."""
+    """Return a hint with the command that installs all missing extras, or None if no package is missing."""
     text = "\n".join(problems)
     if "pip install" not in text and "No module named" not in text:
         return None
@@ -49,6 +49,7 @@ def extras_hint(specs: Iterable[PartSpec], problems: Sequence[str]) -> str | Non
 
 
 def _needed(spec: PartSpec) -> Iterator[str]:
+    """Yield the package extras that a part needs, judging by its kind and settings."""
     if spec.kind in _BY_KIND and not (spec.once and spec.kind is PartKind.CONSOLE):
         yield _BY_KIND[spec.kind]
     if spec.kind is PartKind.STREAMS and "sql" in spec.values:

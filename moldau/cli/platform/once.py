@@ -1,15 +1,7 @@
-"""`moldau up --once` runs each stage to the end of its input, in the order in which records flow:
+"""`moldau up --once`: runs each stage of a platform to the end of its input, in the order in which records flow.
 
-1. services with `once = true`, which get `MOLDAU_ONCE=1` and must end by themselves;
-2. source connectors;
-3. stream programs, in the order of their topics;
-4. sink connectors;
-5. subscriptions, which run again while their handlers append events;
-6. projections;
-7. services with `once = "last"`, which never run without `--once`.
-
-The console and other services do not start. A connector or program that a signal stops early runs again, up to five
-runs in all. The exit code is 1 if a stage fails, or if the broker or the registry fails five times.
+The order is: services with `once = true`, source connectors, stream programs, sink connectors, subscriptions,
+projections, and services with `once = "last"`. The console and the other services do not start.
 """
 
 from __future__ import annotations
@@ -24,11 +16,14 @@ from moldau.cli.platform.parts.supervised_part import SupervisedPart
 from moldau.cli.platform.supervisor import PlatformSupervisor
 from moldau.core.base.errors import MoldauError
 
-_ATTEMPTS = 5  # of a stage whose process, or the broker, was killed
+_ATTEMPTS = 5  # the most runs of a stage that is interrupted by a signal or by a broker failure
 
 
 async def run_once(supervisor: PlatformSupervisor) -> None:
-    """The broker and the registry are running. Raises CliError if a stage fails."""
+    """Run all stages of the platform to the end of their input. Raise CliError if a stage fails.
+
+    The broker and the registry must already be running.
+    """
     for part in supervisor.of_kind(PartKind.SERVICES):
         if part.spec.values["once"] == "true":
             await _run_stage(supervisor, part, StartRequest())
@@ -49,14 +44,18 @@ async def run_once(supervisor: PlatformSupervisor) -> None:
 
 
 def in_flow_order(programs: Mapping[str, CheckResult]) -> list[str]:
-    """Each program after those that write its input. In a cycle, the order of the file decides."""
+    """Return the programs' names, ordered so that each follows the programs that write its input.
+
+    Programs in a cycle keep the order of the platform file.
+    """
     ordered: list[str] = []
     left = dict(programs)
     while left:
 
         def is_first(name: str) -> bool:
-            others = (each for other, each in left.items() if other != name)
-            return not any(set(each.outputs) & set(left[name].inputs) for each in others)
+            """Return whether no other remaining program writes this program's input."""
+            others = (program for other, program in left.items() if other != name)
+            return not any(set(program.outputs) & set(left[name].inputs) for program in others)
 
         ordered.append(next(filter(is_first, left), next(iter(left))))
         del left[ordered[-1]]
@@ -64,7 +63,7 @@ def in_flow_order(programs: Mapping[str, CheckResult]) -> list[str]:
 
 
 async def _run_programs(supervisor: PlatformSupervisor) -> None:
-    """A program runs again if it, or a later one, has written to its input."""
+    """Run each stream program to the end of its input. Run a program again if a cycle has added to its input."""
     programs = {part.spec.name: part.checked for part in supervisor.of_kind(PartKind.STREAMS)}
     if not programs:
         return
@@ -72,7 +71,7 @@ async def _run_programs(supervisor: PlatformSupervisor) -> None:
 
     order = in_flow_order(programs)
     due, runs = set(order), dict.fromkeys(order, 0)
-    while name := next((each for each in order if each in due), None):
+    while name := next((program for program in order if program in due), None):
         due.remove(name)
         runs[name] += 1
         if runs[name] > supervisor.platform.file.config.once_runs_max:
@@ -80,16 +79,19 @@ async def _run_programs(supervisor: PlatformSupervisor) -> None:
                 f"{name} still has new input after {runs[name] - 1} runs",
                 hint="a cycle of programs, or another producer, keeps writing it; once.runs.max in [up] allows more",
             )
-        done = [each for each in order if each not in due]
-        loops = {topic for each in done for topic in programs[each].inputs} & set(programs[name].outputs)
+        done = [program for program in order if program not in due]
+        loops = {topic for program in done for topic in programs[program].inputs} & set(programs[name].outputs)
         before = await asyncio.to_thread(topic_sizes, supervisor.platform.connection, loops)
         await _run_stage(supervisor, supervisor.parts[name], StartRequest())
         after = await asyncio.to_thread(topic_sizes, supervisor.platform.connection, loops)
-        due.update(each for each in done if any(before.get(t) != after.get(t) for t in programs[each].inputs))
+        due.update(program for program in done if any(before.get(t) != after.get(t) for t in programs[program].inputs))
 
 
 async def _run_subscriptions(supervisor: PlatformSupervisor) -> None:
-    """Handlers and process managers append events, so each runs again if its store has grown since it last began."""
+    """Run the subscriptions until they have handled all events.
+
+    Handlers may append events, so a subscription runs again if its store has grown since its last run began.
+    """
     parts = supervisor.of_kind(PartKind.SUBSCRIPTIONS)
     if not parts:
         return
@@ -113,17 +115,21 @@ async def _run_subscriptions(supervisor: PlatformSupervisor) -> None:
 
 
 async def _run_stage(supervisor: PlatformSupervisor, part: SupervisedPart, request: StartRequest) -> None:
+    """Run one part to the end of its input. Raise CliError if it fails.
+
+    The part is run again if a signal stopped it, or if the broker or the registry exited in the meantime.
+    """
     name = f"{part.spec.name} ({', '.join(request.connectors)})" if request.connectors else part.spec.name
     needed = supervisor.of_kind(PartKind.BROKER, PartKind.REGISTRY)
     for attempt in range(1, _ATTEMPTS + 1):
         await supervisor.wait_for_broker(part)
-        processes = [each.process for each in needed]
+        processes = [server.process for server in needed]
         await _wait_for_input(supervisor, part, request)
         code = await part.run_to_end(request)
         if code == 0:
             supervisor.note(f"{name} has finished")
             return
-        was_disturbed = code < 0 or any(each.exit_code is not None for each in processes)
+        was_disturbed = code < 0 or any(process.exit_code is not None for process in processes)
         if not was_disturbed or attempt == _ATTEMPTS:
             log = supervisor.state.logs / f"{part.spec.name}.log"
             raise CliError(f"{name} failed: {part.error}", hint=f"its output is in {log}")
@@ -131,7 +137,10 @@ async def _run_stage(supervisor: PlatformSupervisor, part: SupervisedPart, reque
 
 
 async def _wait_for_input(supervisor: PlatformSupervisor, part: SupervisedPart, request: StartRequest) -> None:
-    """A stage reads up to the last stable offset, which must include what the stage before it has committed."""
+    """Wait for the open transactions in a part's input topics, and warn if some remain open.
+
+    A stage reads up to the last stable offset, which must include what the previous stage has committed.
+    """
     if not part.checked.inputs or request.connectors == part.checked.sources:
         return
     from confluent_kafka import KafkaException

@@ -1,37 +1,7 @@
-"""A platform file has one section for each part. A part without a section does not start.
+"""Reads a platform file, resolves references such as `${env:NAME}`, and applies `--set` and `--without`.
 
-| section | keys |
-|---|---|
-| `[broker]` | `listener`, `data` (default `data`), `config` (a `server.properties`), `brokers`, any broker setting |
-| `[client]` | client settings for all parts, `config` (a properties file with such settings) |
-| `[registry]` | `listener`, or `url` to use an existing registry instead of starting one |
-| `[connect]` | `listener`, any worker setting; `"config.storage.topic"` joins a cluster of workers |
-| `[connectors.NAME]` | the connector's settings |
-| `[streams.NAME]` | `app` or `sql` (a file), `listener`, `processes`, the program's settings |
-| `[projections.NAME]` | `projection`, `store`, `database` (a SQLAlchemy URL), `listener` |
-| `[subscriptions.NAME]` | `subscription` (or a process manager), `store`, `target` (other stores), `listener` |
-| `[console]` | `listener` |
-| `[services.NAME]` | `command`, `env` (a table of variables), `listener`, `group`, `once` (`true` or `"last"`) |
-| `tenants`, `topics`, `groups`, `users`, `acls`, `roles`, `quotas` | as in the files of `moldau apply` |
-| `[up]` | time limits and delays, `metrics.listener` |
-
-- Two keys go before the first section. `state` is the directory for the files of `up` (default `.moldau`).
-  `bootstrap = "HOST:PORT"` selects an existing cluster, and `[broker]` is then ignored. Without `bootstrap` and
-  `[broker]`, the cluster is the `bootstrap.servers` of `[client]`.
-- Paths and modules are relative to the file. Python objects are named as `"MODULE:NAME"`. Different programs need
-  different `App` names. A SQL program has the name of its file, without `.sql`.
-- A part also takes the options of the command that runs it, without the dashes, such as `certificate`, `masking` or
-  `skip-deleted = true`. Client settings in its section override `[client]`, so a part can have its own user.
-- A projection's section takes one store, and has no key `rebuild`. Use `moldau eventstore project` for those cases.
-- `brokers = N` runs N brokers. `group.initial.rebalance.delay.ms` defaults to 0.
-- Each table `[connectors.NAME.transforms.ALIAS]` is a transform, in the order of the file; `predicates` work alike.
-  Quote a key that continues another key, such as `"value.converter.schemas.enable"`.
-- A string may contain `${env:NAME}`, `${env:NAME:-default}`, `${file:PATH:KEY}` for a properties file, or
-  `${directory:PATH:FILE}`. A reference without a value is an error. Settings do not appear in the process list.
-
-Implementation:
-This module reads the file and applies `--set`. It checks only the structure: each part checks its own section, in
-its own process.
+The file has one section for each part that `moldau up` runs. This module checks only the file's structure. Each part
+checks its own section, in its own process.
 """
 
 from __future__ import annotations
@@ -83,7 +53,7 @@ class InvalidPlatform(ConfigError):
 
 @dataclass(frozen=True, slots=True)
 class SupervisorConfig:
-    """The section `[up]`."""
+    """The settings in the section `[up]` of a platform file."""
 
     start_timeout_ms: int = option(
         "start.timeout.ms", 600_000, at_least=1, doc="How long a part may take to start, including log recovery."
@@ -118,7 +88,10 @@ class SupervisorConfig:
 
 @dataclass(frozen=True, slots=True)
 class PartSection:
-    """`name` is the section's, such as `broker` or `streams.errors`. Only a service has a command and variables."""
+    """The section of one part, such as `broker` or `streams.errors`.
+
+    Only a service has a command and an environment.
+    """
 
     kind: PartKind
     name: str
@@ -129,7 +102,10 @@ class PartSection:
 
 @dataclass(frozen=True, slots=True)
 class PlatformFile:
-    """`name` is for messages. `bootstrap` and `registry_url` are those of a cluster and a registry that exist."""
+    """A parsed platform file.
+
+    `name` is used in messages. `bootstrap` and `registry_url` are set only for an external cluster or registry.
+    """
 
     name: str
     state: Path
@@ -145,7 +121,7 @@ class PlatformFile:
 
 
 def read_document(path: Path) -> dict[str, Any]:
-    """Raises ConfigError."""
+    """Read a platform file as TOML. Raise ConfigError if it cannot be read or parsed."""
     if path.suffix.lower() != ".toml":
         raise ConfigError(f"{path.name}: a platform file is TOML, and its name ends with .toml")
     try:
@@ -158,7 +134,10 @@ def read_document(path: Path) -> dict[str, Any]:
 def parse_platform(
     name: str, document: Mapping[str, Any], overrides: Sequence[tuple[str, str]], environment: Mapping[str, str]
 ) -> PlatformFile:
-    """The current directory must be the file's, and `name` without a directory. Raises ConfigError."""
+    """Convert a platform file's TOML document to a PlatformFile. Raise ConfigError if it is invalid.
+
+    `name` is the file's name without a directory, and the file must be in the current directory.
+    """
     tables = _expanded(name, "", document, environment)
     for key, text in overrides:
         _override(name, tables, key, text)
@@ -172,14 +151,14 @@ def parse_platform(
     registry_url = _registry_url(name, tables)
     sections = list(_sections(name, tables))
     connectors = {
-        each: _connector(f"{name}: connectors.{each}", settings)
-        for each, settings in _subtables(name, tables, "connectors")
+        connector: _connector(f"{name}: connectors.{connector}", settings)
+        for connector, settings in _subtables(name, tables, "connectors")
     }
     if connectors and PartKind.CONNECT not in tables:
         raise InvalidPlatform(name, "connectors", "connectors need a worker: add the section [connect]")
-    for each, settings in connectors.items():
-        if settings.setdefault("name", each) != each:
-            raise InvalidPlatform(name, f"connectors.{each}.name", "it differs from the section's name; remove it")
+    for connector, settings in connectors.items():
+        if settings.setdefault("name", connector) != connector:
+            raise InvalidPlatform(name, f"connectors.{connector}.name", "it differs from the section's name; remove it")
     resources = DeclaredState()
     native_format.declare({key: tables[key] for key in _RESOURCES if key in tables}, name, resources)
     state = Path(os.path.expanduser(text_of(tables.get("state", ".moldau"), f"{name}: state"))).absolute()
@@ -190,29 +169,35 @@ def parse_platform(
 
 
 def _connector(where: str, table: Mapping[str, Any]) -> dict[str, str]:
-    """A TOML key cannot be both a value and a table, so the tables under `transforms` are the list, in their order."""
+    """Flatten a connector's table to its settings.
+
+    A TOML key cannot be both a value and a table, so the lists `transforms` and `predicates` are derived from the names
+    of their subtables.
+    """
     lists = {key: ",".join(table[key]) for key in ("transforms", "predicates") if isinstance(table.get(key), dict)}
     return lists | texts(table, where)
 
 
 def unknown_key(key: str, known: Collection[str]) -> str:
-    """The reason why `key` is rejected, with the nearest valid key or all of them."""
+    """Return the message for an unknown key. It suggests the closest valid key, or lists all valid keys."""
     close = difflib.get_close_matches(key, list(known), 1)
     return f"unknown key; did you mean {close[0]}?" if close else f"unknown key; valid keys are {', '.join(known)}"
 
 
 def _expanded(name: str, key: str, value: Any, environment: Mapping[str, str]) -> Any:
-    """A copy with references replaced."""
+    """Return a copy of a TOML value in which references such as `${env:NAME}` are resolved."""
     if isinstance(value, dict):
-        return {each: _expanded(name, f"{key}.{each}".lstrip("."), value[each], environment) for each in value}
+        return {child: _expanded(name, f"{key}.{child}".lstrip("."), value[child], environment) for child in value}
     if isinstance(value, list):
-        return [_expanded(name, key, each, environment) for each in value]
+        return [_expanded(name, key, item, environment) for item in value]
     if not isinstance(value, str) or "${" not in value:
         return value
-    value = _WITH_DEFAULT.sub(lambda found: f"${{env:{found[1]}}}" if environment.get(found[1]) else found[2], value)
+    value = _WITH_DEFAULT.sub(lambda match: f"${{env:{match[1]}}}" if environment.get(match[1]) else match[2], value)
     if key.startswith("connectors."):
         return value  # the worker resolves them, so that its REST API shows references instead of secrets
-    declared = {f"config.providers.{each}.class": config_providers.PACKAGE + kind for each, kind in _PROVIDERS.items()}
+    declared = {
+        f"config.providers.{alias}.class": config_providers.PACKAGE + kind for alias, kind in _PROVIDERS.items()
+    }
     providers = config_providers.ConfigProviders({config_providers.KEY: ",".join(_PROVIDERS), **declared}, environment)
     try:
         return providers.expanded(value)
@@ -221,36 +206,36 @@ def _expanded(name: str, key: str, value: Any, environment: Mapping[str, str]) -
 
 
 def without_sections(name: str, document: Mapping[str, Any], sections: Sequence[str]) -> dict[str, Any]:
-    """A copy without sections such as `console` or `services.generate`. Raises ConfigError."""
+    """Return a copy of a platform document without the named sections. Raise ConfigError if one does not exist."""
     tables = {key: dict(value) if isinstance(value, dict) else value for key, value in document.items()}
     for section in sections:
-        kind, _, own = section.partition(".")
-        parent = document.get(kind) if own else document
-        if not isinstance(parent, Mapping) or (own or kind) not in parent:
+        kind, _, part = section.partition(".")
+        parent = document.get(kind) if part else document
+        if not isinstance(parent, Mapping) or (part or kind) not in parent:
             raise InvalidPlatform(name, f"--without {section}", "there is no such section")
-        (tables.get(kind, {}) if own else tables).pop(own or kind, None)
+        (tables.get(kind, {}) if part else tables).pop(part or kind, None)
     return tables
 
 
 def _override(name: str, tables: dict[str, Any], key: str, text: str) -> None:
-    """Set `SECTION.KEY` or `SECTION.NAME.KEY`. The key itself may contain dots."""
+    """Apply a --set of `SECTION.KEY` or `SECTION.NAME.KEY` to the file's tables. KEY may contain dots."""
     section, _, rest = key.partition(".")
     if not rest:
         tables[section] = text
         return
-    found = tables.setdefault(section, {})
-    if section in (*_NAMED, "connectors", "topics", "users") and isinstance(found, dict):
-        own = next((each for each in sorted(found, key=len, reverse=True) if rest.startswith(f"{each}.")), None)
-        if own is None:
+    target = tables.setdefault(section, {})
+    if section in (*_NAMED, "connectors", "topics", "users") and isinstance(target, dict):
+        part = next((entry for entry in sorted(target, key=len, reverse=True) if rest.startswith(f"{entry}.")), None)
+        if part is None:
             raise InvalidPlatform(name, f"--set {key}", f"there is no section [{section}.{rest.partition('.')[0]}]")
-        found, rest = found[own], rest.removeprefix(f"{own}.")
-    if not isinstance(found, dict):
+        target, rest = target[part], rest.removeprefix(f"{part}.")
+    if not isinstance(target, dict):
         raise InvalidPlatform(name, f"--set {key}", f"{section} is not a section")
     first, _, inner = rest.partition(".")
-    if section == "topics" and first == "config" and isinstance(found.setdefault(first, {}), dict):
-        found, rest = found[first], inner
-    found.pop(rest, None)  # the last entry wins over an unquoted dotted key of the same name
-    found[rest] = text
+    if section == "topics" and first == "config" and isinstance(target.setdefault(first, {}), dict):
+        target, rest = target[first], inner
+    target.pop(rest, None)  # the last entry wins over an unquoted dotted key of the same name
+    target[rest] = text
 
 
 def _table(name: str, key: str, value: Any) -> dict[str, Any]:
@@ -260,14 +245,18 @@ def _table(name: str, key: str, value: Any) -> dict[str, Any]:
 
 
 def _subtables(name: str, tables: Mapping[str, Any], key: str) -> Iterator[tuple[str, dict[str, Any]]]:
-    for each, value in _table(name, key, tables.get(key, {})).items():
+    """Yield the name and the table of each section [KEY.NAME] in the platform file."""
+    for part, value in _table(name, key, tables.get(key, {})).items():
         if not isinstance(value, dict):
-            raise InvalidPlatform(name, f"{key}.{each}", f"the section needs a name: write [{key}.NAME]")
-        yield each, value
+            raise InvalidPlatform(name, f"{key}.{part}", f"the section needs a name: write [{key}.NAME]")
+        yield part, value
 
 
 def _bootstrap(name: str, tables: dict[str, Any]) -> str:
-    """The address of an existing cluster. It replaces the broker's section."""
+    """Return the address of the external cluster, or "" if the platform runs its own broker.
+
+    With an external cluster, the section [broker] is removed from `tables`.
+    """
     broker = _table(name, "broker", tables.get("broker", {}))
     key = "broker.bootstrap" if "bootstrap" in broker else "bootstrap"
     servers = text_of(broker.pop("bootstrap", tables.get("bootstrap", "")), f"{name}: {key}")
@@ -278,8 +267,8 @@ def _bootstrap(name: str, tables: dict[str, Any]) -> str:
             )
         return ""
     try:
-        for each in servers.split(","):
-            split_address(each)
+        for server in servers.split(","):
+            split_address(server)
     except InvalidAddress as error:
         raise InvalidPlatform(name, key, str(error)) from None
     tables.pop("broker", None)
@@ -287,7 +276,7 @@ def _bootstrap(name: str, tables: dict[str, Any]) -> str:
 
 
 def _registry_url(name: str, tables: dict[str, Any]) -> str:
-    """The address of an existing registry. It replaces the registry's section."""
+    """Return the URL of an external registry, or "". If there is a URL, remove [registry] from `tables`."""
     url = text_of(_table(name, "registry", tables.get("registry", {})).pop("url", ""), f"{name}: registry.url")
     if url and not url.startswith(("http://", "https://")):
         raise InvalidPlatform(name, "registry.url", "must start with http:// or https://")
@@ -301,13 +290,14 @@ def _sections(name: str, tables: Mapping[str, Any]) -> Iterator[PartSection]:
         if kind in tables and kind not in _NAMED:
             yield PartSection(kind, kind.value, texts(_table(name, kind, tables[kind]), f"{name}: {kind}"))
         elif kind in tables:
-            for own, content in _subtables(name, tables, kind):
-                yield _named_section(name, kind, own, content)
+            for part, content in _subtables(name, tables, kind):
+                yield _named_section(name, kind, part, content)
 
 
-def _named_section(name: str, kind: PartKind, own: str, content: Mapping[str, Any]) -> PartSection:
-    section = f"{kind}.{own}"
-    if not _PART_NAME.fullmatch(own):
+def _named_section(name: str, kind: PartKind, part: str, content: Mapping[str, Any]) -> PartSection:
+    """Validate a section of the form [KIND.NAME], and return it as a PartSection."""
+    section = f"{kind}.{part}"
+    if not _PART_NAME.fullmatch(part):
         raise InvalidPlatform(name, section, "a name has up to 100 letters, digits, dots, _ and -")
     if kind is PartKind.SERVICES:
         return _service(name, section, content)
@@ -325,6 +315,7 @@ def _named_section(name: str, kind: PartKind, own: str, content: Mapping[str, An
 
 
 def _service(name: str, section: str, content: Mapping[str, Any]) -> PartSection:
+    """Validate a [services.NAME] section, and return it with its command split into words."""
     for key in content:
         if key not in _SERVICE_KEYS:
             raise InvalidPlatform(name, f"{section}.{key}", unknown_key(key, _SERVICE_KEYS))
@@ -346,24 +337,30 @@ def _service(name: str, section: str, content: Mapping[str, Any]) -> PartSection
         PartKind.SERVICES,
         section,
         {"once": once} | {key: text for key, text in watched.items() if text},
-        [text_of(each, f"{name}: {section}.command") for each in words],
+        [text_of(argument, f"{name}: {section}.command") for argument in words],
         texts(_table(name, f"{section}.env", content.get("env", {})), f"{name}: {section}.env"),
     )
 
 
 def _shell_syntax(command: str) -> str:
-    """The first unquoted operator or variable, which the program would silently get as an argument."""
+    """Return the first unquoted shell operator or variable in a command, or "" if there is none.
+
+    Commands run without a shell, so the program would silently receive such a word as an argument.
+    """
     unquoted = _QUOTED.sub("%", command)
     return next((word for word in unquoted.split() if _SHELL_WORD.fullmatch(word)), "")
 
 
 def _client(name: str, tables: Mapping[str, Any]) -> tuple[dict[str, str], str]:
-    """The settings, and the path in `config`: a properties file, such as a tenant's login. Other keys override it."""
-    own = texts(_table(name, "client", tables.get("client", {})), f"{name}: client")
+    """Return the settings of the section [client], and the path of the properties file that its `config` names.
+
+    The section's other keys override the settings in that file.
+    """
+    inline = texts(_table(name, "client", tables.get("client", {})), f"{name}: client")
     try:
-        path = own.pop("config", "")
+        path = inline.pop("config", "")
         file = parse_properties(decode_properties(Path(path).expanduser().read_bytes(), path)) if path else {}
-        return from_java(file | own), path and str(Path(path).expanduser().absolute())
+        return from_java(file | inline), path and str(Path(path).expanduser().absolute())
     except OSError as error:
         raise InvalidPlatform(name, "client.config", f"{path}: {error.strerror}") from None
     except ValueError as error:

@@ -1,4 +1,4 @@
-"""One run of `moldau up`, from the check of the file to the last stopped part: signals, display and exit code."""
+"""Runs `moldau up` from start to shutdown, and handles its signals, its display and its exit code."""
 
 from __future__ import annotations
 
@@ -37,7 +37,10 @@ _SAME_SIGNAL_S = 0.2  # `timeout` and `make` signal both the process and its gro
 
 
 class PlatformRun:
-    """`watched`: the file and the function that loads it again, for --watch. `view`: None without a terminal."""
+    """One run of `moldau up`.
+
+    With --watch, `watched` has the platform file and a function that reloads it. `view` is None without a terminal.
+    """
 
     def __init__(
         self,
@@ -62,14 +65,18 @@ class PlatformRun:
         state.on_error = lambda text: self._output.write(OWN_NAME, [text])
 
     async def run(self) -> int:
-        """The first signal stops the platform, the second skips the drain, and the third kills all parts."""
+        """Run the platform until it ends or is signalled, and return the exit code.
+
+        The first signal stops the platform. The second skips the wait for records in flight, and the third kills all
+        parts.
+        """
         loop = asyncio.get_running_loop()
         work = asyncio.create_task(self._work())
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
             if number != signal.SIGHUP or signal.getsignal(number) is not signal.SIG_IGN:  # as `nohup` requires
                 loop.add_signal_handler(number, self._on_signal, work)
         service_manager().keep_alive(loop)
-        display = [asyncio.create_task(each()) for each in (self._draw, self._sample) if self._view is not None]
+        display = [asyncio.create_task(job()) for job in (self._draw, self._sample) if self._view is not None]
         try:
             await asyncio.wait([work])
             service_manager().send(STOPPING)
@@ -78,8 +85,8 @@ class PlatformRun:
             is_orderly = await self._supervisor.stop(lambda: self._signals > 1 or not work.cancelled())
         finally:
             self._control.close()
-            for each in display:
-                each.cancel()
+            for task in display:
+                task.cancel()
             self._close_output(work)
         if not work.cancelled():
             work.result()
@@ -97,6 +104,7 @@ class PlatformRun:
             self._supervisor.kill()
 
     async def _work(self) -> None:
+        """Check all parts, open the control socket and the metrics listener, and run the parts."""
         supervisor = self._supervisor
         supervisor.parts = await supervisor.check(supervisor.platform.specs.values())
         watcher = PlatformWatcher(supervisor, *self._watched) if self._watched else None
@@ -109,6 +117,7 @@ class PlatformRun:
             await _until_first_ends(jobs if self._once else [*jobs, self._announce_ready()])
 
     async def _run_parts(self, watcher: PlatformWatcher | None) -> None:
+        """Start the parts, and monitor them until cancelled. With --once, run them to the end of their input."""
         supervisor = self._supervisor
         await supervisor.start(STAGES[:2] if self._once else STAGES)
         notify_ready()  # also if a program keeps failing: a restart of the whole platform would not help
@@ -120,7 +129,7 @@ class PlatformRun:
         await _until_first_ends([*jobs, watchdog(supervisor, once=self._once)])
 
     async def _announce_ready(self) -> None:
-        """Print `ready` when no part delays it, after a warning for each part that cannot work yet."""
+        """Wait for the parts, warn about any that cannot work yet, and print `ready` with the addresses."""
         announced, due_s = "", time.monotonic() + _WAITING_NOTE_S
         while (
             late := [part for part in self._supervisor.parts.values() if part.delays_ready]
@@ -135,9 +144,9 @@ class PlatformRun:
             if problem := part.waits_for or part.process.problem:
                 self._supervisor.note(f"warning: {name}: {problem}")
         if self._view is not None:
-            self._graph = await self._supervisor.sample()  # the last one may still show parts as starting
+            self._graph = await self._supervisor.sample()  # the last sample may still show parts as starting
         while True:
-            if announced != (announced := f"ready: {self._addresses()}"):  # --watch may change them
+            if announced != (announced := f"ready: {self._addresses()}"):  # --watch may change the addresses
                 self._output.announce(announced)
             await asyncio.sleep(_SAMPLE_S)
 
@@ -167,7 +176,10 @@ class PlatformRun:
 
 
 async def _until_first_ends(jobs: Sequence[Coroutine[Any, Any, None]]) -> None:
-    """Raises that job's exception as it is, which a TaskGroup would wrap."""
+    """Run the jobs until one ends, and then cancel the others.
+
+    Unlike with a TaskGroup, a job's exception is not wrapped in an ExceptionGroup.
+    """
     tasks = [asyncio.create_task(job) for job in jobs]
     try:
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)

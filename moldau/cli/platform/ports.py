@@ -23,29 +23,31 @@ class PortUnavailable(Exception):
 
 
 class PortReservations:
-    """A part keeps its port across restarts and reloads, as long as it asks for the same address."""
+    """Reserves ports for the parts. A part that asks for the same address again, as after a reload, keeps its port."""
 
     def __init__(self) -> None:
         self._ports: dict[tuple[str, str, int | None], int] = {}
         self._claims: list[socket.socket | BinaryIO] = []
 
     def reserve(self, owner: str, host: str, port: int | None, default: int = 0, following: int = 0) -> int:
-        """`port` 0 is any free port; None is `default` if that is free, otherwise any. Raises PortUnavailable.
+        """Reserve a port for `owner` and return it. Raise PortUnavailable if that is not possible.
 
-        A port that is chosen here is followed by `following` free ones, which are reserved too.
+        Port 0 selects any free port. None selects `default` if it is free, and otherwise any free port. In both cases,
+        the next `following` ports are reserved too.
         """
         key = (owner, host, port)
         if key not in self._ports:
-            owned = {each for (name, _, _), each in self._ports.items() if name == owner}
+            owned = {reserved for (name, _, _), reserved in self._ports.items() if name == owner}
             # A running part listens on its own port, which would look taken.
             self._ports[key] = port if port and port in owned else self._choose(host, port, default, following)
         return self._ports[key]
 
     def close(self) -> None:
-        for each in self._claims:
-            each.close()
+        for claim in self._claims:
+            claim.close()
 
     def _choose(self, host: str, port: int | None, default: int, following: int) -> int:
+        """Reserve the requested port, the default port or a free port, and return it."""
         try:
             if port is None and default not in self._ports.values():
                 try:
@@ -62,14 +64,15 @@ class PortReservations:
             raise PortUnavailable(f"cannot listen on {address}: {error.strerror}") from None
 
     def _bind_row(self, host: str, port: int, following: int) -> int:
+        """Reserve a port and the `following` ports after it, and return the first. Port 0 selects any free range."""
         attempts, held = 1 if port else _ATTEMPTS, len(self._claims)
         while True:
             try:
                 first = self._bind(host, port)
                 if first + following > _PORT_MAX:
                     raise OSError(errno.EADDRINUSE, "too few ports follow")
-                for each in range(first + 1, first + 1 + following):
-                    self._bind(host, each)
+                for next_port in range(first + 1, first + 1 + following):
+                    self._bind(host, next_port)
             except OSError as error:
                 while len(self._claims) > held:
                     self._claims.pop().close()
@@ -80,6 +83,7 @@ class PortReservations:
                 return first
 
     def _bind(self, host: str, port: int) -> int:
+        """Reserve one port and return its number. Raise OSError if it is in use or reserved by another platform."""
         probe = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET)
         try:
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -87,29 +91,32 @@ class PortReservations:
         except OSError:
             probe.close()
             raise
-        found: int = probe.getsockname()[1]
-        # On Linux a socket that does not listen lets the part bind the port too, but keeps the kernel from giving it to
-        # an outgoing connection while the part restarts.
+        bound_port: int = probe.getsockname()[1]
+        # On Linux, the probe stays open without listening. The part can still bind the port, but the kernel does not
+        # give the port to an outgoing connection while the part restarts.
         if not has_abstract_addresses():
             with probe:
                 address = probe.getsockname()[0]
-            _check_no_listener(address, found)
-            self._claims.append(_claim_with_file(address, found))
-            return found
-        # It does not keep another `up` from choosing the port, which a socket with the address as its name does.
+            _check_no_listener(address, bound_port)
+            self._claims.append(_claim_with_file(address, bound_port))
+            return bound_port
+        # Another `up` could still choose the port. An abstract socket that is named after the address prevents that.
         claim = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         try:
-            claim.bind(f"\0moldau-up-{join_address(probe.getsockname()[0], found)}")
+            claim.bind(f"\0moldau-up-{join_address(probe.getsockname()[0], bound_port)}")
         except OSError:
             probe.close()
             claim.close()
             raise
         self._claims += [probe, claim]
-        return found
+        return bound_port
 
 
 def _check_no_listener(host: str, port: int) -> None:
-    """On macOS, binding one address succeeds even if a program such as Docker listens on all. Raises OSError."""
+    """Raise OSError if a program accepts connections on the port.
+
+    On macOS, binding one address succeeds even if a program such as Docker listens on all addresses.
+    """
     with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as client:
         client.settimeout(_CONNECT_TIMEOUT_S)
         # A client that happens to get `port` as its own connects to itself.
@@ -118,7 +125,10 @@ def _check_no_listener(host: str, port: int) -> None:
 
 
 def _claim_with_file(host: str, port: int) -> BinaryIO:
-    """Keep this user's other platforms from choosing the port until the file is closed. Raises OSError."""
+    """Lock and return a file that keeps this user's other platforms from choosing the port.
+
+    Closing the file releases the port. Raise OSError if another platform holds the lock.
+    """
     path = os.path.join(tempfile.gettempdir(), f"moldau-up-{os.getuid()}-{host}-{port}")
     claim = os.fdopen(os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600), "rb")
     try:
@@ -134,5 +144,5 @@ def join_address(host: str, port: int) -> str:
 
 
 def reachable_host(host: str) -> str:
-    """The address at which this machine reaches a listener."""
+    """Return the host at which this machine reaches a listener. A wildcard becomes the loopback address."""
     return {"": LOOPBACK, "0.0.0.0": LOOPBACK, "::": "::1"}.get(host, host)

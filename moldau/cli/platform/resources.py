@@ -1,14 +1,7 @@
-"""The file's tenants, topics, group configs, users, ACLs and quotas are applied at each start, and never deleted.
+"""The cluster operations of `moldau up`: applying the platform file's resources, and reading end offsets.
 
-- A topic that one part writes and another reads is created with the broker's defaults, unless the file declares it.
-  A SQL program creates the topics of its views itself.
-- With `[broker]`, replication factors are capped at the number of brokers.
-- A user's password is a table, such as `{env = "NAME"}`. The user of `[client]` creates the file's users, so it must
-  exist before them. On a new broker, declare it with PLAIN in the broker's settings.
-- That user needs `describe-configs` on each topic of the file, and `create`, `alter` or `alter-configs` to change it.
-
-Implementation:
-These calls block.
+Tenants, topics, group configs, users, ACLs and quotas are applied at each start, and are never deleted. All functions
+here block.
 """
 
 from __future__ import annotations
@@ -37,15 +30,18 @@ _TOLERATED = (ErrorCode.TOPIC_ALREADY_EXISTS, ErrorCode.TOPIC_AUTHORIZATION_FAIL
 
 
 def wait_for_cluster(connection: Connection) -> None:
-    """A cluster that is started together with the platform may need a moment. Raises NotListening, LoginFailed."""
+    """Wait until the cluster accepts connections, because it may be starting together with the platform.
+
+    Raise NotListening after the connection's timeout, and LoginFailed if the login is rejected.
+    """
     retry_while(NotListening, connection.check, connection.timeout_s, _RETRY_S)
 
 
 def apply_resources(connection: Connection, wanted: DeclaredState, links: Collection[str]) -> list[str]:
-    """Create and update, as `moldau apply` does, and describe each change. Nothing is ever deleted.
+    """Create and update the declared resources as `moldau apply` does, and return a line for each change.
 
-    `links` are topics that one part writes and another reads: they must exist before the first record does. Raises
-    PlanRejected, KafkaException.
+    Nothing is deleted. `links` are topics that one part writes and another reads; missing ones are created with the
+    broker's defaults. Raise PlanRejected or KafkaException if the changes cannot be made.
     """
     if not wanted.items and not links:
         return []
@@ -53,14 +49,14 @@ def apply_resources(connection: Connection, wanted: DeclaredState, links: Collec
     named = {key.name for key in wanted.items if key.kind in (TOPIC, SETTING)}
     current, _ = current_state(connection, cluster, {key.kind for key in wanted.items}, None, named)
     current |= group_settings(connection, wanted.items)
-    found = plan(wanted.items, current, ())
-    if found.problems:
-        raise PlanRejected("\n  ".join(["no topic, user, ACL or quota was changed:", *found.problems]))
-    # Without a ledger, so that `moldau apply --prune` with other files cannot delete what the platform needs.
+    planned = plan(wanted.items, current, ())
+    if planned.problems:
+        raise PlanRejected("\n  ".join(["no topic, user, ACL or quota was changed:", *planned.problems]))
+    # No ledger records these changes, so `moldau apply --prune` with other files cannot delete what the platform needs.
     applier = Applier(connection, cluster, None, None)
-    applier.check(found.changes)
-    done = [f"skipped: {difference}" for difference in found.skipped]
-    applier.apply(found.changes, lambda change: done.append(f"{change.sign} {change.text}"))
+    applier.check(planned.changes)
+    done = [f"skipped: {difference}" for difference in planned.skipped]
+    applier.apply(planned.changes, lambda change: done.append(f"{change.sign} {change.text}"))
     for topic in sorted(set(links) - named):
         try:
             if not cluster.has_topic(topic):
@@ -73,7 +69,7 @@ def apply_resources(connection: Connection, wanted: DeclaredState, links: Collec
 
 
 def topic_sizes(connection: Connection, topics: Iterable[str]) -> dict[str, int]:
-    """The sum of each topic's end offsets; 0 for a topic that does not exist."""
+    """Return the sum of each topic's end offsets, or 0 for a topic that does not exist."""
     sizes = dict.fromkeys(topics, 0)
     if sizes:
         cluster = Admin(connection)
@@ -83,9 +79,9 @@ def topic_sizes(connection: Connection, topics: Iterable[str]) -> dict[str, int]
 
 
 def wait_for_transactions(connection: Connection, topics: Collection[str]) -> list[str]:
-    """Wait until read_committed consumers see all that is in the topics now. Returns those where they still do not.
+    """Wait until read_committed consumers can reach the topics' current ends. Return the topics that time out.
 
-    A broker acknowledges a commit before it has written the transaction's markers.
+    The wait is needed because a broker acknowledges a commit before it has written the transaction's markers.
     """
     partitions = _partitions(Admin(connection), topics) if topics else []
     if not partitions:

@@ -1,4 +1,4 @@
-"""`moldau up` keeps its own files in the directory that `state` names. Only `connectors.json` cannot be rebuilt.
+"""Manages the state directory of `moldau up`. Of its files, only `connectors.json` cannot be rebuilt.
 
 | file | content |
 |---|---|
@@ -30,7 +30,7 @@ _HINT = 'the key state = "DIRECTORY" at the top of the file selects another dire
 
 
 def append_log(path: Path, lines: Sequence[str], max_bytes: int) -> None:
-    """Append to a log file, and rename it to NAME.1 when it has `max_bytes`. Raises OSError."""
+    """Append lines to a log file, and rename the file to NAME.1 when it reaches `max_bytes`."""
     with path.open("a", encoding="utf-8", errors="replace") as file:
         file.write("\n".join(lines) + "\n")
         is_full = file.tell() >= max_bytes
@@ -39,7 +39,7 @@ def append_log(path: Path, lines: Sequence[str], max_bytes: int) -> None:
 
 
 class StateDirectory:
-    """A context manager that holds the lock. Raises CliError."""
+    """A context manager that creates and locks the state directory, or raises CliError if it cannot."""
 
     def __init__(self, path: Path, log_file_bytes: int) -> None:
         self.path = path
@@ -78,9 +78,9 @@ class StateDirectory:
             self._failed(error)
 
     def log(self, part: str, lines: Sequence[str]) -> None:
-        """A full disk must not stop the supervisor: it is reported once, and the lines are still displayed."""
+        """Append lines to a part's log file. A write error is reported once, and does not stop the platform."""
         try:
-            if not self.logs.is_dir():  # someone has cleaned up
+            if not self.logs.is_dir():  # someone has deleted the directory
                 self._create()
             append_log(self.logs / f"{part}.log", lines, self._log_file_bytes)
             self._is_failing = False
@@ -97,6 +97,7 @@ class StateDirectory:
             self.on_error(f"warning: cannot write to {self.path}: {error.strerror}")
 
     def _acquire(self) -> None:
+        """Lock the state directory and record this process's id. Raise CliError if another `up` keeps the lock."""
         deadline = time.monotonic() + _LOCK_WAIT_S
         while True:
             try:

@@ -19,7 +19,7 @@ from moldau.cli.common.platform_socket import STATUS, RunningPlatform, ask, find
 _COLUMNS = ("part", "state", "address", "records", "lag", "errors", "restarts")
 _PROBLEMS = ("blocked", "degraded")
 _QUIET_GROUPS_SHOWN = 10
-_REPLACED_STATES = {  # in the table, by the health that is shown instead
+_REPLACED_STATES = {  # for each health, the states that the table replaces with that health
     "blocked": ("running", "empty", "starting", "rebalancing"),
     "degraded": ("running",),
     "idle": ("running", "empty"),
@@ -68,6 +68,7 @@ def status(file: Path | None, strict: bool, timeout_s: float, output: str) -> in
 
 
 def _select(path: Path, timeout_s: float) -> RunningPlatform | None:
+    """Return the running platform of a platform file, or the nearest one to a folder, or None."""
     if path.is_dir():
         nearest = find_platform(path.resolve(), timeout_s)
         return nearest if isinstance(nearest, RunningPlatform) else None
@@ -76,6 +77,7 @@ def _select(path: Path, timeout_s: float) -> RunningPlatform | None:
 
 
 def _lines(report: Mapping[str, Any]) -> Iterator[str]:
+    """Yield the text output of `moldau status`: the table of parts, their health, and their last errors."""
     groups = report.get("groups", [])
     quiet = [group for group in groups if group["health"] not in _PROBLEMS]
     troubled = [group for group in groups if group["health"] in _PROBLEMS]
@@ -99,8 +101,9 @@ def _lines(report: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _shown(row: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a row for the table, in which `running` means that no problem was measured."""
+    """Prepare a part's row for the table, showing its health in place of its state where that says more."""
     shows_health = row["state"] in _REPLACED_STATES.get(row.get("health") or "", ())
-    shows_health |= row.get("health") == "unknown" and row["part"].startswith("groups.")  # it has no process that runs
+    # A group has no process whose state could be shown.
+    shows_health |= row.get("health") == "unknown" and row["part"].startswith("groups.")
     lag = row["lag"] if row["lag_is_exact"] else f"≤{row['lag']}"
     return {**row, "state": row["health"] if shows_health else row["state"], "lag": lag}

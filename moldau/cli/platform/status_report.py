@@ -1,4 +1,4 @@
-"""Builds what `moldau status` shows, inside `moldau up`: the state of each process, and what it says about itself."""
+"""Builds the report for `moldau status` inside `moldau up`, from each part's process state and its own report."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from moldau.cli.platform.parts.supervised_part import PartState, SupervisedPart
 from moldau.cli.platform.supervisor import PlatformSupervisor
 from moldau.client.pipeline.model import NodeKind, NodeState, PipelineGraph, PipelineNode, utc_text
 
-# A connector is paused or stopped only on request.
+# Paused and stopped count as healthy, because a connector enters these states only on request.
 _HEALTHY = (NodeState.RUNNING, NodeState.PAUSED, NodeState.STOPPED, PartState.FINISHED)
-# Their state, and so the exit code, follows the process. What a probe finds is shown as their health.
+# The state of these parts, and so the exit code, depends only on their process. A probe affects only their health.
 _PROCESS_STATE_ONLY = (PartKind.BROKER, PartKind.CONNECT, PartKind.SERVICES)
 
 
@@ -76,6 +76,7 @@ async def status_report(supervisor: PlatformSupervisor) -> dict[str, Any]:
 
 
 def _process_summary(part: SupervisedPart) -> PartSummary:
+    """Return a part's status row, based only on the state of its process."""
     # A worker waits for its connectors, which have rows of their own.
     is_starting = part.state is PartState.RUNNING and part.waits_for and part.spec.kind is not PartKind.CONNECT
     state = PartState.STARTING if is_starting else part.state
@@ -84,6 +85,7 @@ def _process_summary(part: SupervisedPart) -> PartSummary:
 
 
 def _with_node(row: PartSummary, node: PipelineNode) -> PartSummary:
+    """Return a status row with the health, errors, record count and lag of its pipeline node added."""
     if health := node.health:
         since = utc_text(health.since_ms)
         row = replace(row, health=health.state, health_since=since, health_reason=health.reason or None)

@@ -1,20 +1,17 @@
-"""`moldau up` checks all parts, which imports your modules. A mistake exits with 2. Then it starts, in this order:
+"""Checks, starts, monitors and stops the parts of a platform for `moldau up`.
+
+All parts are checked before any part starts. They then start in this order:
 
 1. the broker, followed by topics, users, ACLs and quotas;
 2. the registry;
 3. the worker, programs, projections, subscriptions and console;
 4. the services.
 
-If the broker, registry, worker or console fails at its first start, `up` exits with the reason. Otherwise a part that
-ends is restarted, after a delay that doubles with each failure. If the broker's data is deleted or moved, `up` stops.
+If the broker, registry, worker or console fails at its first start, `up` exits. In all other cases, a part that ends is
+restarted.
 
-`ready` is printed when every part answers. These cases cause a warning instead of a delay: a missing input topic or
-database, a connector that has failed or needs more than 30 seconds to start, and a part that has started but was then
-restarted three times. A service with `listener` always delays `ready` until it listens.
-
-Ctrl-C and SIGTERM stop the services and source connectors first. A service and its child processes get SIGTERM. `up`
-then waits for the other parts to catch up, and stops them in reverse order. It does not wait for a part that has
-failed, or whose input another producer keeps writing. Remaining records are processed after the next start.
+A shutdown stops the services and source connectors first. It then waits for the other parts to catch up, and stops them
+in reverse order.
 """
 
 from __future__ import annotations
@@ -56,7 +53,7 @@ _DRAIN_POLL_S = 0.15
 
 
 class CheckFailed(CliError):
-    """`files` are those that the checks have read."""
+    """Some parts have failed their checks. `files` are the user's files that the checks have read."""
 
     def __init__(self, message: str, files: Sequence[str], hint: str | None) -> None:
         super().__init__(message, hint=hint, code=Exit.USAGE)
@@ -64,7 +61,10 @@ class CheckFailed(CliError):
 
 
 def name_conflicts(parts: Iterable[tuple[PartSpec, CheckResult]]) -> Iterator[str]:
-    """Different programs with one name would share a consumer group, so that each would get only some records."""
+    """Yield a message for each stream program that has the same name as a different program.
+
+    Such programs would share a consumer group, so each would get only some of the records.
+    """
     owners: dict[str, PartSpec] = {}
     for spec, checked in parts:
         if not checked.application:
@@ -85,12 +85,14 @@ def name_conflicts(parts: Iterable[tuple[PartSpec, CheckResult]]) -> Iterator[st
 
 
 class PlatformOutput(Protocol):
+    """A display for the output of a platform's parts."""
+
     def write(self, part: str, lines: Sequence[str]) -> None:
-        """Must not block."""
+        """Display lines of a part's output. This must not block."""
 
 
 class PlatformSupervisor:
-    """Use it on one event loop. `stop` must be awaited in any case."""
+    """Runs the processes of all parts of a platform. Use it on one event loop, and always await `stop`."""
 
     def __init__(self, platform: WiredPlatform, state: StateDirectory, output: PlatformOutput) -> None:
         self.platform = platform
@@ -113,7 +115,7 @@ class PlatformSupervisor:
         return self._has_started and not self._is_stopping and not is_once
 
     def note(self, text: str) -> None:
-        """Tell the user, in the name of `up`."""
+        """Log and display a message of `up` itself."""
         lines = text.splitlines()
         self.state.log(OWN_NAME, [f"{time.strftime('%Y-%m-%d %H:%M:%S')} {line}" for line in lines])
         self._output.write(OWN_NAME, lines)
@@ -122,21 +124,24 @@ class PlatformSupervisor:
         return [part for part in self.parts.values() if part.spec.kind in kinds]
 
     async def check(self, specs: Iterable[PartSpec], kept: Iterable[SupervisedPart] = ()) -> dict[str, SupervisedPart]:
-        """Have a new process check each spec. Raises CheckFailed with all problems, and then leaves no process.
+        """Check each spec in a new process, and return the parts by name, ready to be started.
 
-        `kept` are the running parts that the new ones will join.
+        If any check fails, kill the new processes and raise CheckFailed with all problems. `kept` are the running parts
+        that the new parts will join.
         """
         processes = [self._spawn(spec) for spec in specs]
-        checks = asyncio.gather(*(each.check(self.platform.file.config.start_timeout_ms / 1000) for each in processes))
+        checks = asyncio.gather(
+            *(process.check(self.platform.file.config.start_timeout_ms / 1000) for process in processes)
+        )
         if self.platform.file.resources.items:
-            await asyncio.to_thread(import_module, "moldau.cli.platform.resources")  # while there is nothing to do
-        results = list(zip((each.spec for each in processes), await checks, strict=True))
+            await asyncio.to_thread(import_module, "moldau.cli.platform.resources")  # import it while the checks run
+        results = list(zip((process.spec for process in processes), await checks, strict=True))
         problems = [problem for _, result in results for problem in result.problems]
         problems += name_conflicts([*((part.spec, part.checked) for part in kept), *results])
         if problems:
-            await asyncio.gather(*(each.kill() for each in processes))
+            await asyncio.gather(*(process.kill() for process in processes))
             lines = (f"{self.platform.file.name}: {problem}" for problem in problems)
-            files = [path for each in processes if each.checked for path in each.checked.files]
+            files = [path for process in processes if process.checked for path in process.checked.files]
             raise CheckFailed("\n       ".join(lines), files, extras_hint((spec for spec, _ in results), problems))
         config = self.platform.file.config
         parts = (SupervisedPart(process, config, self._spawn, self.note, self.wait_for_broker) for process in processes)
@@ -145,7 +150,7 @@ class PlatformSupervisor:
     async def start(self, stages: Sequence[Sequence[PartKind]] = STAGES) -> None:
         """Start the waiting parts, and return when each is ready or has failed once.
 
-        Raises CliError if a part that the platform cannot do without fails at its first start.
+        Raise CliError if an essential part, such as the broker, fails at its first start.
         """
         for kinds in stages:
             starting = [part for part in self.of_kind(*kinds) if part.state is PartState.WAITING]
@@ -163,14 +168,18 @@ class PlatformSupervisor:
         self.state.write_addresses(self.platform.addresses())
 
     async def stop_parts(self, parts: Sequence[SupervisedPart]) -> bool:
-        """Stop them in the reverse order of their start. Returns False if one had to be killed."""
+        """Stop parts in the reverse order of their start, and return whether all stopped cleanly."""
         results: list[bool] = []
         for kinds in reversed(STAGES):
             results += await asyncio.gather(*(part.stop_in_time() for part in parts if part.spec.kind in kinds))
         return all(results)
 
     async def stop(self, is_hurried: Callable[[], bool]) -> bool:
-        """Stop the sources, let the rest drain unless `is_hurried`, then stop it. False if a part had to be killed."""
+        """Stop the platform, and return whether all parts stopped cleanly.
+
+        Services and source connectors stop first. The other parts get time to catch up, until `is_hurried` returns
+        true.
+        """
         was_live, self._is_stopping = self.is_live, True
         try:
             is_orderly = await self.stop_parts(self.of_kind(PartKind.SERVICES))
@@ -181,29 +190,30 @@ class PlatformSupervisor:
                 is_orderly &= await self.stop_parts(list(self.parts.values()))
             return is_orderly
         finally:
-            await asyncio.gather(*(each.kill() for each in self._processes))
+            await asyncio.gather(*(process.kill() for process in self._processes))
             if self._monitor is not None:
                 self._sampling.submit(self._monitor[1].close)
             self._sampling.shutdown(wait=False)
 
     def kill(self) -> None:
-        """End every process at once."""
-        for each in self._processes:
-            each.send_signal(signal.SIGKILL)
+        """Kill all processes immediately."""
+        for process in self._processes:
+            process.send_signal(signal.SIGKILL)
 
     async def sample(self) -> PipelineGraph:
+        """Return a new pipeline graph with the state and lag of the parts, without blocking the event loop."""
         groups = {part.checked.group: part.spec.url for part in self.of_kind(PartKind.SUBSCRIPTIONS)}
         graph = await asyncio.get_running_loop().run_in_executor(self._sampling, self._sample, self.platform, groups)
         self.is_cluster_down = any(problem.startswith(CLUSTER_UNREADABLE) for problem in graph.problems)
         return graph
 
     def node_of(self, part: SupervisedPart, graph: PipelineGraph) -> PipelineNode | None:
-        """Return the node of a part's own row. A worker's connectors have other nodes."""
+        """Return the graph node of the part itself, or None. A worker's connectors have separate nodes."""
         ids = [node_id(NodeKind.SERVICE, part.spec.name)] if part.spec.kind in SERVERS else self.own_nodes(part)
         return next((node for node in graph.nodes if node.id in ids), None)
 
     def own_nodes(self, part: SupervisedPart) -> list[str]:
-        """The ids of a part's nodes in the pipeline graph."""
+        """Return the ids of a part's nodes in the pipeline graph."""
         if part.spec.kind in NODE_KINDS:
             return [node_id(NODE_KINDS[part.spec.kind], part.spec.own_name)]
         if part.checked.group:
@@ -212,6 +222,8 @@ class PlatformSupervisor:
         return sources + [node_id(NodeKind.SINK, name) for name in part.checked.sinks]
 
     def _spawn(self, spec: PartSpec) -> PartProcess:
+        """Start a process for a part, and send its output to the log file and the display."""
+
         def on_lines(lines: list[str]) -> None:
             if spec.kind is not PartKind.SERVICES:
                 lines = [platform_hint(line) if line.startswith("hint: ") else line for line in lines]
@@ -221,15 +233,21 @@ class PlatformSupervisor:
             self._output.write(spec.name, lines)
 
         process = PartProcess(spec, on_lines, self.state.locks)
-        self._processes = {each for each in self._processes if each.exit_code is None} | {process}
+        self._processes = {other for other in self._processes if other.exit_code is None} | {process}
         return process
 
     async def wait_for_broker(self, part: SupervisedPart) -> None:
-        while any(each is not part and each.state is not PartState.RUNNING for each in self.of_kind(PartKind.BROKER)):
+        """Wait until the platform's own broker is running. Return immediately if `part` is that broker."""
+        while any(
+            broker is not part and broker.state is not PartState.RUNNING for broker in self.of_kind(PartKind.BROKER)
+        ):
             await asyncio.sleep(_POLL_S)
 
     async def _try_resources(self) -> None:
-        """After a change, a rejected topic must not keep the other parts from starting again."""
+        """Apply the platform file's topics, users and other resources.
+
+        An error is fatal only at the first start. After a reload it is just reported, so that the parts still restart.
+        """
         try:
             await self._apply_resources()
         except Exception as error:
@@ -241,9 +259,10 @@ class PlatformSupervisor:
             self.note(f"error: {known.message}")
 
     async def _apply_resources(self) -> None:
+        """Create or update the declared resources, and create the topics that link one part to another."""
         file, connection = self.platform.file, self.platform.connection
         checks = [part.checked for part in self.parts.values()]
-        links = {topic for each in checks for topic in each.inputs} & {t for each in checks for t in each.outputs}
+        links = {topic for check in checks for topic in check.inputs} & {t for check in checks for t in check.outputs}
         links -= {topic for check in checks for topic in check.created}
         if not file.bootstrap and not file.resources.items and not links:
             return
@@ -257,6 +276,7 @@ class PlatformSupervisor:
             self.note(line)
 
     async def _drain(self, is_hurried: Callable[[], bool]) -> None:
+        """Stop the source connectors, and wait up to drain.timeout.ms for the other parts to catch up."""
         running = [part for part in self.parts.values() if part.state is PartState.RUNNING]
         if not any(self.own_nodes(part) for part in running):
             return
@@ -270,14 +290,20 @@ class PlatformSupervisor:
             await draining
 
     async def _stop_sources_and_wait(self, running: Sequence[SupervisedPart]) -> None:
+        """Stop the source connectors, and wait until the running parts have processed their input."""
         for part in running:
             if part.spec.kind is PartKind.CONNECT:
                 worker = part.process
                 worker.send_signal(signal.SIGUSR1)
                 await worker.until(lambda: worker.status == SOURCES_STOPPED)  # noqa: B023 - awaited in this iteration
-        own = {each for part in running for each in self.own_nodes(part) if not each.startswith(NodeKind.SOURCE)}
+        own = {
+            graph_id
+            for part in running
+            for graph_id in self.own_nodes(part)
+            if not graph_id.startswith(NodeKind.SOURCE)
+        }
         before, quiet, is_announced = await self.sample(), 0, False
-        # A sample is not taken at one instant: a record may pass between two nodes unseen, but not twice.
+        # Require two idle samples. A sample is not atomic, so a single one can miss a record that moves between nodes.
         while own and quiet < 2:
             now = await self.sample()
             pending = pending_nodes(before, now, own)
@@ -289,6 +315,7 @@ class PlatformSupervisor:
                 await asyncio.sleep(_DRAIN_POLL_S)
 
     def _sample(self, platform: WiredPlatform, subscriptions: dict[str, str]) -> PipelineGraph:
+        """Read the pipeline graph, with a new monitor if the platform file was reloaded. This call blocks."""
         from moldau.client.pipeline.monitor import PipelineMonitor
 
         if self._monitor is None or self._monitor[0] is not platform:

@@ -39,7 +39,7 @@ class StatusRow(NamedTuple):
 
 
 class TerminalView:
-    """`refresh` draws; `write` only collects."""
+    """A live table of a platform's parts. `write` only buffers lines, and `refresh` draws them and the table."""
 
     def __init__(self, console: Console | None = None) -> None:
         self._console = console or Console(highlight=False)
@@ -86,26 +86,26 @@ class TerminalView:
 
 
 def status_rows(supervisor: PlatformSupervisor, graph: PipelineGraph) -> Iterator[StatusRow]:
-    """The parts, with a worker's connectors after it; then the topics that they read or write."""
+    """Yield the rows of the live table: the parts, a worker's connectors, and the topics that they use."""
     nodes = {node.id: node for node in graph.nodes}
-    own = set()
+    own_ids = set()
     for part in supervisor.parts.values():
         if part.spec.once and not part.spec.url and part.state in (PartState.WAITING, PartState.STOPPED):
             continue  # --once does not run it
         if part.spec.kind is PartKind.CONNECT:
             yield _part_row(part, None)
-            for node in (each for each in graph.nodes if each.kind in (NodeKind.SOURCE, NodeKind.SINK)):
-                own.add(node.id)
+            for node in (node for node in graph.nodes if node.kind in (NodeKind.SOURCE, NodeKind.SINK)):
+                own_ids.add(node.id)
                 yield StatusRow(
                     f"  {node.name}", node.shown_state, node, address=node.detail, error=_latest_error(node)
                 )
         else:
-            own.update(supervisor.own_nodes(part))
+            own_ids.update(supervisor.own_nodes(part))
             own_node = supervisor.node_of(part, graph)
             # The probe of a server is older than the state of its process, so it counts only if it shows a problem.
             is_quiet_server = own_node is not None and own_node.kind is NodeKind.SERVICE and not own_node.problem
             yield _part_row(part, None if is_quiet_server else own_node)
-    yield from _topic_rows(graph, nodes, own)
+    yield from _topic_rows(graph, nodes, own_ids)
 
 
 def _part_row(part: SupervisedPart, node: PipelineNode | None) -> StatusRow:
@@ -116,8 +116,9 @@ def _part_row(part: SupervisedPart, node: PipelineNode | None) -> StatusRow:
 
 
 def _topic_rows(graph: PipelineGraph, nodes: Mapping[str, PipelineNode], own: set[str]) -> Iterator[StatusRow]:
+    """Yield a row for each topic that the platform's nodes read or write. `own` has the ids of these nodes."""
     linked = {end for edge in graph.edges if {edge.source, edge.target} & own for end in (edge.source, edge.target)}
-    for node in (nodes[each] for each in sorted(linked - own)):
+    for node in (nodes[topic_id] for topic_id in sorted(linked - own)):
         yield StatusRow(f"topic {node.name}", "" if node.state == "running" else node.state, node, address=node.detail)
 
 
@@ -128,7 +129,10 @@ def _latest_error(node: PipelineNode | None) -> str:
 
 
 def render(headline: str, rows: Sequence[StatusRow], width: int, height: int) -> RenderableType:
-    """It fits the terminal: a live view that is taller cannot be redrawn."""
+    """Build the live view from a headline and the status rows.
+
+    Rows are dropped to fit the terminal's height, because a taller live view cannot be redrawn.
+    """
     if headline.startswith("ready:") and any(row.state in _NOT_WORKING for row in rows):
         headline = headline.replace("ready", "not all parts are working", 1)
     table = Table(box=None, pad_edge=False, header_style="dim")
@@ -141,7 +145,7 @@ def render(headline: str, rows: Sequence[StatusRow], width: int, height: int) ->
     room = max(3, height - _OTHER_LINES - len(headline) // width)
     # If not all rows fit, those with a problem are shown.
     kept = set(sorted(range(len(rows)), key=lambda index: not rows[index].error)[:room])
-    for row in (each for index, each in enumerate(rows) if index in kept):
+    for row in (row for index, row in enumerate(rows) if index in kept):
         node = row.node
         table.add_row(
             Text(_printable(row.name)),
@@ -168,4 +172,5 @@ def _number(value: float | None) -> str:
 
 
 def _printable(text: str) -> str:
-    return _CONTROL.sub(lambda found: "" if len(found[0]) > 1 else " ", text)
+    """Remove color codes from the text, and replace other control characters with spaces."""
+    return _CONTROL.sub(lambda match: "" if len(match[0]) > 1 else " ", text)

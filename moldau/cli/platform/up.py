@@ -68,6 +68,7 @@ def up(
 def _run(
     path: Path | None, overrides: tuple[tuple[str, str], ...], without: tuple[str, ...], once: bool, watch: bool
 ) -> int:
+    """Read the platform file, lock its state directory, and run the platform. Return the exit code."""
     import asyncio
     from contextlib import closing, suppress
     from dataclasses import replace
@@ -82,6 +83,7 @@ def _run(
     service_manager()  # takes systemd's variables, so that the parts do not inherit them
 
     def read() -> PlatformFile:
+        """Read the platform file, with --set and --without applied."""
         name = "the default platform" if path is None else path.name
         document = _default_document() if path is None else read_document(path)
         file = parse_platform(name, without_sections(name, document, without), overrides, os.environ)
@@ -95,7 +97,7 @@ def _run(
     if path is not None:
         os.chdir(path.parent)
     file = read()
-    # The lock comes first: the ports of a platform that is running already are in use too.
+    # Lock first, so that a platform that is already running is reported as such, and not as a port in use.
     with StateDirectory(file.state, file.config.log_file_bytes) as state, closing(PortReservations()) as ports:
         platform = wire(file, ports, once=once, watch=watch)
         view = None
@@ -108,7 +110,7 @@ def _run(
 
 
 def _default_document() -> dict[str, Any]:
-    """The broker has the data of `moldau serve`."""
+    """Return the platform that runs without a file. Its broker uses the data directory of `moldau serve`."""
     home = os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")
     document: dict[str, Any] = {
         "state": os.path.join("/var/lib" if home.startswith("~") else home, "moldau", "up"),

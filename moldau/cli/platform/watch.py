@@ -1,12 +1,8 @@
-"""`moldau up --watch` restarts the parts whose section or code has changed.
+"""`moldau up --watch`: restarts the parts whose section or code has changed.
 
-It follows the file, the modules below its folder that a part has imported, and the scripts of services. The new process
-checks its section and imports its code before the old one stops, so a mistake stops nothing. Changing one connector
-restarts the worker with all connectors. A change that the cluster rejects, such as fewer partitions, is reported, but
-the parts still restart with the new file.
-
-For a service without `once`, it also follows a module that the command names as `-m MODULE` or `MODULE:NAME`, and the
-project's files that their `import` statements name. A service's code is not checked before the restart.
+It polls the platform file and the source files that each part has reported. A new process checks its section and
+imports its code before the old process stops, so a mistake stops nothing. A service's code is not checked before the
+restart.
 """
 
 from __future__ import annotations
@@ -32,7 +28,10 @@ _Version = tuple[int, int, int] | None
 
 
 class PlatformWatcher:
-    """`load` reads the file again. Create it right after the first check, so that no later change is missed."""
+    """Watches a platform's files, and restarts the parts that a change affects.
+
+    `load` reads the platform file again. Create the watcher right after the first check, so that no change is missed.
+    """
 
     def __init__(self, supervisor: PlatformSupervisor, file: Path, load: Callable[[], WiredPlatform]) -> None:
         self._supervisor = supervisor
@@ -40,11 +39,11 @@ class PlatformWatcher:
         self._load = load
         self._versions: dict[str, _Version] = {}
         self._unapplied: set[str] = set()  # changed files whose change was rejected
-        self._of_failed_check: set[str] = set()  # the files in which its mistake may be
+        self._of_failed_check: set[str] = set()  # the files that the last failed check has read
         self._changed()
 
     async def run(self) -> None:
-        """Until it is cancelled."""
+        """Poll the files and apply their changes, until cancelled."""
         while True:
             await asyncio.sleep(_POLL_S)
             changed = self._changed()
@@ -60,6 +59,7 @@ class PlatformWatcher:
         return self._changed()
 
     def _changed(self) -> set[str]:
+        """Return the watched files that have changed since the previous call."""
         files = {self._file, *self._of_failed_check}
         for part in self._supervisor.parts.values():
             files.update(part.checked.files, part.process.checked.files if part.process.checked else ())
@@ -67,6 +67,7 @@ class PlatformWatcher:
         return {path for path in files if before.get(path, self._versions[path]) != self._versions[path]}
 
     async def _try_reload(self) -> None:
+        """Reload the platform. If the change is invalid, report it and keep running."""
         try:
             await self._reload()
         except Exception as error:
@@ -82,7 +83,10 @@ class PlatformWatcher:
             )
 
     def _without_used_option(self, spec: PartSpec) -> PartSpec:
-        """`keep-state` accepts the edit that it was set for. Once the program has started, later edits are rebuilt."""
+        """Return the spec without the option `keep-state` if the program has already started with it.
+
+        The option applies only to the edit that it was set for. Later edits rebuild the state.
+        """
         if _KEEP_STATE not in spec.values or (part := self._supervisor.parts.get(spec.name)) is None:
             return spec
         was_set = self._supervisor.platform.specs[spec.name].values.get(_KEEP_STATE) == spec.values[_KEEP_STATE]
@@ -91,6 +95,7 @@ class PlatformWatcher:
         return spec
 
     async def _reload(self) -> None:
+        """Read the platform file again, check the changed parts, and then replace their processes."""
         supervisor = self._supervisor
         platform = self._load()
         if platform.file.state != supervisor.platform.file.state:
@@ -119,15 +124,19 @@ class PlatformWatcher:
 
 
 def _version(path: str) -> _Version:
+    """Return a value that changes whenever the file does, or None if the file is missing."""
     try:
-        found = os.stat(path)
+        status = os.stat(path)
     except OSError:
         return None
-    return found.st_mtime_ns, found.st_size, found.st_ino
+    return status.st_mtime_ns, status.st_size, status.st_ino
 
 
 def _remove_bytecode(files: Iterable[str]) -> None:
-    """Python reuses bytecode if the source has the same size and changed within the same second."""
+    """Delete the cached bytecode of changed source files.
+
+    Python would reuse stale bytecode if an edit kept the file's size and happened within the same second.
+    """
     for path in files:
         if path.endswith(".py"):
             with suppress(OSError):

@@ -14,7 +14,10 @@ _ONCE_FAILURES_MAX = 5
 
 
 async def watchdog(supervisor: PlatformSupervisor, *, once: bool) -> None:
-    """Runs until it is cancelled or raises CliError."""
+    """Watch the platform until cancelled, and raise CliError if the broker's data disappears.
+
+    With `once`, also raise CliError if the broker or the registry keeps failing.
+    """
     while True:
         _check_data(supervisor)
         for part in supervisor.of_kind(PartKind.BROKER, PartKind.REGISTRY) if once else ():
@@ -25,7 +28,10 @@ async def watchdog(supervisor: PlatformSupervisor, *, once: bool) -> None:
 
 
 def _check_data(supervisor: PlatformSupervisor) -> None:
-    """A broker whose directory is deleted keeps acknowledging records, into open files that vanish when it stops."""
+    """Raise CliError if the running broker's data directories were deleted or moved.
+
+    Such a broker would keep acknowledging records, and write them to open files that vanish when it stops.
+    """
     for part in supervisor.of_kind(PartKind.BROKER):
         directories = part.checked.data_dirs
         # With several directories, the broker survives the loss of one.

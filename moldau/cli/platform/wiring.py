@@ -1,14 +1,7 @@
-"""Each part gets its port, and the addresses of the other parts, before any part starts.
+"""Gives each part of a platform its port, its client settings and the addresses of the other parts.
 
-- A `listener` is `HOST:PORT` or a port, and 0 means any free port. The broker's may also be `NAME://HOST:PORT`, or a
-  list. The parts connect to the first.
-- Without `listener`, the broker, registry, worker and console take 9092, 8081, 8083 and 8080, or a free port if that
-  one is in use. Programs, projections and subscriptions take a free port.
-- Connectors and programs find the registry without `schema.registry.url`. The console knows the registry, the worker,
-  the programs and the projections.
-- With TLS, set `bootstrap.servers` in `[client]` to a name in the broker's certificate. A part with `certificate`
-  serves HTTPS, and its `name` must be a name in that certificate.
-- If the parts log in with SASL, their HTTP listeners require a login too, unless their section has `login = false`.
+This happens before any part starts. A part without `listener` takes its usual port, or a free port if the usual one is
+in use.
 """
 
 from __future__ import annotations
@@ -38,7 +31,10 @@ _LOGIN_PREFIXES = ("sasl.", "ssl.", "security.")
 
 @dataclass(frozen=True, slots=True)
 class WiredPlatform:
-    """`connection` is how `up` itself reaches the cluster. `notes` are for the user."""
+    """A platform whose parts have been assigned their ports and each other's addresses.
+
+    `up` itself reaches the cluster through `connection`. `notes` are messages for the user.
+    """
 
     file: PlatformFile
     specs: Mapping[str, PartSpec]
@@ -46,11 +42,11 @@ class WiredPlatform:
     notes: tuple[str, ...] = ()
 
     def urls(self, kind: PartKind) -> dict[str, str]:
-        """The URLs of the parts of one kind, by their own names."""
+        """Return the URLs of the parts of one kind, by the parts' names without the kind."""
         return {spec.own_name: spec.url for spec in self.specs.values() if spec.kind is kind}
 
     def addresses(self) -> dict[str, str]:
-        """By section, and `bootstrap`."""
+        """Return each part's address by section name, and the cluster's address as `bootstrap`."""
         urls = {name: spec.url for name, spec in self.specs.items() if spec.url}
         return {"bootstrap": self.connection.bootstrap, **urls}
 
@@ -62,11 +58,13 @@ class _Listener(NamedTuple):
 
 
 def wire(file: PlatformFile, ports: PortReservations, *, once: bool = False, watch: bool = False) -> WiredPlatform:
-    """Raises InvalidPlatform."""
+    """Reserve the ports and build the spec of each part. Raise InvalidPlatform for an unusable setting."""
     return _Wiring(file, ports, once, watch).build()
 
 
 class _Wiring:
+    """Builds a WiredPlatform from a platform file."""
+
     def __init__(self, file: PlatformFile, ports: PortReservations, once: bool, watch: bool) -> None:
         self._file = file
         self._ports = ports
@@ -78,18 +76,19 @@ class _Wiring:
         self._notes: list[str] = []
 
     def build(self) -> WiredPlatform:
+        """Build the spec of each part, and pass it the other parts' addresses as variables or flags."""
         follow_settings_file(self._file.client_file)
-        sections = [each for each in self._file.sections if self._once or each.values.get("once") != "last"]
+        sections = [section for section in self._file.sections if self._once or section.values.get("once") != "last"]
         specs = {section.name: self._spec(section) for section in sections}  # the broker is the first
         registry = specs[PartKind.REGISTRY].url if PartKind.REGISTRY in specs else self._file.registry_url
         shared = {"MOLDAU_BOOTSTRAP": self._bootstrap, **({"MOLDAU_REGISTRY": registry} if registry else {})}
         worker = os.environ.get("MOLDAU_CONNECT") or (specs[PartKind.CONNECT].url if PartKind.CONNECT in specs else "")
         for name, spec in specs.items():
             if spec.kind is not PartKind.BROKER:
-                own = {} if spec.kind is PartKind.SERVICES else {"MOLDAU_STATUS_DIR": str(self._file.state / STATUS)}
+                extra = {} if spec.kind is PartKind.SERVICES else {"MOLDAU_STATUS_DIR": str(self._file.state / STATUS)}
                 if worker and spec.kind is PartKind.SERVICES:
-                    own["MOLDAU_CONNECT"] = worker
-                specs[name] = replace(spec, environment={**shared, **own, **spec.environment})
+                    extra["MOLDAU_CONNECT"] = worker
+                specs[name] = replace(spec, environment={**shared, **extra, **spec.environment})
         if PartKind.CONSOLE in specs:
             flags = _console_flags(specs) | {"health-timeout": [str(self._file.config.health_timeout_ms / 1000)]}
             specs[PartKind.CONSOLE] = replace(specs[PartKind.CONSOLE], wiring=flags)
@@ -97,6 +96,7 @@ class _Wiring:
         return WiredPlatform(self._file, specs, connection, tuple(self._notes))
 
     def _spec(self, section: PartSection) -> PartSpec:
+        """Return the spec for one section, with its listener and its client settings."""
         values = dict(section.values)
         spec = PartSpec(section.kind, section.name, state=str(self._file.state), once=self._once, watch=self._watch)
         if section.kind is PartKind.BROKER:
@@ -125,7 +125,10 @@ class _Wiring:
         )
 
     def _service_address(self, key: str, text: str) -> str:
-        """The port is not reserved, because the service could then bind it only with SO_REUSEADDR."""
+        """Return the address on which a service will listen, or "" if there is none to wait for.
+
+        The port is not reserved, because the service could then bind it only with SO_REUSEADDR.
+        """
         if not text:
             return ""
         _, host, port = self._parse(key, text)
@@ -134,26 +137,29 @@ class _Wiring:
         return "" if self._once else join_address(reachable_host(host), port)
 
     def _broker_listeners(self, values: dict[str, str]) -> str:
-        """The setting `listeners`, with the chosen ports. The parts connect to the first that is not a controller's."""
+        """Reserve the broker's ports, and return its setting `listeners`.
+
+        This also sets the address and the protocol that the parts use: those of the first non-controller listener.
+        """
         settings = {**self._broker_config_file(values), **values}
         key = "listener" if "listener" in values else "listeners"
-        given = settings.get(key, "")
-        for each in ("listener", "listeners"):
-            values.pop(each, None)
-        # Several brokers derive their ports from each listener's. The broker reports a count that is invalid.
+        configured = settings.get(key, "")
+        for name in ("listener", "listeners"):
+            values.pop(name, None)
+        # Several brokers also need the ports after each listener's port. The broker's check reports an invalid count.
         count = values.get("brokers", "")
         following = int(count) + 1 if count.isdecimal() and 1 < int(count) <= _BROKERS_RESERVED_MAX else 0
-        found = [
+        listeners = [
             self._reserve(f"broker.{key}", f"broker {index}", text.strip(), _DEFAULT_PORTS[PartKind.BROKER], following)
-            for index, text in enumerate(given.split(","))
+            for index, text in enumerate(configured.split(","))
         ]
-        found = [each._replace(scheme=each.scheme.upper() or "PLAINTEXT") for each in found]
+        listeners = [listener._replace(scheme=listener.scheme.upper() or "PLAINTEXT") for listener in listeners]
         controllers = split_list(settings.get("controller.listener.names", "").upper())
-        first = next((each for each in found if each.scheme not in controllers), found[0])
-        own = join_address(reachable_host(first.host), first.port)
-        self._bootstrap = self._client.pop("bootstrap.servers", own)
+        first = next((listener for listener in listeners if listener.scheme not in controllers), listeners[0])
+        address = join_address(reachable_host(first.host), first.port)
+        self._bootstrap = self._client.pop("bootstrap.servers", address)
         protocols = dict(
-            each.partition(":")[::2] for each in split_list(settings.get("listener.security.protocol.map", ""))
+            entry.partition(":")[::2] for entry in split_list(settings.get("listener.security.protocol.map", ""))
         )
         protocol = protocols.get(first.scheme, first.scheme)
         if protocol in _PROTOCOLS[1:]:
@@ -163,9 +169,10 @@ class _Wiring:
                 f"the listener {first.scheme} requires a login: set sasl.mechanism, sasl.username and sasl.password"
             )
             raise InvalidPlatform(self._file.name, "client", reason)
-        return ",".join(f"{each.scheme}://{join_address(each.host, each.port)}" for each in found)
+        return ",".join(f"{listener.scheme}://{join_address(listener.host, listener.port)}" for listener in listeners)
 
     def _broker_config_file(self, values: Mapping[str, str]) -> dict[str, str]:
+        """Return the settings in the files that the key `config` of [broker] names."""
         if "config" not in values:
             return {}
         from moldau.core.server.config.sources import read_file
@@ -176,9 +183,9 @@ class _Wiring:
             raise InvalidPlatform(self._file.name, "broker.config", str(error)) from None
 
     def _http_listener(self, section: PartSection, values: dict[str, str]) -> tuple[str, str]:
-        """HOST:PORT, and the URL."""
-        own = "listeners" if section.kind is PartKind.CONNECT and "listeners" in values else "listener"
-        key, text = f"{section.name}.{own}", values.pop(own, "")
+        """Reserve the port of a part's HTTP server, and return its HOST:PORT and its URL."""
+        setting = "listeners" if section.kind is PartKind.CONNECT and "listeners" in values else "listener"
+        key, text = f"{section.name}.{setting}", values.pop(setting, "")
         if self._once and section.kind is PartKind.CONSOLE:  # it does not start, so its port need not be free
             return join_address(*self._parse(key, text or "0")[1:]), ""
         scheme, host, port = self._reserve(key, section.name, text, _DEFAULT_PORTS.get(section.kind, 0))
@@ -193,9 +200,10 @@ class _Wiring:
         return join_address(host, port), url
 
     def _reserve(self, key: str, owner: str, text: str, default: int, following: int = 0) -> _Listener:
+        """Parse a listener and reserve its port. Raise InvalidPlatform if the port is not available."""
         scheme, host, port = self._parse(key, text or "0")
         other, other_host = self._owners.get(port, ("", ""))
-        if other and (host == other_host or any(reachable_host(each) != each for each in (host, other_host))):
+        if other and (host == other_host or any(reachable_host(name) != name for name in (host, other_host))):
             raise InvalidPlatform(self._file.name, key, f"{other} has port {port} too")
         try:
             preferred = 0 if self._is_named(default) else default
@@ -208,19 +216,23 @@ class _Wiring:
         return _Listener(scheme, host, chosen)
 
     def _is_named(self, port: int) -> bool:
-        """Whether a section asks for this port, which another part then cannot have as its default."""
-        given = (each.values.get(key, "") for each in self._file.sections for key in ("listener", "listeners"))
-        return any(text == str(port) or text.endswith(f":{port}") for text in given)
+        """Return whether a section explicitly asks for this port, so that no other part may default to it."""
+        listeners = (
+            section.values.get(key, "") for section in self._file.sections for key in ("listener", "listeners")
+        )
+        return any(text == str(port) or text.endswith(f":{port}") for text in listeners)
 
     def _parse(self, key: str, text: str) -> _Listener:
-        found = _LISTENER.fullmatch(text)
-        if found is None or int(found[3]) > 65535:
+        match = _LISTENER.fullmatch(text)
+        if match is None or int(match[3]) > 65535:
             raise InvalidPlatform(self._file.name, key, f"{text!r} is not HOST:PORT")
-        host = LOOPBACK if found[2] is None else found[2].strip("[]") or "0.0.0.0"
-        return _Listener(found[1] or "", host, int(found[3]))
+        host = LOOPBACK if match[2] is None else match[2].strip("[]") or "0.0.0.0"
+        return _Listener(match[1] or "", host, int(match[3]))
 
 
 def _console_flags(specs: Mapping[str, PartSpec]) -> dict[str, list[str]]:
+    """Return the flags that tell the console the URLs of the worker, the programs and the projections."""
+
     def named(kind: PartKind) -> list[str]:
         return [f"{spec.own_name}={spec.url}" for spec in specs.values() if spec.kind is kind]
 

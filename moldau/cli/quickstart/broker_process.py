@@ -1,7 +1,7 @@
-"""Runs the quickstart's broker as a part of `moldau up`, but logs to the data directory and never restarts it.
+"""Runs the quickstart's broker in a child process, which logs to the data directory and is never restarted.
 
-The broker does not receive the terminal's Ctrl-C: it is stopped after the quickstart has saved its state. It ends with
-a quickstart that is killed, so that no orphan keeps the directory locked.
+The broker does not receive the terminal's Ctrl-C: it is stopped after the quickstart has saved its state. If the
+quickstart is killed, the broker ends too, so that no orphan keeps the directory locked.
 """
 
 from __future__ import annotations
@@ -35,9 +35,9 @@ _RETRY_S = 0.2
 
 
 class QuickstartBroker:
-    """A broker that is ready at `address`. Raises CliError with the end of its log if it does not start.
+    """Starts a broker process and waits until it is ready at `address`, or raises CliError.
 
-    Its event loop has a thread of its own, because the quickstart blocks in librdkafka.
+    The event loop that watches the process has its own thread, because the quickstart blocks in librdkafka.
     """
 
     def __init__(self, data_dir: Path) -> None:
@@ -66,6 +66,7 @@ class QuickstartBroker:
         self._loop.close()
 
     def _run(self, step: Coroutine[Any, Any, None]) -> None:
+        """Run a coroutine on the background event loop, and wait for it."""
         result = asyncio.run_coroutine_threadsafe(step, self._loop)
         try:
             result.result()
@@ -73,6 +74,7 @@ class QuickstartBroker:
             result.cancel()  # after Ctrl-C
 
     async def _start(self) -> None:
+        """Start the broker, retrying for a few seconds while its directory is locked or its port is taken."""
         self._log_path.touch()  # the pipeline may look for it before its first line
         began_s, has_announced = time.monotonic(), False
         while not (process := await self._try_start()).is_ready:
@@ -85,12 +87,13 @@ class QuickstartBroker:
                     has_announced = True
                     waiting = f"Waiting up to {_LOCKED_S:.0f} s for it to exit."
                     message(f"{self._data_dir} is in use by another process. {waiting}")
-            # A server that knows nothing of reservations may take the port before the broker listens.
+            # Another program may take the reserved port before the broker listens.
             elif process.errno != errno.EADDRINUSE or waited_s > _LOCKED_S:
                 raise CliError(f"the broker did not start:{_tail(process)}", hint=f"the full log is {self._log_path}")
             await asyncio.sleep(_RETRY_S)
 
     async def _try_start(self) -> PartProcess:
+        """Start a broker process, and return it once it is ready or has failed."""
         # The quickstart also follows the broker's log: on an idle machine it is the only one that grows.
         section = {"data": str(self._data_dir), "moldau.log.status.interval.ms": "5000"}
         timeout_s = _CONFIG.start_timeout_ms / 1000
@@ -119,6 +122,7 @@ class QuickstartBroker:
 
 
 def _in_use(data_dir: Path, listeners: Sequence[str]) -> CliError:
+    """Return the error for a data directory that another process has locked."""
     (address,) = listeners if len(listeners) == 1 else ("HOST:PORT",)
     return CliError(
         f"{data_dir} is in use by {f'the broker at {address}' if len(listeners) == 1 else 'another process'}",

@@ -39,7 +39,7 @@ _LEAVE_S = 5.0
 
 
 class LineCounter:
-    """Read `counts` only while holding `lock`."""
+    """Counts a topic's lines in consumer threads. Read `counts` only while holding `lock`."""
 
     def __init__(self, connection: Connection, topic: str, counts: LineCounts) -> None:
         self.counts = counts
@@ -83,6 +83,7 @@ class LineCounter:
                 self._count(consumer.consume(_BATCH, _POLL_S))
 
     def _on_assign(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
+        """Start each assigned partition at the offset that is stored with the counts."""
         with self.lock:
             starts = {at.partition: self.counts.nexts.get(at.partition, OFFSET_BEGINNING) for at in partitions}
         consumer.assign([TopicPartition(self._topic, partition, offset) for partition, offset in starts.items()])

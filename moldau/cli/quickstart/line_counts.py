@@ -40,7 +40,10 @@ class SavedCounts(msgspec.Struct, omit_defaults=True):
 
 @dataclass(slots=True)
 class LineCounts:
-    """`totals` and `minutes` cover all runs; the other counters cover this run."""
+    """The line counts by source, severity and minute, with the next offset to count in each partition.
+
+    `totals` and `minutes` cover all runs. The other counters cover this run.
+    """
 
     nexts: dict[int, int] = field(default_factory=dict)
     totals: dict[str, Severities] = field(default_factory=dict)
@@ -58,23 +61,23 @@ class LineCounts:
         self._times = TimestampParser(None, lambda: self._arrival_ms)
 
     def begin_run(self, ends: Mapping[int, int]) -> None:
-        """Note the current end offsets."""
+        """Record the end offsets at startup, which separate earlier runs' lines from this run's."""
         self._began = dict(ends)
 
     def backlog(self) -> int:
-        """The offsets that earlier runs left uncounted."""
+        """Return the number of offsets from earlier runs that are not counted yet."""
         return self.offsets_before(self._began)
 
     def offsets_before(self, ends: Mapping[int, int]) -> int:
-        """The offsets that are not counted yet, up to `ends`."""
+        """Return the number of offsets before `ends` that are not counted yet."""
         return sum(max(0, end - self.nexts.get(partition, 0)) for partition, end in ends.items())
 
     def skip_to(self, partition: int, offset: int) -> None:
-        """Note that only transaction markers and aborted records remain before an offset."""
+        """Advance a partition's next offset past transaction markers and aborted records."""
         self.nexts[partition] = max(offset, self.nexts.get(partition, 0))
 
     def count(self, partition: int, offset: int, record: LineRecord) -> None:
-        """Count a record, unless it is a duplicate, or has no position header and so is another producer's."""
+        """Count a record's line. Skip duplicates, and records of other producers, which have no position header."""
         if offset < self.nexts.get(partition, 0):
             self.repeated += 1
             return
@@ -101,7 +104,7 @@ class LineCounts:
 
     @classmethod
     def decode(cls, content: bytes, cluster_id: str, topic_id: str) -> LineCounts:
-        """The saved state. It is empty if it is invalid or of another topic: the topic is then counted again."""
+        """Decode saved counts. If they are invalid or belong to another topic, return empty counts."""
         try:
             saved = msgspec.json.decode(content, type=SavedCounts)
         except (msgspec.DecodeError, ValueError):

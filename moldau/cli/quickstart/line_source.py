@@ -26,7 +26,10 @@ _LINE_MAX_BYTES = 1 << 19  # a line is not split again, so it must fit into a re
 
 
 class QuickstartSource(FileSource):
-    """`counts` has the committed lines of each file. Paths in its settings are percent-encoded: see `path_list`."""
+    """A file source that writes each line unchanged, with its position in a header.
+
+    `counts` has the number of committed lines of each file. Paths in the settings are percent-encoded by `path_list`.
+    """
 
     excluded = Setting("excluded", list[str], [], doc="Folders whose files are read only if `file` names them.")
     gives_same_keys = gives_log_keys = False
@@ -51,7 +54,7 @@ class QuickstartSource(FileSource):
 
     @property
     def split_topic(self) -> str | None:
-        """A record is a byte range of a file, so it is not split again for a topic's limit."""
+        """Always None: a record is a byte range of a file, so it is not split to fit a topic's size limit."""
         return None
 
     def _follow_options(self) -> FollowOptions:
@@ -72,11 +75,14 @@ class QuickstartSource(FileSource):
         ]
 
     def _warn_of_files(self) -> None:
-        """The summary lists these files; warnings would disturb the live view."""
+        """Suppress the warnings about skipped files.
+
+        They would disturb the live view, and the summary lists the files.
+        """
 
 
 def path_list(paths: Iterable[str]) -> str:
-    """The value of a setting with these paths, in which commas, braces and `${` have no meaning."""
+    """Join paths into a setting's value, percent-encoded so that commas, braces and `${` lose their meaning."""
     return ",".join(quote(os.fsencode(path)) for path in paths)
 
 

@@ -29,7 +29,7 @@ _REFRESH_S = 0.25
 
 
 class LiveView:
-    """Shows a pipeline on the terminal until `close`. `has_moved`: the broker's default port was in use."""
+    """Shows a pipeline on the terminal until `close`. `has_moved` means that the default port was in use."""
 
     def __init__(self, pipeline: LogPipeline, *, has_moved: bool) -> None:
         self._pipeline = pipeline
@@ -44,7 +44,7 @@ class LiveView:
         self._live.stop()
 
     def refresh(self) -> None:
-        """Draw the current counts, unless that was done just now."""
+        """Draw the current counts, at most four times a second."""
         now_s = time.monotonic()
         if now_s < self._due_s:
             return
@@ -56,6 +56,7 @@ class LiveView:
         self._live.update(Group(self._head(now_s), sources, commands), refresh=True)
 
     def _head(self, now_s: float) -> Panel:
+        """Return the top panel, with the broker's address, the rates and the lag."""
         pipeline, counts = self._pipeline, self._pipeline.counts
         read = sum(pipeline.read.values())
         read_rate = self._rates.rate("read", read, now_s) or 0
@@ -75,7 +76,7 @@ class LiveView:
 
 
 def _source_table(counts: LineCounts, most_rows: int, width: int) -> Table:
-    """The table of the sources with the most lines."""
+    """Return a table of the sources with the most lines, dropping columns to fit `width`."""
     sources = sorted(counts.minutes, key=lambda source: (-sum(counts.totals[source].values()), source))
     rows = [_source_row(counts, source) for source in sources[:most_rows]]
     columns = (_MINUTE, *SEVERITIES, "lines")

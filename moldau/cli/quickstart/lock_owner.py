@@ -15,14 +15,14 @@ _LISTENING = "0A"  # TCP_LISTEN in /proc/net/tcp
 
 
 def listening_holder(data_dir: Path, proc: Path = Path("/proc")) -> list[str]:
-    """HOST:PORT of each listener of the process that locks the directory; empty if that cannot be determined."""
+    """Return HOST:PORT of each listener of the process that locks the directory, or [] if that is unknown."""
     lock = data_dir / LOCK_NAME
     if not os.path.exists(proc):
         return _listeners_from_lsof(lock)
     try:
         pids = _lock_holders(lock.stat().st_ino, proc / "locks")
         for pid in pids:
-            links = [_link(each) for each in (proc / pid / "fd").iterdir()]
+            links = [_link(descriptor) for descriptor in (proc / pid / "fd").iterdir()]
             if str(lock.resolve()) in links:
                 return sorted(_listeners(set(links), proc / pid / "net"))
     except OSError:
@@ -31,7 +31,7 @@ def listening_holder(data_dir: Path, proc: Path = Path("/proc")) -> list[str]:
 
 
 def _listeners_from_lsof(lock: Path) -> list[str]:
-    """For systems without /proc. A process that has the lock file open is taken for its holder."""
+    """Return the listeners of the processes that have the lock file open. This is for systems without /proc."""
     pids = _lsof("-t", "--", str(lock))
     fields = _lsof("-a", "-p", ",".join(pids), "-iTCP", "-sTCP:LISTEN", "-Fn") if pids else []
     return sorted({field[1:].replace("*", "localhost") for field in fields if field.startswith("n")})
@@ -46,13 +46,14 @@ def _lsof(*arguments: str) -> list[str]:
 
 
 def _lock_holders(inode: int, locks: Path) -> list[str]:
-    """Parse rows such as `1: FLOCK ADVISORY WRITE PID MAJOR:MINOR:INODE START END`.
+    """Return the ids of the processes that hold a lock on the inode, according to /proc/locks.
 
-    A waiter's row has `->` as its second word. An open file description lock has the PID -1.
+    A row looks like `1: FLOCK ADVISORY WRITE PID MAJOR:MINOR:INODE START END`. A waiter's row has `->` as its second
+    word. An open file description lock has the PID -1.
     """
     rows = [line.split() for line in locks.read_text().splitlines()]
-    found = [row[4] for row in rows if len(row) == 8 and row[5].rpartition(":")[2] == str(inode)]
-    return [pid for pid in dict.fromkeys(found) if pid.isdecimal()]
+    pids = [row[4] for row in rows if len(row) == 8 and row[5].rpartition(":")[2] == str(inode)]
+    return [pid for pid in dict.fromkeys(pids) if pid.isdecimal()]
 
 
 def _link(descriptor: Path) -> str:
@@ -63,6 +64,7 @@ def _link(descriptor: Path) -> str:
 
 
 def _listeners(links: set[str], net: Path) -> Iterator[str]:
+    """Yield the addresses of the listening TCP sockets among a process's descriptor links."""
     for table, family in (("tcp", socket.AF_INET), ("tcp6", socket.AF_INET6)):
         if not (net / table).exists():
             continue
@@ -73,7 +75,10 @@ def _listeners(links: set[str], net: Path) -> Iterator[str]:
 
 
 def _address(text: str, family: socket.AddressFamily) -> str:
-    """`0100007F:2382` is 127.0.0.1:9090: 32-bit words in host byte order. A wildcard address becomes localhost."""
+    """Convert an address from /proc/net/tcp, such as `0100007F:2382`, to HOST:PORT.
+
+    The host consists of 32-bit words in host byte order. A wildcard address becomes localhost.
+    """
     words, port = text.split(":")
     numbers = [int(words[at : at + 8], 16) for at in range(0, len(words), 8)]
     packed = struct.pack(f"={len(numbers)}I", *numbers)

@@ -53,7 +53,10 @@ _STALLED_S = 60.0
 
 
 class LogPipeline:
-    """Call `start`, then `serve` regularly, then `drain` and `close`. Read `counts` only while holding `lock`."""
+    """Streams log files into a topic, and counts their lines.
+
+    Call `start`, then `serve` regularly, then `drain` and `close`. Read `counts` only while holding `lock`.
+    """
 
     def __init__(self, address: str, topic: str, data_dir: Path, paths: Sequence[str], *, once: bool) -> None:
         self.address = address
@@ -71,7 +74,8 @@ class LogPipeline:
         self.lock = self._counter.lock
         self._worker = ConnectWorker(WorkerSettings(_WORKER), connection, once=once)
         settings = {
-            # Source offsets belong to the name. A topic that was recreated gets all lines again.
+            # Source offsets are stored by connector name. With the topic's id in it, a recreated topic gets all lines
+            # again.
             "name": f"{topic}-{self._ids[1]}",
             "connector.class": f"{QuickstartSource.__module__}:{QuickstartSource.__name__}",
             "file": path_list(paths),
@@ -97,7 +101,7 @@ class LogPipeline:
 
     @property
     def read(self) -> dict[str, int]:
-        """The lines of each file that this run has committed."""
+        """The number of lines of each file that this run has committed."""
         return dict.copy(self._task.counts)  # in one step, because the task's thread adds to it
 
     @property
@@ -107,19 +111,19 @@ class LogPipeline:
         return source.left_out if isinstance(source, QuickstartSource) else {}
 
     def serve(self) -> None:
-        """Periodic work: raise what has failed for good, and save the counts."""
+        """Raise any permanent failure of the source or the consumers, and save the counts when that is due."""
         self._counter.check()
         self._check_source()
         if time.monotonic() - self._saved_at > _SAVE_EVERY_S:
             self._save()
 
     def lag(self) -> int:
-        """Lines of this run and earlier ones that are not counted yet."""
+        """Return the number of lines, from this run and earlier runs, that are not counted yet."""
         with self.lock:
             return self.counts.backlog() + max(0, sum(self.read.values()) - self.counts.counted)
 
     def drain(self) -> bool:
-        """Stop reading, then wait until the members have counted everything; False if they stall before."""
+        """Stop reading, and wait until all lines are counted. Return False if the consumers stall first."""
         self._task.request_stop()
         while not self._task.join(time.monotonic() + 0.05):
             self.serve()
@@ -142,7 +146,7 @@ class LogPipeline:
         self._save()
 
     def summary(self) -> dict[str, Any]:
-        """This run in numbers, as `--output json` shows it."""
+        """Return the statistics of this run, as `--output json` shows them."""
         counts, read = self.counts, self.read
         return {
             "topic": self.topic,
@@ -165,7 +169,7 @@ class LogPipeline:
         }
 
     def _check_source(self) -> None:
-        """Raise the source's error if it does not try again, or the cause of commits that do not end."""
+        """Raise an error if the file source has failed permanently, or if its commits have stalled."""
         task, source = self._task, self._task.connector
         is_final = not task.alive or isinstance(task.failure, TaskFenced)
         if task.state is TaskState.FAILED and task.failure is not None and is_final:
@@ -183,7 +187,7 @@ class LogPipeline:
             ) from None
 
     def _recover_offsets(self) -> None:
-        """Store source offsets for the lines in the topic, unless there are some. They are stored atomically."""
+        """Rebuild the source offsets from the lines in the topic, if none are stored. The write is atomic."""
         config = self._connector.config
         # This aborts a killed run's transaction, which would block the reads below until its timeout.
         self._worker.change_offsets(config.name, [])
@@ -193,10 +197,10 @@ class LogPipeline:
             self._worker.change_offsets(config.name, list(offsets))
 
     def _positions(self) -> dict[str, FilePosition]:
-        """The last position in each file generation.
+        """Return the last position that was read in each generation of each log file.
 
-        Releases up to 0.2 stored no source offsets: `quickstart.json` held the positions up to its offsets, and
-        the headers of the records after those offsets had the rest.
+        Releases up to 0.2 stored no source offsets. They saved positions in `quickstart.json`, and the positions after
+        that save are in the records' headers.
         """
         positions = dict(self.counts.positions)
         starts = self.counts.nexts if positions else {}

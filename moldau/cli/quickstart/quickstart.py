@@ -108,7 +108,7 @@ def quickstart(
 
 
 def _follow(pipeline: LogPipeline, broker: QuickstartBroker | None, view: LiveView | None) -> None:
-    """Wait for the end of the files, or with a view for Ctrl-C. Raises what has failed."""
+    """Run the pipeline to the end of its files, or with a live view until Ctrl-C. Raise any failure."""
     with deferred_interrupts() as let_through:
         while view or pipeline.is_reading:
             if view:
@@ -131,12 +131,12 @@ def _make_data_dir(data_dir: Path) -> None:
 
 
 def _width() -> int | None:
-    """The terminal's width; None if standard output is not a terminal."""
+    """Return the terminal's width, or None if standard output is not a terminal."""
     return shutil.get_terminal_size().columns if sys.stdout.isatty() else None
 
 
 def _summary_lines(summary: dict[str, Any], width: int | None) -> Iterator[str]:
-    """The summary as text. Paths are shortened to fit `width` columns, unless that is None."""
+    """Yield the summary as lines of text. If `width` is given, paths are shortened to fit it."""
     sources = summary["sources"]
     severities = [name for name in SEVERITIES if any(name in lines["severities"] for lines in sources.values())]
     rows = [

@@ -51,7 +51,7 @@ _ESCAPES = {r"\n": b"\n", r"\t": b"\t", r"\r": b"\r", r"\0": b"\0", "\\\\": b"\\
 
 
 def compile_format(text: str) -> RecordFormatter:
-    """A function that formats a record as bytes. Raises ValueError for an invalid format string."""
+    """Return a function that formats a record as bytes. Raise ValueError for an invalid format string."""
     parts: list[bytes | RecordFormatter] = []
     for piece in map(_piece, _TOKEN.findall(text)):
         if isinstance(piece, bytes) and parts and isinstance(parts[-1], bytes):
@@ -62,7 +62,7 @@ def compile_format(text: str) -> RecordFormatter:
 
 
 def as_json(message: ConsumedMessage) -> dict[str, Any]:
-    """One record as an object. Bytes that are not UTF-8 come as `key_base64`, `value_base64`."""
+    """Return a record as a JSON object. Bytes that are not UTF-8 go into `key_base64` or `value_base64`."""
     shown: dict[str, Any] = {
         "topic": message.topic(),
         "partition": message.partition(),
@@ -75,7 +75,7 @@ def as_json(message: ConsumedMessage) -> dict[str, Any]:
     headers = []
     for name, value in headers_of(message):
         if name in (KEY_HEADER, VALUE_HEADER) and isinstance(key if name == KEY_HEADER else content, TranscodedJson):
-            continue  # like an id before the data, it is part of the encoding; a copy must not inherit it
+            continue  # this schema id describes the original encoding, so a copy must not inherit it
         header: dict[str, Any] = {"key": name}
         _put(header, "value", value)
         headers.append(header)
@@ -84,6 +84,7 @@ def as_json(message: ConsumedMessage) -> dict[str, Any]:
 
 
 def _piece(token: str) -> bytes | RecordFormatter:
+    """Convert a token of a format string to literal bytes, or to a function that formats a record's field."""
     lead, code = token[0], token[1:]
     if lead not in "%\\":
         return token.encode()
@@ -99,6 +100,7 @@ def _piece(token: str) -> bytes | RecordFormatter:
 
 
 def _joined(parts: list[bytes | RecordFormatter]) -> RecordFormatter:
+    """Combine literal bytes and field formatters into one function that formats a record."""
     if len(parts) == 2 and parts[0] is _FIELDS["v"] and isinstance(parts[1], bytes):
         # The common %v\n: one call less for each record.
         end = parts[1]
@@ -128,6 +130,7 @@ _FIELDS: dict[str, RecordFormatter] = {
 
 
 def _put(target: dict[str, Any], name: str, content: bytes | None) -> None:
+    """Store a key or value in a JSON object, as embedded JSON, as text, or in Base64 under NAME_base64."""
     if isinstance(content, JsonText):
         target[name] = msgspec.Raw(content)
         return

@@ -16,9 +16,10 @@ _IDLE_S = 0.1
 
 
 def line_batches(descriptor: int, idle: Callable[[], None] = lambda: None) -> Iterator[list[bytes]]:
-    """Complete lines without line ends, converted to UTF-8 if there is a byte order mark. The last may lack an end.
+    """Yield batches of lines from a file descriptor as they arrive, without their line ends.
 
-    `idle` is called regularly while no input is available. Raises TextDecodeError.
+    Input with a byte order mark is converted to UTF-8, and raises TextDecodeError if it is invalid. `idle` is called
+    regularly while no input is available.
     """
     text = LineSplitter(STANDARD_INPUT)
     while True:
@@ -34,9 +35,9 @@ def line_batches(descriptor: int, idle: Callable[[], None] = lambda: None) -> It
 
 
 def prevalidate_file(descriptor: int, check: Callable[[list[bytes]], None] | None) -> None:
-    """Validate a regular file to its end, then seek back. Does nothing for a pipe, which can be read only once.
+    """Validate all lines of a regular file, and then seek back. Do nothing for a pipe, which cannot be reread.
 
-    Without `check`, only decoding is validated. Raises TextDecodeError, and whatever `check` raises.
+    Invalid text raises TextDecodeError. If `check` is given, it is called with each batch of lines and may raise too.
     """
     if not stat.S_ISREG(os.fstat(descriptor).st_mode):
         return

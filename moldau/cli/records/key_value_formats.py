@@ -1,15 +1,10 @@
-"""`moldau produce` and `moldau consume` convert between text and the format of a key or value.
+"""Converts keys and values between text and formats such as Avro, for `moldau produce` and `moldau consume`.
 
-- `--registry URL`, `MOLDAU_REGISTRY` or the profile selects a registry other than the running platform's.
-- `produce` stops at a line that does not fit the format, and skips blank lines. With a string schema, the quotes around
-  the text are optional.
-- `consume` prints data that does not fit the format unchanged, or as `key_base64` or `value_base64` in JSON output. It
-  reports the first 20 different problems on standard error, with their offsets.
-- Filters match the decoded text.
-- The output of `consume --output ndjson` is valid input for `produce -i ndjson`, with the same or other formats. A
-  header with a schema id is left out when its key or value is decoded from Avro or Protobuf, or is encoded again.
-- If the registry is unavailable, `consume --value-format avro` retries for `--timeout` seconds. It then exits with code
-  5, and does not commit the record. `--decode` instead prints the record undecoded, with a warning.
+The output of `consume --output ndjson` must remain valid input for `produce -i ndjson`. `consume` reports data that
+does not fit its format, and prints it undecoded.
+
+If the registry stays unavailable, an explicit format such as `--value-format avro` stops `consume` before the record is
+committed. `--decode` instead prints the record undecoded, with a warning.
 """
 
 from __future__ import annotations
@@ -46,17 +41,18 @@ REPORTED_MAX = 20  # distinct problems that are reported
 
 
 def registry_login(url: str | None) -> RestLogin:
-    """The current command's connection and login options, for the registry at `url`."""
-    given = click.get_current_context().params
-    settings = given.get("client_settings") or ()
-    return RestLogin(url, given["profile"], given["command_config"], settings, given["timeout_s"])
+    """Return the current command's login options, for the registry at `url`."""
+    options = click.get_current_context().params
+    settings = options.get("client_settings") or ()
+    return RestLogin(url, options["profile"], options["command_config"], settings, options["timeout_s"])
 
 
 class OutputDecoder:
-    """Replaces the keys and values of records with what `consume` prints. Invalid data is reported and kept.
+    """Decodes the keys and values of records in place, for `consume`. Invalid data is reported and left as it is.
 
-    A part without a format is decoded only with `detect`, and only if it has a schema id. A format with a schema waits
-    up to `timeout_s` for the registry, and calls `check` meanwhile. As a context manager it closes the registry client.
+    A key or value without a format is decoded only with `detect`, and only if it has a schema id. A format with a
+    schema waits up to `timeout_s` for the registry, and calls `check` meanwhile. Use the decoder as a context manager,
+    which closes the registry client.
     """
 
     def __init__(
@@ -76,7 +72,7 @@ class OutputDecoder:
         self._failures = 0
         self._detector: SchemaDecoder | None = None
         self._cache: SchemaCache | None = None
-        if detect or any(each and each.schema_type for each in self._formats):
+        if detect or any(form and form.schema_type for form in self._formats):
             client = registry()
             self._detector = SchemaDecoder(client) if detect else None
             self._cache = SchemaCache(SerializerSettings(), [client])
@@ -109,13 +105,14 @@ class OutputDecoder:
                 schemas.forget(topic)
 
     def _shown(self, form: DataFormat | None, data: bytes, record: Any, is_key: bool) -> bytes:
+        """Return the bytes to print for a key or value. Raise InvalidData if it does not fit its format."""
         if form is None:
-            found = self._detector and self._detector.decode(
+            decoded = self._detector and self._detector.decode(
                 data, headers_of(record), is_key=is_key, topic=record.topic()
             )
-            if found and found.problem:
-                raise InvalidData(found.problem)
-            return _decoded_json(found.value, found.kind) if found else data
+            if decoded and decoded.problem:
+                raise InvalidData(decoded.problem)
+            return _decoded_json(decoded.value, decoded.kind) if decoded else data
         if form.schema_type:
             return _decoded_json(self._with_schema(form, data, record, is_key), form.schema_type)
         if form.name == "bytes":
@@ -128,27 +125,29 @@ class OutputDecoder:
         )
 
     def _with_schema(self, form: DataFormat, data: bytes, record: Any, is_key: bool) -> Any:
+        """Decode data with the schema that its id names, waiting for the registry if that is unavailable."""
         assert self._cache is not None
         headers = headers_of(record)
-        found = wire_format.frame(data, headers, is_key=is_key)
-        if found is None:
+        frame = wire_format.frame(data, headers, is_key=is_key)
+        if frame is None:
             raise InvalidData(f"not valid as {form.name}: it has no schema id")
         topics = wire_format.schema_topics(record.topic(), headers, data, is_key)
         try:
-            schema = self._cache.schema(found.schema, topics)
+            schema = self._cache.schema(frame.schema, topics)
         except RegistryUnavailable as first:
             # The re-check of an unknown id must not be mistaken for an outage, however short the timeout is.
             timeout_s = self._timeout_s + first.retry_after_s
-            lookup = partial(self._cache.schema, found.schema, topics)
+            lookup = partial(self._cache.schema, frame.schema, topics)
             try:
                 schema = wait_for_registry(lookup, timeout_s=timeout_s, on_wait=lambda _: self._check())
             except RegistryUnavailable as error:
                 raise CliError(str(error), code=Exit.TIMEOUT, hint=REGISTRY_HINT) from None
         if schema.kind != form.schema_type:
             raise InvalidData(f"not valid as {form.name}: schema {schema.id} is of type {schema.kind}")
-        return schema.parsed.decode(found.payload)
+        return schema.parsed.decode(frame.payload)
 
     def _report(self, record: Any, part: str, problem: str) -> None:
+        """Count a decoding failure, and print it if it is one of the first few distinct problems."""
         self._failures += 1
         if problem not in self._reported and len(self._reported) < REPORTED_MAX:
             self._reported.add(problem)
@@ -162,7 +161,10 @@ def _decoded_json(value: Any, schema_type: str) -> JsonText:
 def input_encoder(
     topic: str, format_name: str | None, which: str | None, url: str | None, *, is_key: bool
 ) -> InputEncoder | None:
-    """`which` is a schema file to register for the topic, a schema id, or `latest`. None: send the input as it is."""
+    """Return the encoder for the keys or values of `produce`, or None if the input is sent unchanged.
+
+    `which` selects the schema: a file to register for the topic, a schema id, or `latest`.
+    """
     form = format_named(format_name) if format_name else None
     part, option = ("key", "--key-schema") if is_key else ("value", "--schema")
     if form is not None and not form.schema_type:
@@ -193,6 +195,7 @@ def input_encoder(
 
 
 def _schema(client: RegistryClient, topic: str, subject: str, which: str, kind: str | None) -> RegisteredSchema:
+    """Return the schema that `which` names: `latest`, an id, or a file, which is first registered under `subject`."""
     if which == LATEST:
         return client.version(subject)
     if which.isdecimal():

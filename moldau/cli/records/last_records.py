@@ -26,46 +26,50 @@ _POLL_S = 0.2
 
 @dataclass(slots=True)
 class _TailSearch:
-    """The search in one partition: `missing` records are still needed before `end`; [start, end) is read next."""
+    """The backward search for the last records of one partition.
+
+    `missing` records are still needed before `end`. The range [start, end) is read next.
+    """
 
     low: int
     end: int
     missing: int
     start: int = 0
-    found: deque[int] = field(default_factory=deque)
+    offsets: deque[int] = field(default_factory=deque)
 
     def __post_init__(self) -> None:
         self._step_back(self.missing)
 
     def take(self, offset: int) -> bool:
-        """Note a record's offset. Returns False once the range has been read completely."""
+        """Remember a record's offset, and return whether more of the current range remains to be read."""
         if offset < self.end:
-            self.found.append(offset)
+            self.offsets.append(offset)
         return offset < self.end - 1
 
     def advance(self) -> int | None:
-        """Call after a range was read. Returns the wanted offset, or None if another range must be read."""
-        if len(self.found) >= self.missing:
-            return self.found[-self.missing]
+        """Return the wanted start offset after a range was read, or step back to an earlier range and return None."""
+        if len(self.offsets) >= self.missing:
+            return self.offsets[-self.missing]
         if self.start == self.low:
             return self.low
-        self.missing -= len(self.found)
+        self.missing -= len(self.offsets)
         length = self.end - self.start
         self.end = self.start
         self._step_back(max(self.missing, 2 * length))
         return None
 
     def _step_back(self, length: int) -> None:
-        self.found.clear()
+        self.offsets.clear()
         self.start = max(self.low, self.end - min(length, _LONGEST_STRETCH))
 
 
 def last_offsets(
     consumer: Consumer, bounds: Mapping[Key, tuple[int, int]], count: int, timeout_s: float
 ) -> dict[Key, int]:
-    """The offset of the last `count` records of each partition, given its range [low, end).
+    """Return the offset at which the last `count` records of each partition begin.
 
-    `consumer` needs enable.partition.eof, and its assignment is changed. Raises KafkaException, CliError.
+    `bounds` has each partition's start and end offset. `consumer` needs enable.partition.eof, and its assignment is
+    replaced. Raise CliError if reading stalls, and KafkaException if it fails.
     """
     offsets = {key: low if end - low <= count else end for key, (low, end) in bounds.items()}
     searches = {
@@ -76,9 +80,9 @@ def last_offsets(
     while searches:
         _read_ranges(consumer, searches, timeout_s)
         for key, search in list(searches.items()):
-            found = search.advance()
-            if found is not None:
-                offsets[key] = found
+            offset = search.advance()
+            if offset is not None:
+                offsets[key] = offset
                 del searches[key]
     return offsets
 
@@ -87,14 +91,14 @@ def _read_ranges(consumer: Consumer, searches: Mapping[Key, _TailSearch], timeou
     """Read each partition's current range to its end."""
     consumer.assign([TopicPartition(*key, search.start) for key, search in searches.items()])
     unread = set(searches)
-    heard = time.monotonic()
+    last_received = time.monotonic()
     while unread:
         first = consumer.poll(_POLL_S)
         if first is None:
-            if time.monotonic() > heard + timeout_s:
+            if time.monotonic() > last_received + timeout_s:
                 raise stalled_read(min(unread), timeout_s)
             continue
-        heard = time.monotonic()
+        last_received = time.monotonic()
         for message in (first, *consumer.consume(_BATCH, 0)):
             key = (message.topic() or "", message.partition() or 0)
             error = message.error()

@@ -1,4 +1,4 @@
-"""What the output is connected to: a regular file, or a pipe whose reader may be slow."""
+"""Inspects an output stream: whether it is a regular file, and how much data waits in a pipe."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ from typing import IO, Any
 
 
 def is_regular_file(output: IO[Any]) -> bool:
-    """Whether what is written stays, without a reader that could stop."""
+    """Return whether the output is a regular file, as opposed to a pipe or a terminal."""
     with suppress(OSError):  # not backed by a file descriptor
         return stat.S_ISREG(os.fstat(output.fileno()).st_mode)
     return False
 
 
 def unread_bytes(output: IO[Any]) -> int:
-    """The bytes that wait in a pipe for its reader. 0 for other outputs, and if the system does not report them."""
+    """Return the number of bytes in a pipe that its reader has not read. Return 0 if unknown or not a pipe."""
     with suppress(OSError):
         if stat.S_ISFIFO(os.fstat(output.fileno()).st_mode):
             return int.from_bytes(fcntl.ioctl(output.fileno(), termios.FIONREAD, bytes(4)), sys.byteorder)

@@ -207,9 +207,9 @@ def consume(
     -o, -p, --exit and filters do not apply.
 
     Unless the output is a regular file, a share group takes one producer's batch at a time, and the next only after a
-    pipe's reader has read it. A pipe cannot tell what its reader has processed: if that exits, as `head` does, the last
-    batch and whatever it had read ahead stay accepted. If printing a batch outlasts its lock, the command stops. For
-    jobs that must not be lost, write a worker.
+    pipe's reader has read it. If that reader exits early, as `head` does, the last batch and whatever the reader had
+    read ahead stay accepted. If printing a batch outlasts its lock, the command stops. For jobs that must not be lost,
+    write a worker.
 
     By default, only the value is printed. A null key or value prints as nothing, and its length is -1. Headers print as
     k=v,k=v. JSON output has the fields topic, partition, offset, timestamp, key, value and headers. Data that is not
@@ -283,6 +283,7 @@ def consume(
 
 
 def _check_share_options(context: click.Context) -> None:
+    """Raise CliError if the user has given an option that does not apply to --share-group."""
     for option in context.command.params:
         name = option.name or ""
         if name in _NOT_SHARED and context.get_parameter_source(name) is ParameterSource.COMMANDLINE:
@@ -312,6 +313,7 @@ def _write(connection: Connection, topic: str, shape: ProduceOptions, ending: Sh
 
 
 def _sink(output: str, form: str | None) -> Any:
+    """Return the writer that prints records as --output and --format request."""
     from moldau.cli.records.formatters import FormatSink, JsonSink
 
     if output == "name":

@@ -19,9 +19,9 @@ RecordFilter = Callable[[Any], bool]
 def compile_filters(
     keys: Sequence[str], values: Sequence[str], headers: Sequence[tuple[str, str]]
 ) -> RecordFilter | None:
-    """A predicate for records, or None if there are no filters.
+    """Return a predicate for records, or None if there are no filters.
 
-    Globs of one kind are alternatives; a record must match each kind that is given.
+    A record must match one of the key globs, one of the value globs, and one glob for each header name.
     """
     checks: list[RecordFilter] = []
     if keys:

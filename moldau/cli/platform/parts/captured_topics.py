@@ -1,7 +1,7 @@
-"""The topics that a capture connector will write, as far as its settings name them.
+"""Predicts the topics that a change data capture connector will write, from its settings.
 
-The connector creates a topic with its first record, so an empty table has none. A program that reads that table would
-wait for it, or fail with `--once`. So `up` creates those of these topics that another part reads.
+The connector creates a topic with its first record, so an empty table has no topic. A program that reads the topic
+would wait for it, or fail with `--once`. So `up` creates such a topic in advance if another part reads it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What `moldau up` and the process of a part say to each other: one line of JSON per message, over a socket pair.
+"""The messages between `moldau up` and the process of a part. Each is one line of JSON, sent over a socket pair.
 
     up                            part
     PartSpec        ------->      imports its code and checks its section
@@ -25,7 +25,7 @@ M = TypeVar("M", bound=msgspec.Struct)
 
 
 class PartKind(StrEnum):
-    """The names of the sections."""
+    """The kinds of parts that a platform can have. The values are the section names in the platform file."""
 
     BROKER = "broker"
     REGISTRY = "registry"
@@ -38,7 +38,7 @@ class PartKind(StrEnum):
 
 
 class PartSpec(msgspec.Struct, frozen=True):
-    """Everything that decides how a part runs: `--watch` restarts a part whose spec has changed."""
+    """The complete configuration of one part's process. `--watch` restarts a part whose spec has changed."""
 
     kind: PartKind
     name: str  # of its section
@@ -54,16 +54,20 @@ class PartSpec(msgspec.Struct, frozen=True):
     state: str = ""
     once: bool = False
     watch: bool = False
-    pem_files: dict[str, str] = {}  # by setting: where the inline certificates of `client` are renewed
+    pem_files: dict[str, str] = {}  # the source files of the certificates in `client`, by setting
 
     @property
     def own_name(self) -> str:
-        """`errors` for `streams.errors`."""
+        """The part's name without its kind, such as `errors` for `streams.errors`."""
         return self.name.partition(".")[2] or self.name
 
 
 class CheckResult(msgspec.Struct, frozen=True):
-    """`problems` start with the key. `inputs` and `outputs` are the topics that are known before it runs."""
+    """What a part's process reports after checking its section of the platform file.
+
+    Each of the `problems` starts with the offending key. `inputs` and `outputs` are the topics that are known before
+    the part runs.
+    """
 
     problems: list[str] = []
     inputs: list[str] = []
@@ -79,15 +83,17 @@ class CheckResult(msgspec.Struct, frozen=True):
     application: str = ""  # a stream program's name, which is also its consumer group
     group: str = ""  # a subscription's consumer group
     store: str = ""  # the topic of a subscription's store
-    files: list[str] = []  # the user's, on which it depends
+    files: list[str] = []  # the user's files on which the part depends
 
 
 class StartRequest(msgspec.Struct, frozen=True):
-    connectors: list[str] | None = None  # those that a worker runs; by default all
+    """Tells a part's process to start running, after its check has passed."""
+
+    connectors: list[str] | None = None  # the connectors that a worker runs; by default all
 
 
 def encode(message: msgspec.Struct) -> bytes:
-    """One line. Not with `msgspec.json`, which rejects a path that is not UTF-8."""
+    """Encode a message as one line of JSON. `msgspec.json` is avoided, because it rejects non-UTF-8 paths."""
     return json.dumps(msgspec.to_builtins(message)).encode() + b"\n"
 
 
@@ -96,10 +102,10 @@ def decode(line: bytes, kind: type[M]) -> M:
 
 
 def program_of(values: Mapping[str, str]) -> str:
-    """The PROGRAM of `moldau streams` that a section of a stream program names."""
+    """Return the program that a [streams.NAME] section names: MODULE:NAME or the path of a SQL file."""
     return values.get("app") or os.path.normpath(os.path.expanduser(values["sql"]))
 
 
 def split_list(text: str) -> list[str]:
-    """The items of a list in `PartSpec.values`, where it is separated by commas."""
-    return [each.strip() for each in text.split(",") if each.strip()]
+    """Split a comma-separated list, dropping blanks and empty items."""
+    return [item.strip() for item in text.split(",") if item.strip()]

@@ -1,6 +1,7 @@
-"""Checks a part's section and turns it into a call of the command that runs such a part. Runs in the part's process.
+"""Checks a section of the platform file, and turns it into a call of the `moldau` command that runs that part.
 
-A key that is a flag of the command, such as `certificate`, becomes that flag. Any other key is a setting.
+This code runs in the part's own process. A key that is a flag of the command, such as `certificate`, becomes that flag.
+Any other key is a setting.
 """
 
 from __future__ import annotations
@@ -43,11 +44,11 @@ _RESERVED = frozenset({"help", "once", "listen", "http", "with-parent", "profile
 
 
 class _SectionProblems(Exception):
-    """Its arguments are the problems, each starting with its key."""
+    """A section of the platform file is invalid. Each argument is a problem that starts with its key."""
 
 
 def prepare(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
-    """Import what the part needs and check its section. Starts nothing."""
+    """Import a part's code and check its section. Return the result, and a function that runs the part."""
     try:
         with _blaming(spec.name):
             return _PREPARERS[spec.kind](spec)
@@ -60,7 +61,10 @@ def _failed_check(error: _SectionProblems) -> CheckResult:
 
 
 def _files_in_traceback(error: BaseException | None) -> list[str]:
-    """A module whose import has failed is not among the imported ones, but `--watch` waits for it to be fixed."""
+    """Return the source files that are involved in an exception and its context.
+
+    A module whose import failed is not in `sys.modules`, but `--watch` must notice when it is fixed.
+    """
     files = []
     while error is not None:
         files += [frame.f_code.co_filename for frame, _ in traceback.walk_tb(error.__traceback__)]
@@ -74,7 +78,7 @@ def _files_in_traceback(error: BaseException | None) -> list[str]:
 
 @contextmanager
 def _blaming(key: str) -> Iterator[None]:
-    """Report any error as a problem of `key`."""
+    """Report any exception in the block as a problem of this key of the platform file."""
     try:
         yield
     except _SectionProblems:
@@ -86,6 +90,7 @@ def _blaming(key: str) -> Iterator[None]:
 
 
 def _broker(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
+    """Check the [broker] section. Return the result, and a function that runs the broker."""
     from moldau.cli.broker.serve import DEVELOPMENT
     from moldau.core.server.config.node_config import config_warnings, options, parse_node_config
     from moldau.core.server.config.sources import RawSetting, load
@@ -107,10 +112,10 @@ def _broker(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
         settings = load(options(), flags=flags, environment=os.environ, files=files, mode=DEVELOPMENT)
     except ConfigError as error:
         lines = str(error).splitlines()
-        raise _SectionProblems(*(each if each.startswith("broker.") else f"broker: {each}" for each in lines)) from None
+        raise _SectionProblems(*(line if line.startswith("broker.") else f"broker: {line}" for line in lines)) from None
     settings.values.setdefault("log.dirs", "data")  # relative: a comma in the absolute path would split it
-    # The section does not reach the process list, unlike the flags that it stands for.
-    warnings = [each for each in settings.warnings if "process list" not in each]
+    # Unlike command-line flags, the section's values do not appear in the process list.
+    warnings = [warning for warning in settings.warnings if "process list" not in warning]
     warnings += config_warnings(parse_node_config(settings.values))
 
     @click.command()
@@ -121,10 +126,10 @@ def _broker(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
         return runner.serve(settings.values) if count == 1 else runner.serve_multi_broker(settings.values, count)
 
     is_alone = not any(key.startswith("controller.quorum.") for key in settings.values)
-    found = CheckResult(
-        files=[os.path.abspath(each) for each in files],
+    result = CheckResult(
+        files=[os.path.abspath(path) for path in files],
         brokers=int(brokers) if is_alone else 0,
-        data_dirs=[os.path.abspath(each) for each in split_list(settings.values["log.dirs"])],
+        data_dirs=[os.path.abspath(path) for path in split_list(settings.values["log.dirs"])],
         metadata_dirs=[os.path.abspath(path) for path in [settings.values.get("metadata.log.dir")] if path],
         remote_settings={
             key: os.path.abspath(value) if key.endswith(".file") and value else value
@@ -133,10 +138,11 @@ def _broker(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
         },
         metrics=settings.values.get("moldau.metrics.listener", ""),
     )
-    return found, lambda _: command_line.run([], serve)
+    return result, lambda _: command_line.run([], serve)
 
 
 def _registry(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
+    """Check the [registry] section. Return the result, and a function that runs the schema registry."""
     from moldau.cli.services.registry import registry
 
     import_module("moldau.registry.server")
@@ -146,6 +152,7 @@ def _registry(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
 
 
 def _console(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
+    """Check the [console] section. Return the result, and a function that runs the web console."""
     from moldau.cli.services.console import console
 
     flags, settings = _flags(spec, console, {"listen": [spec.listener], **spec.wiring})
@@ -162,6 +169,7 @@ def _console(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
 
 
 def _connect(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
+    """Check the [connect] section and all connectors. Return the result, and a function that runs the worker."""
     from moldau.cli.services.connect import run
     from moldau.connect import BadSettings
     from moldau.connect.runtime.config import SinkSettings, validate_config
@@ -170,16 +178,16 @@ def _connect(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
     import_module("moldau.connect.runtime.api.rest")
     import_module("moldau.worker.rest_server")
     sys.path.insert(0, os.getcwd())  # for the user's own connector classes
-    flags, own = _flags(spec, run, _login_flag(spec), free_keys=True, arguments=[os.devnull])
-    own["listeners"] = f"{spec.url.partition('://')[0]}://{spec.listener}"
-    if not own.get("config.storage.topic"):
-        own.setdefault("moldau.connectors.file", os.path.join(spec.state, "connectors.json"))
+    flags, worker_values = _flags(spec, run, _login_flag(spec), free_keys=True, arguments=[os.devnull])
+    worker_values["listeners"] = f"{spec.url.partition('://')[0]}://{spec.listener}"
+    if not worker_values.get("config.storage.topic"):
+        worker_values.setdefault("moldau.connectors.file", os.path.join(spec.state, "connectors.json"))
     try:
-        worker = WorkerSettings(own)
+        worker = WorkerSettings(worker_values)
     except BadSettings as bad:
         raise _SectionProblems(*(f"connect.{key}: {why}" for key, why in bad.problems.items())) from None
     problems: list[str] = []
-    found = CheckResult(inputs=[], outputs=[], sources=[], sinks=[])
+    result = CheckResult(inputs=[], outputs=[], sources=[], sinks=[])
     for name, settings in spec.connectors.items():
         try:
             config = validate_config(settings, worker)
@@ -187,27 +195,29 @@ def _connect(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
             problems += [f"connectors.{name}.{key}: {why}" for key, why in bad.problems.items()]
             continue
         if isinstance(config.common, SinkSettings):
-            found.sinks.append(name)
-            found.inputs.extend(config.common.topics)
-            found.outputs.extend(filter(None, [config.common.dead_letters]))
+            result.sinks.append(name)
+            result.inputs.extend(config.common.topics)
+            result.outputs.extend(filter(None, [config.common.dead_letters]))
         else:
-            found.sources.append(name)
-            found.outputs.extend(captured_topics(settings))
-            found.outputs.extend(filter(None, [config.own.get("topic")]))
+            result.sources.append(name)
+            result.outputs.extend(captured_topics(settings))
+            result.outputs.extend(filter(None, [config.own.get("topic")]))
     if problems:
         raise _SectionProblems(*problems)
 
     def start(request: StartRequest) -> int:
+        """Run the Connect worker with the requested connectors, and return its exit code."""
         names = spec.connectors if request.connectors is None else request.connectors
         with tempfile.TemporaryFile() as file:  # it has no name, so the secrets in it cannot outlive the process
-            file.write(msgspec.json.encode([own, *(spec.connectors[name] for name in names)]))
+            file.write(msgspec.json.encode([worker_values, *(spec.connectors[name] for name in names)]))
             file.seek(0)
             return _runner(run, [*flags, f"/dev/fd/{file.fileno()}"], spec, {})(request)
 
-    return found, start
+    return result, start
 
 
 def _streams(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
+    """Check a [streams.NAME] section. Return the result, and a function that runs the stream program."""
     from moldau.cli.services.faust_apps import check_faust, is_faust_app
     from moldau.cli.services.streams import load, run
     from moldau.client.config import Connection
@@ -221,7 +231,8 @@ def _streams(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
         "watched": [str(spec.watch).lower()],
         **_login_flag(spec),
     }
-    wiring["rebuild"] = [spec.values.get("rebuild", "false")]  # unlike a projection's, it happens once for each edit
+    # Allowed here, because a stream program rebuilds only once for each edit.
+    wiring["rebuild"] = [spec.values.get("rebuild", "false")]
     flags, settings = _flags(spec, run, wiring, taken=["app", "sql", "rebuild"], arguments=[program])
     with _blaming(f"{spec.name}.app"):
         is_faust = is_faust_app(program)
@@ -229,22 +240,23 @@ def _streams(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
         inputs, name = check_faust(program, settings, once=spec.once)
         return CheckResult(inputs=inputs, application=name), _runner(run, [*flags, program], spec, settings)
     if is_sql_file(program):
-        found, has_state_dir = _check_sql(spec, program, settings), False
-        if found.problems:
-            return found, lambda _: 1
+        result, has_state_dir = _check_sql(spec, program, settings), False
+        if result.problems:
+            return result, lambda _: 1
     else:
         require_streams_extra()
         with _blaming(f"{spec.name}.app"):
             app = load(program)
-            found, has_state_dir = _check_app(app), "state.dir" in app.settings
+            result, has_state_dir = _check_app(app), "state.dir" in app.settings
     import_module("moldau.streams.runtime.process")
     if not has_state_dir:
         settings.setdefault("state.dir", os.path.join(spec.state, "streams"))
     _check_client_settings(spec, split_settings(Connection("", settings))[1].settings)
-    return found, _runner(run, [*flags, program], spec, settings)
+    return result, _runner(run, [*flags, program], spec, settings)
 
 
 def _check_app(app: App) -> CheckResult:
+    """Plan a stream program, and return its name and the topics that it reads and writes."""
     plan = app.plan()
     outputs = [*plan.outputs, *plan.dead_letters]
     inputs = [*plan.sources, *(join.what.table.topic for join in plan.joins.values())]
@@ -252,7 +264,10 @@ def _check_app(app: App) -> CheckResult:
 
 
 def _check_sql(spec: PartSpec, path: str, settings: Mapping[str, str]) -> CheckResult:
-    """Parts are checked before the registry starts, so queries over its columns may be checked only at their start."""
+    """Check a SQL stream program, and return its topics or its problems.
+
+    The registry is not running yet. If the program needs a schema from it, its queries are checked only when it starts.
+    """
     from moldau.cli.sql.programs import SchemaMissing, declared_topics, load_sql, program_name
 
     try:
@@ -268,6 +283,7 @@ def _check_sql(spec: PartSpec, path: str, settings: Mapping[str, str]) -> CheckR
 
 
 def _projection(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
+    """Check a [projections.NAME] section. Return the result, and a function that runs the projection."""
     from moldau.cli.services.eventstore_project import project
     from moldau.cli.services.user_objects import find_object
 
@@ -291,6 +307,7 @@ def _projection(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
 
 
 def _subscription(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
+    """Check a [subscriptions.NAME] section. Return the result, and a function that runs the subscription."""
     from moldau.cli.services.eventstore_subscriptions import find_store, find_subscription, subscribe
     from moldau.eventstore.subscriptions.parking import group_id
 
@@ -306,23 +323,25 @@ def _subscription(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
     with _blaming(f"{spec.name}.target"):
         for target in split_list(spec.values.get("target", "")):
             find_store(target)
-    found = CheckResult(group=group_id(store.topic, subscription.name), store=store.topic)
-    return found, _runner(subscribe, [*flags, *names], spec, settings)
+    result = CheckResult(group=group_id(store.topic, subscription.name), store=store.topic)
+    return result, _runner(subscribe, [*flags, *names], spec, settings)
 
 
 def _service(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
+    """Check a [services.NAME] section. Return the result, and a function that executes the service's command."""
     program, *arguments = spec.command
-    own = {"python": [sys.executable], "moldau": [sys.executable, "-m", "moldau"]}
-    command = [*own.get(program, [program]), *arguments]
+    aliases = {"python": [sys.executable], "moldau": [sys.executable, "-m", "moldau"]}
+    command = [*aliases.get(program, [program]), *arguments]
     if shutil.which(command[0]) is None:
         raise _SectionProblems(f"{spec.name}.command: {program} was not found, or is not executable")
     if program == "python" and arguments and arguments[0].endswith(".py") and not os.path.isfile(arguments[0]):
         raise _SectionProblems(f"{spec.name}.command: there is no file {arguments[0]}")
-    code = [each for each in spec.command if each.endswith(".py") or (each == program and os.sep in each)]
+    code = [word for word in spec.command if word.endswith(".py") or (word == program and os.sep in word)]
     if spec.watch and spec.values.get("once", "false") == "false":  # a job that runs again may write its data twice
         code += map(str, service_files(spec.command, Path.cwd()))
 
     def start(_: StartRequest) -> int:
+        """Replace this process with the service's command. Return 1 if the command cannot be executed."""
         signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # Python ignores it, which the command would inherit
         try:
             os.execvp(command[0], command)
@@ -332,7 +351,7 @@ def _service(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
             click.echo(f"error: cannot run {program}: {reason}", err=True)
             return 1
 
-    return CheckResult(files=[os.path.abspath(each) for each in code if os.path.isfile(each)]), start
+    return CheckResult(files=[os.path.abspath(path) for path in code if os.path.isfile(path)]), start
 
 
 _PREPARERS = {
@@ -356,17 +375,18 @@ def _flags(
     arguments: Sequence[str] = (),
     free_keys: bool = False,
 ) -> tuple[list[str], dict[str, str]]:
-    """The section's flags, checked by `command`, and its settings.
+    """Split a part's section into command-line flags, which `command` validates, and other settings.
 
-    `taken`: keys that the caller uses. `free_keys`: a setting need not contain a dot.
+    `wiring` has the flags that `up` sets. Keys in `taken` are skipped, because the caller handles them. A setting's key
+    must contain a dot, except with `free_keys`.
     """
-    options = {name[2:]: each for each in command.params if isinstance(each, click.Option) for name in each.opts}
-    keys = [each for each in options if each not in _RESERVED and len(each) > 1]
-    given = {"bootstrap": [spec.bootstrap], **wiring, **({"once": ["true"]} if spec.once else {})}
+    options = {name[2:]: param for param in command.params if isinstance(param, click.Option) for name in param.opts}
+    keys = [name for name in options if name not in _RESERVED and len(name) > 1]
+    flag_values = {"bootstrap": [spec.bootstrap], **wiring, **({"once": ["true"]} if spec.once else {})}
     settings = {}
     for key, text in spec.values.items():
         if key in keys:
-            given[key] = split_list(text) if options[key].multiple else [text]
+            flag_values[key] = split_list(text) if options[key].multiple else [text]
         elif key not in taken and ("." in key or free_keys):
             settings[key] = text
         elif key not in taken:
@@ -374,7 +394,7 @@ def _flags(
 
             raise _SectionProblems(f"{spec.name}.{key}: {unknown_key(key, sorted({'listener', *taken, *keys}))}")
     flags = []
-    for key, text in ((key, text) for key, texts in given.items() if key in options for text in texts):
+    for key, text in ((key, text) for key, texts in flag_values.items() if key in options for text in texts):
         if not options[key].is_flag:
             flags.append(f"--{key}={text}")
         elif text not in ("true", "false"):
@@ -395,11 +415,12 @@ def _flags(
 
 
 def _login_flag(spec: PartSpec) -> dict[str, list[str]]:
-    """Where the cluster requires a login, so do the parts, unless their section says `login = false`."""
+    """Return the flag that makes a part require a login, if the cluster uses SASL. A section can override it."""
     return {"login": ["true"]} if spec.client.get("security.protocol", "").lower().startswith("sasl") else {}
 
 
 def _runner(command: click.Command, flags: Sequence[str], spec: PartSpec, settings: Mapping[str, str]) -> PartRunner:
+    """Return a function that runs `command` with these flags and the part's client settings."""
     overrides = [f"-X{key}={text}" for key, text in {**spec.client, **settings}.items()]
     if spec.pem_files:
         from moldau.client.config import follow_inherited_settings

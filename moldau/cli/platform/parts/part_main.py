@@ -1,4 +1,8 @@
-"""The entry point of a part's process. Its arguments are NAME and the descriptors CONTROL and LOCKS. See `messages`."""
+"""The entry point of the process in which `moldau up` runs one part of a platform.
+
+The arguments are the part's name, the descriptor of the control socket, and the descriptors of inherited locks. The
+module `messages` describes the protocol on the control socket.
+"""
 
 from __future__ import annotations
 
@@ -21,11 +25,12 @@ _WITH_USER_CODE = (PartKind.CONNECT, PartKind.STREAMS, PartKind.PROJECTIONS, Par
 
 
 def main() -> int:
+    """Receive the part's spec, report the result of its check, and run the part when `up` requests it."""
     gc.disable()  # the imports create no garbage, and collecting would cost a tenth of the startup time
     raise_low_open_files_limit()
-    descriptors = [int(each) for each in sys.argv[2:]]
-    for each in descriptors:
-        os.set_inheritable(each, False)
+    descriptors = [int(argument) for argument in sys.argv[2:]]
+    for descriptor in descriptors:
+        os.set_inheritable(descriptor, False)
     with socket.socket(fileno=descriptors[0]) as control, control.makefile("rb") as requests:
         if not (line := requests.readline()):
             return 0
@@ -41,15 +46,15 @@ def main() -> int:
 
 
 def _imported_files() -> list[str]:
-    """The files of the user's modules: those below the current directory, outside of any environment."""
+    """Return the files of the imported modules that are below the current directory and are not installed packages."""
     here = os.path.join(os.getcwd(), "")
-    installed = [sysconfig.get_path(each) for each in ("stdlib", "purelib", "platlib")]
+    installed = [sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib")]
     ours = os.path.dirname(sys.modules["moldau"].__file__ or "")
-    skipped = tuple(os.path.join(each, "") for each in (*installed, ours))
-    # `vars`, because some lazy modules import a library on any attribute access.
+    skipped = tuple(os.path.join(folder, "") for folder in (*installed, ours))
+    # Use `vars`, because some lazy modules import a library on any attribute access.
     files = (vars(module).get("__file__") for module in list(sys.modules.values()) if hasattr(module, "__dict__"))
     return sorted(
-        each for each in files if isinstance(each, str) and each.startswith(here) and not each.startswith(skipped)
+        file for file in files if isinstance(file, str) and file.startswith(here) and not file.startswith(skipped)
     )
 
 

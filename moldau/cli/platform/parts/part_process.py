@@ -1,8 +1,8 @@
-"""One process of a part, as `moldau up` sees it: its check, its start, its output and its end.
+"""Starts, watches and stops the process of one part, on behalf of `moldau up`.
 
-Each process runs in a process group of its own, so the terminal's Ctrl-C does not reach it. The group's leader is a
-shell that waits for the end of a pipe from `up` and then kills the group. So nothing that a part has started outlives
-it or `up`, even after kill -9, unless it has left the group.
+Each process runs in its own process group, so the terminal's Ctrl-C does not reach it. The group's leader is a guard: a
+shell that kills the group when its pipe from `up` closes. So no process in the group outlives the part or `up`, even
+after kill -9.
 """
 
 from __future__ import annotations
@@ -40,15 +40,15 @@ _GROUP_POLL_S = 0.05
 
 
 class PartProcess(ChildProcess):
-    """`on_lines` gets its output. It keeps the descriptors `locks` open."""
+    """The child process of one part. `on_lines` receives its output, and it inherits the descriptors `locks`."""
 
     def __init__(self, spec: PartSpec, on_lines: Callable[[list[str]], None], locks: Sequence[int]) -> None:
         self.spec = spec
-        self.checked: CheckResult | None = None  # the latest
+        self.checked: CheckResult | None = None  # the latest check result
         self.is_ready = False
         self.problem = ""  # why it cannot work yet, although it answers
         self.waiting = ""  # why it does not answer yet, although it has started
-        self.status = ""  # the last one that it has notified
+        self.status = ""  # the last STATUS notification
         self.errno = 0  # why its start has failed, if it has notified that
         self.last_lines: deque[str] = deque(maxlen=_LAST_LINES)
         self._on_lines = on_lines
@@ -76,7 +76,7 @@ class PartProcess(ChildProcess):
         self._watch(self._notifications.fileno(), self._read_notification)
 
     async def check(self, timeout_s: float) -> CheckResult:
-        """Send the spec and wait for the result. A process that ends meanwhile has that as its problem."""
+        """Send the spec to the process, and return its check result. An exit or a timeout is returned as a problem."""
         await self._send(self.spec)
         if not await self.until(lambda: self.checked is not None, timeout_s):
             await self.kill()
@@ -99,7 +99,7 @@ class PartProcess(ChildProcess):
         self._on_lines(lines)
 
     def describe_exit(self) -> str:
-        """Why it has ended, in one line."""
+        """Return one line that says why the process has ended."""
         code = self.exit_code or 0
         if code < 0:
             return f"killed by {_signal_name(-code)}"
@@ -110,6 +110,7 @@ class PartProcess(ChildProcess):
         return f"exited with {code}: {last.strip()}" if code and last else f"exited with {code}"
 
     def _spawn(self, descriptors: Sequence[int], output: int) -> None:
+        """Start the guard that leads a new process group, and then the part's process in that group."""
         environment = {name: value for name, value in os.environ.items() if name not in _NOT_INHERITED}
         environment |= {"PYTHONUNBUFFERED": "1", VARIABLE: self._notifications.address, **self.spec.environment}
         silent = subprocess.DEVNULL
@@ -128,7 +129,7 @@ class PartProcess(ChildProcess):
         self._open.callback(self._loop.remove_reader, descriptor)
 
     async def _send(self, message: msgspec.Struct) -> None:
-        with suppress(OSError):  # it has ended, which the caller learns when it waits
+        with suppress(OSError):  # the process has ended, which the caller learns when it waits
             await self._loop.sock_sendall(self._control, encode(message))
 
     def _request_stop(self, number: int) -> None:
@@ -142,6 +143,7 @@ class PartProcess(ChildProcess):
                 os.killpg(self._guard.pid, number)
 
     def _wait(self) -> int:
+        """Wait for the process to exit, kill the rest of its process group, and return its exit code."""
         code = super()._wait()
         while self._waits_for_group and _has_followers(self._guard.pid):
             time.sleep(_GROUP_POLL_S)
@@ -151,6 +153,7 @@ class PartProcess(ChildProcess):
         return code
 
     def _ended(self, code: int) -> None:
+        """Read the exited process's remaining output and messages, and close its descriptors."""
         for _ in range(_LAST_LINES):  # bounded: a process that has left the group may still write
             if not self._read_output():
                 break
@@ -163,6 +166,7 @@ class PartProcess(ChildProcess):
         super()._ended(code)
 
     def _read_output(self) -> bool:
+        """Forward the complete lines of the available output, and return whether anything was read."""
         data = self._read(self._output)
         *lines, self._partial_line = (self._partial_line + data).split(b"\n")
         if len(self._partial_line) >= LINE_BYTES_MAX:
@@ -176,6 +180,7 @@ class PartProcess(ChildProcess):
         self.add_output([line.decode(errors="replace").rstrip("\r") for line in lines])
 
     def _read_message(self) -> bool:
+        """Store the latest check result from the control socket, and return whether anything was read."""
         data = self._read(self._control.fileno())
         *lines, self._partial_message = (self._partial_message + data).split(b"\n")
         if lines:
@@ -184,7 +189,7 @@ class PartProcess(ChildProcess):
         return bool(data)
 
     def _read(self, descriptor: int) -> bytes:
-        """What is there, without waiting."""
+        """Return the available bytes without blocking. At the end of the stream, stop watching the descriptor."""
         try:
             data = os.read(descriptor, _READ_BYTES)
         except BlockingIOError:
@@ -206,7 +211,7 @@ class PartProcess(ChildProcess):
 
 
 def _has_followers(leader: int) -> bool:
-    """Whether a process group has a live member besides its leader."""
+    """Return whether a process group has a live member besides its leader."""
     if not os.path.exists("/proc/self/stat"):
         return _ps_lists_followers(leader)
     for path in Path("/proc").glob("[0-9]*"):
@@ -218,6 +223,7 @@ def _has_followers(leader: int) -> bool:
 
 
 def _ps_lists_followers(leader: int) -> bool:
+    """Return whether `ps` lists a live member of a process group besides its leader."""
     try:
         listing = subprocess.check_output(_LIST_PROCESSES, stdin=subprocess.DEVNULL, text=True, process_group=0)
     except (OSError, subprocess.CalledProcessError):

@@ -1,4 +1,4 @@
-"""Finds the project's Python files that a service's command runs. It reads them, because importing would run them."""
+"""Finds the project's Python files that a service's command runs. The files are parsed, never imported."""
 
 from __future__ import annotations
 
@@ -29,14 +29,14 @@ def service_files(command: Sequence[str], folder: Path) -> set[Path]:
 
 
 def _module_files(root: Path, module: str) -> Iterator[Path]:
-    """The module's file, and those of its packages."""
+    """Yield the files below `root` of a module and of its parent packages."""
     for name in filter(str.isidentifier, module.split(".")):
         root /= name
         yield from filter(Path.is_file, (root.with_suffix(".py"), root / "__init__.py"))
 
 
 def _imports(file: Path) -> Iterator[tuple[str, int]]:
-    """Each name that may be a module, with its number of leading dots."""
+    """Yield each name that a Python file imports, with the number of its leading dots."""
     try:
         tree = ast.parse(file.read_bytes())
     except (OSError, SyntaxError, ValueError):  # the service reports it

@@ -1,11 +1,7 @@
-"""A service with `listener` counts as ready when that port accepts a TCP connection.
+"""Finds and probes the port of a user's service, so that `moldau up` can tell when the service is ready.
 
-The key does not choose the port: it repeats the one that the command uses. The service does not start while another
-program listens there.
-
-Without the key, `up` looks for a local port in the command, after `--port`, `--bind`, `--listen`, `runserver`,
-`http.server` or gunicorn's `-b`, or else as `PORT` in `env`. It waits up to 20 seconds for that port, and then
-continues with a warning. Any other service counts as ready once its process has started.
+A service is ready when its port accepts a TCP connection. Without the key `listener`, the port is guessed from the
+service's command and environment.
 """
 
 from __future__ import annotations
@@ -16,7 +12,7 @@ from collections.abc import Mapping, Sequence
 
 from moldau.client.config import split_address
 
-GUESS_TIMEOUT_S = 20.0  # the port in a command may be that of a server which the command only calls
+GUESS_TIMEOUT_S = 20.0  # limited, because a guessed port may belong to a server that the command only calls
 
 _CONNECT_TIMEOUT_S = 1.0
 _LOCAL = r"(?:127\.0\.0\.1|0\.0\.0\.0|localhost|\[::1?\])?"
@@ -35,7 +31,7 @@ def guess_listener(command: Sequence[str], environment: Mapping[str, str]) -> st
 
 
 def is_listening(address: str) -> bool:
-    """Whether HOST:PORT accepts a TCP connection. Nothing is sent."""
+    """Return whether HOST:PORT accepts a TCP connection. Nothing is sent."""
     try:
         with socket.create_connection(split_address(address), _CONNECT_TIMEOUT_S) as probe:
             return bool(probe.getsockname() != probe.getpeername())  # a socket can connect to itself

@@ -1,4 +1,4 @@
-"""A part that is kept running: it is restarted when its process ends, after a delay that grows with each failure."""
+"""Keeps one part of a platform running, by restarting its process after a delay that grows with each failure."""
 
 from __future__ import annotations
 
@@ -31,9 +31,10 @@ class PartState(StrEnum):
 
 
 class SupervisedPart(ProcessSupervisor):
-    """`process` has passed its check. `spawn` creates the next one; `note` tells the user.
+    """One part of a platform, whose process is restarted when it ends.
 
-    `may_restart` returns when the parts that this one needs are running.
+    The initial `process` must have passed its check. `spawn` creates a replacement, and `note` prints a message.
+    `may_restart` waits until the part's dependencies are running.
     """
 
     process: PartProcess
@@ -55,7 +56,7 @@ class SupervisedPart(ProcessSupervisor):
         self.restarts = 0
         self.failures = 0  # processes that exited with an error, not by a signal
         self.error = ""  # why its last process ended
-        self.first_attempt = asyncio.Event()  # it became ready, or failed
+        self.first_attempt = asyncio.Event()  # set when the part has become ready or has failed
         self.was_ready = asyncio.Event()
         self._checked = process.checked or CheckResult()
         self._config = config
@@ -66,7 +67,7 @@ class SupervisedPart(ProcessSupervisor):
 
     @property
     def checked(self) -> CheckResult:
-        """The result of its latest successful check."""
+        """The result of the part's latest successful check."""
         latest = self.process.checked
         if latest is not None and not latest.problems:
             self._checked = latest
@@ -74,7 +75,7 @@ class SupervisedPart(ProcessSupervisor):
 
     @property
     def waits_for(self) -> str:
-        """Why the part does not answer; empty if it does, or if it is a service that has finished."""
+        """The reason why the part is not ready, or "" if it is ready or has finished."""
         if self.state is PartState.FINISHED:
             return ""
         reason = self.process.waiting if self.state is PartState.RUNNING else STARTING
@@ -82,27 +83,35 @@ class SupervisedPart(ProcessSupervisor):
 
     @property
     def delays_ready(self) -> bool:
-        """A part that starts but keeps ending may lack something that a script provides only after `ready`."""
+        """Whether `moldau up` must wait for this part before it prints `ready`.
+
+        `up` stops waiting for a part that keeps exiting, which may need something that a script provides only after
+        `ready`. It always waits for a service with a listener.
+        """
         must_listen = self.spec.kind is PartKind.SERVICES and bool(self.spec.url)
         keeps_ending = self.was_ready.is_set() and self.restarts >= _RESTARTS_BEFORE_READY
         return bool(self.waits_for) and (must_listen or not keeps_ending)
 
     async def run_to_end(self, request: StartRequest) -> int:
-        """For --once: run it, without a restart, and return its exit code, which is negative after a signal."""
+        """Run the part for --once, without restarts. Return its exit code, which is negative after a signal."""
         if self.state is PartState.WAITING or await self._replace_process():
             self.state = PartState.RUNNING
             await self.process.start(request)
             await self.process.until()
             self.error = self.process.describe_exit() if self.process.exit_code else ""
             is_partial = self.process.status in (INTERRUPTED, SOURCES_STOPPED)
-            if is_partial and not self.error and self.spec.kind is not PartKind.SERVICES:  # a script decides itself
+            # A service's exit code alone says whether it has finished.
+            if is_partial and not self.error and self.spec.kind is not PartKind.SERVICES:
                 self.state, self.error = PartState.STOPPED, "stopped by a signal before the end of its input"
                 return -signal.SIGTERM
         self.state = PartState.STOPPED if self.error else PartState.FINISHED
         return (self.process.exit_code or 1) if self.error else 0
 
     async def stop_in_time(self) -> bool:
-        """Returns False if it had to be killed, or if it is the broker and failed."""
+        """Stop the part, and return whether it stopped cleanly.
+
+        The result is False if the part had to be killed, or if it is the broker and exited with an error.
+        """
         self.state = PartState.STOPPING
         was_running = self.process.exit_code is None
         is_orderly = await self.stop(self._config.stop_timeout_ms / 1000)
@@ -115,6 +124,7 @@ class SupervisedPart(ProcessSupervisor):
         return is_orderly
 
     def _should_restart(self, delay_s: float) -> bool:
+        """Record that the part's process has ended, tell the user, and return whether to restart it."""
         if self._has_passed_check and self.spec.kind is PartKind.SERVICES and self.process.exit_code == 0:
             self.state, self.error = PartState.FINISHED, ""
             self._note(f"{self.spec.name} has finished")
@@ -133,6 +143,7 @@ class SupervisedPart(ProcessSupervisor):
         self._has_passed_check = await self._replace_process()
 
     async def _run_process(self) -> None:
+        """Start the checked process, wait until it is ready, and then wait until it exits."""
         if not self._has_passed_check:
             return
         process = self.process
@@ -160,6 +171,7 @@ class SupervisedPart(ProcessSupervisor):
         self.failures += (process.exit_code or 0) > 0
 
     async def _wait_for_port(self, process: PartProcess) -> None:
+        """Wait until a service listens on its port or exits. If the port is only a guess, give up after a timeout."""
         address = self.spec.url or guess_listener(self.spec.command, self.spec.environment)
         if not address:
             return
@@ -174,7 +186,7 @@ class SupervisedPart(ProcessSupervisor):
             process.waiting = ""
 
     async def _replace_process(self) -> bool:
-        """Whether the new process has passed its check: the user's code may have changed since the last."""
+        """Spawn a new process, and return whether it passes its check. The user's code may have changed."""
         self._checked = self.checked
         try:
             self.process = self._spawn(self.spec)

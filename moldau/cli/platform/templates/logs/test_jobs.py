@@ -8,7 +8,7 @@ from moldau.streams import TestDriver
 def counts(driver: TestDriver) -> dict[tuple[str, int], int]:
     """The latest count of each severity and minute."""
     results = [record.json() for record in driver.read("log-counts")]
-    return {(each["severity"], each["minute"]): each["n"] for each in results}
+    return {(row["severity"], row["minute"]): row["n"] for row in results}
 
 
 def test_lines_are_counted_in_their_own_minute_in_any_order() -> None:

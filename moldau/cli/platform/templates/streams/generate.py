@@ -18,7 +18,7 @@ def is_empty(topic: str) -> bool:
     consumer = Consumer({**CLUSTER, "group.id": "generate"})
     try:
         partitions = consumer.list_topics(topic, 30).topics[topic].partitions
-        return not any(consumer.get_watermark_offsets(TopicPartition(topic, each), 30)[1] for each in partitions)
+        return not any(consumer.get_watermark_offsets(TopicPartition(topic, index), 30)[1] for index in partitions)
     finally:
         consumer.close()
 

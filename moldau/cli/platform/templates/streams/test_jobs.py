@@ -17,7 +17,7 @@ def test_a_window_has_one_result_for_each_product() -> None:
     assert driver.read("sales") == []  # the window is still open
     driver.advance(timedelta(minutes=1))
     results = [record.json() for record in driver.read("sales")]
-    assert {each["product"]: (each["orders"], each["cents"]) for each in results} == {"tea": (2, 900), "cake": (1, 450)}
+    assert {row["product"]: (row["orders"], row["cents"]) for row in results} == {"tea": (2, 900), "cake": (1, 450)}
 
 
 def test_an_invalid_order_goes_to_the_dead_letter_topic() -> None:
