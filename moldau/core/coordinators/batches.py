@@ -56,12 +56,15 @@ class CoordinatorBatch(NamedTuple):
 
 def build(records: list[CoordinatorRecord], wall_ms: int, producer: ProducerSequence | None = None) -> bytes:
     """Build one uncompressed batch, transactional if `producer` is given. The log assigns its offsets."""
-    made = [Record(delta, wall_ms, key, value) for delta, (key, value) in enumerate(records)]
-    return build_batch(made) if producer is None else build_batch(made, producer=producer, transactional=True)
+    numbered = [Record(delta, wall_ms, key, value) for delta, (key, value) in enumerate(records)]
+    return build_batch(numbered) if producer is None else build_batch(numbered, producer=producer, transactional=True)
 
 
 def read_plain(data: bytes) -> list[RecordKeyValue] | None:
-    """Fast path: a batch's keys and values, or None if it is compressed, transactional or corrupt (use `read`)."""
+    """Return a batch's keys and values, or None if it is compressed, transactional or corrupt.
+
+    This is the fast path. Use `read` for the other batches.
+    """
     if len(data) < HEADER_SIZE:
         return None
     header = HEADER.unpack_from(data)
@@ -88,9 +91,10 @@ def split_batches(stored: Iterable[bytes]) -> Iterator[bytes]:
 
 
 def _split(data: bytes, header: BatchHeader) -> Iterator[bytes]:
+    """Split an uncompressed batch at record boundaries into batches of about `PIECE_BYTES`."""
     begin = position = HEADER_SIZE
     left = header[RECORD_COUNT]
-    count = 0  # of records since `begin`
+    count = 0  # records since `begin`
     with suppress(IndexError, CorruptData):  # replaying the rest reports the corruption
         while count < left:
             size, after = _varint(data, position)
@@ -104,13 +108,14 @@ def _split(data: bytes, header: BatchHeader) -> Iterator[bytes]:
 
 
 def _with_records(header: BatchHeader, records: bytes, count: int) -> bytes:
+    """Return a batch of `count` encoded records, with the header's length and count adjusted."""
     fields = list(header)
     fields[LENGTH], fields[RECORD_COUNT] = HEADER_SIZE - LENGTH_FROM + len(records), count
     return HEADER.pack(*fields) + records
 
 
 def read(data: bytes) -> CoordinatorBatch:
-    """Read any stored batch. Raises CorruptData."""
+    """Decode a stored batch of any kind. Raise CorruptData if it is damaged."""
     batch = RecordBatch(data)
     position, end = HEADER_SIZE, batch.size
     if batch.codec:
@@ -124,7 +129,7 @@ def read(data: bytes) -> CoordinatorBatch:
 
 
 def transaction_end(contents: CoordinatorBatch) -> ControlRecordType | None:
-    """How a control batch ends its producer's transaction; None for control records of another kind."""
+    """Return whether a control batch holds a COMMIT or an ABORT marker, or None if it has neither."""
     for key, _ in contents.pairs:
         if len(key) >= _CONTROL_KEY.size:
             _, kind = _CONTROL_KEY.unpack_from(key)
@@ -134,6 +139,7 @@ def transaction_end(contents: CoordinatorBatch) -> ControlRecordType | None:
 
 
 def _read_pairs(data: bytes, position: int, end: int, count: int) -> list[RecordKeyValue]:
+    """Decode the keys and values of `count` records. Raise IndexError if a record is cut off."""
     # | length | attributes 1 | timestamp delta | offset delta | key length | key | value length | value | headers |
     # Numbers are zig-zag varints: one byte up to 63, which most are. Nothing after the value is read.
     pairs: list[RecordKeyValue] = []

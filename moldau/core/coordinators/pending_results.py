@@ -1,4 +1,4 @@
-"""Combinators for results that may still be a `Pending`."""
+"""Helpers for results that are either available now or will arrive later through a `Pending`."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ ENTRY_WEIGHT = 400  # bytes of memory for one entry of a request and its part of
 
 
 def map_pending(answer: T | Pending[T], change: Callable[[T], U]) -> U | Pending[U]:
-    """`change(answer)`, now or once it is complete. Abandoning the result abandons `answer`."""
+    """Apply `change` to a result, now or once the result is complete.
+
+    Abandoning the returned `Pending` also abandons `answer`.
+    """
     return answer.map(change) if isinstance(answer, Pending) else change(answer)
 
 
@@ -28,7 +31,10 @@ def when_complete(answer: Any, then: Callable[[Any], None]) -> None:
 
 
 def gather_pending(answers: Sequence[T | Pending[T]]) -> list[T] | Pending[list[T]]:
-    """All results in order, now or once the last is complete. Abandoning the list abandons them all."""
+    """Return a list of all results, or a `Pending` of that list if some are not complete.
+
+    Abandoning the returned `Pending` abandons all incomplete results.
+    """
     values: list[Any] = list(answers)
     waiting = [(index, answer) for index, answer in enumerate(values) if isinstance(answer, Pending)]
     if not waiting:

@@ -2,10 +2,11 @@
 
     decide -> append -> replay at append -> respond at commit
 
-If an append fails or appended records are lost, the shard may be ahead of its log (unless `only_records` was set). It
-is then unloaded and loaded again, and its waiting clients are told to find their coordinator again. Loading runs in
-slices, one per iteration of the event loop. Time comes from `tick`; after a late tick the caller drains its sockets
-first, so that heartbeats that have arrived count.
+If an append fails or appended records are lost, the shard's state may be ahead of its log. The shard is then reloaded,
+and its waiting clients are told to find their coordinator again. A rejected result with `only_records` needs no reload.
+
+Loading runs in slices, one per iteration of the event loop. Timers run in `tick`. A caller that is late reads its
+sockets before the tick, so that waiting heartbeats are counted.
 
 While a log cannot commit because too few replicas are in sync, reads do not wait long: they run on a second shard that
 has replayed only the committed records.
@@ -60,12 +61,12 @@ class _CommittedShard(Generic[S]):
     shard: S
     offset: int
     batches: Iterator[bytes]
-    asked: list[Decide[S]] = field(default_factory=list)  # to decide once it is loaded
+    asked: list[Decide[S]] = field(default_factory=list)  # operations to run once it is loaded
 
 
 @dataclass(slots=True)
 class _ShardSlot(Generic[S]):
-    """One partition we lead: its log, and its shard once that is loaded."""
+    """A partition that this broker leads, with its log and the state of its shard."""
 
     index: int
     log: ShardLog
@@ -73,7 +74,7 @@ class _ShardSlot(Generic[S]):
     loading: S | None = None
     batches: Iterator[bytes] | None = None  # what is left to replay; None before loading has begun
     retry_at_ms: int | None = None  # when to load again: 0 for the next tick, later when loading itself failed
-    postponed: list[Decide[S]] = field(default_factory=list)  # to decide once loaded
+    postponed: list[Decide[S]] = field(default_factory=list)  # operations to run once the shard is loaded
     failed_ms: int | None = None  # when the log failed last
     records: int = 0
     began_ms: int = 0
@@ -93,7 +94,7 @@ class _CommitWait:
 
 
 class CoordinatorRuntime(Generic[S]):
-    """The shards this broker coordinates."""
+    """Loads and runs the coordinator shards whose log partitions this broker leads."""
 
     def __init__(
         self,
@@ -109,7 +110,7 @@ class CoordinatorRuntime(Generic[S]):
         self._call_soon = call_soon
         self._commit_timeout_ms = commit_timeout_ms
         self._turn_is_due = False
-        self._left = self._until_ms = 0  # what may be loaded in this turn of the loop, and until when
+        self._left = self._until_ms = 0  # the loading budget of this loop iteration: bytes and deadline
         self._slots: dict[int, _ShardSlot[S]] = {}
         self._waits: deque[_CommitWait] = deque()  # in the order of their deadlines
         self._reads: deque[tuple[int, _CommitWait, Decide[S]]] = deque()  # (deadline, wait, operation)
@@ -117,36 +118,36 @@ class CoordinatorRuntime(Generic[S]):
     # Shards
 
     def lead(self, index: int, log: ShardLog) -> None:
-        """This broker leads partition `index` now: load its shard from `log`. Small logs are loaded at once."""
+        """Start loading the shard of a partition that this broker now leads. Small logs load at once."""
         self.lose(index)
         slot = self._slots[index] = _ShardSlot(index, log)
         self._load_when_committed(slot)
 
     def lose(self, index: int) -> None:
-        """This broker does not lead partition `index` any more."""
+        """Unload the shard of a partition that this broker no longer leads."""
         slot = self._slots.pop(index, None)
         if slot is not None:
             self._unload(slot)
 
     def indexes(self) -> list[int]:
-        """The partitions whose shards are here, loaded or not."""
+        """Return the partitions that this broker leads, whether their shards are loaded or not."""
         return list(self._slots)
 
     def loaded(self) -> list[S]:
-        """The loaded shards, read-only."""
+        """Return the loaded shards. The caller must not change them."""
         return [slot.shard for slot in self._slots.values() if slot.shard is not None]
 
     def state(self, index: int) -> ErrorCode:
-        """NONE if the shard is loaded, else the error for its clients."""
+        """Return NONE if the shard is loaded, and otherwise the error code for its clients."""
         slot = self._slots.get(index)
         if slot is None or slot.retry_at_ms:
             return ErrorCode.NOT_COORDINATOR
         return ErrorCode.COORDINATOR_LOAD_IN_PROGRESS if slot.shard is None else ErrorCode.NONE
 
     def run(self, index: int, decide: Decide[S]) -> ErrorCode:
-        """Run `decide` on a shard and apply the result. Any code but NONE means that it did not run.
+        """Run `decide` on a shard and apply the result. Return an error if the shard is unavailable.
 
-        Replies go to their `Pending`, also if the log fails later.
+        Each reply in the result is completed, with an error if the log fails later.
         """
         slot = self._slots.get(index)
         if slot is not None and slot.shard is None and slot.log.stalled:
@@ -163,7 +164,10 @@ class CoordinatorRuntime(Generic[S]):
     def ask(
         self, index: int, decide: Callable[[S, Pending[T | ErrorCode], ClockReading], CoordinatorResult]
     ) -> CoordinatorReply[T]:
-        """Like `run`, for a request: `decide` replies to the `Pending` that it is given."""
+        """Run a request on a shard, and return its reply, an error code or a `Pending` of either.
+
+        `decide` must reply to the `Pending` that it is given.
+        """
         waiter: Pending[T | ErrorCode] = Pending()
         error = self.run(index, lambda shard, now: decide(shard, waiter, now))
         if error is not ErrorCode.NONE:
@@ -171,12 +175,12 @@ class CoordinatorRuntime(Generic[S]):
         return waiter if waiter.value is None else waiter.value
 
     def look(self, index: int) -> S | None:
-        """A loaded shard, including uncommitted state. Read-only."""
+        """Return a shard for reading, including its uncommitted state, or None if it is not loaded."""
         slot = self._slots.get(index)
         return None if slot is None else slot.shard
 
     def run_everywhere(self, decide: Decide[S]) -> None:
-        """Run `decide` on every shard; on a loading one, once it is loaded."""
+        """Run `decide` on every shard. For a shard that is still loading, run it after loading."""
         for slot in list(self._slots.values()):
             if slot.shard is None:
                 slot.postponed.append(decide)
@@ -248,6 +252,7 @@ class CoordinatorRuntime(Generic[S]):
         self._load(slot)
 
     def _begin_turn(self) -> None:
+        """Reset the bytes and time that loading may use in this iteration of the event loop."""
         self._left, self._until_ms = LOAD_SLICE_BYTES, self._clock.monotonic_ms() + LOAD_SLICE_MS
 
     def _schedule_turn(self) -> None:
@@ -255,6 +260,7 @@ class CoordinatorRuntime(Generic[S]):
         self._call_soon(self._load_turn)
 
     def _load_turn(self) -> None:
+        """Continue loading shards for one iteration of the event loop, and schedule the next if needed."""
         self._turn_is_due = False
         self._begin_turn()
         for slot in list(self._slots.values()):
@@ -270,7 +276,10 @@ class CoordinatorRuntime(Generic[S]):
             self._retry(slot, str(error))
 
     def _load_slice(self, slot: _ShardSlot[S]) -> None:
-        """Replay as much as the budget of this loop iteration allows."""
+        """Replay as much of a shard's log as this loop iteration's budget allows.
+
+        At the end of the log, activate the shard and run the operations that were postponed.
+        """
         shard = slot.loading
         if shard is None or self._left <= 0:
             return
@@ -299,7 +308,7 @@ class CoordinatorRuntime(Generic[S]):
         slot.retry_at_ms = self._clock.monotonic_ms() + LOAD_RETRY_MS
 
     def _drop_lost_waits(self, slot: _ShardSlot[S]) -> None:
-        """Fail the waits beyond the log end offset: their offsets will be reused for other records."""
+        """Fail the replies that wait for records that the log has lost, before the offsets are reused."""
         for wait in list(self._waits):  # a reply may cause a new request at once
             if wait.slot is slot and wait.end_offset > slot.log.end_offset:
                 self._finish(wait, ErrorCode.KAFKA_STORAGE_ERROR)
@@ -313,7 +322,7 @@ class CoordinatorRuntime(Generic[S]):
                 waiter.complete(ErrorCode.NOT_COORDINATOR)
 
     def _read_committed(self, slot: _ShardSlot[S], decide: Decide[S]) -> None:
-        """Run `decide` on the committed state."""
+        """Run `decide` on a separate copy of the shard that has replayed only committed records."""
         offset = slot.log.committed_offset
         if slot.committed is None or slot.committed.offset != offset:
             slot.committed = _CommittedShard(self._make_shard(), offset, split_batches(slot.log.batches()))
@@ -322,7 +331,10 @@ class CoordinatorRuntime(Generic[S]):
             self._load_committed(slot, slot.committed)
 
     def _load_committed(self, slot: _ShardSlot[S], committed: _CommittedShard[S]) -> None:
-        """Replay one slice per loop iteration, then run the queued operations."""
+        """Load the committed records into a read-only shard, then run the operations that wait for it.
+
+        Loading takes one slice per iteration of the event loop. Operations that would write fail.
+        """
         left, until_ms = LOAD_SLICE_BYTES, self._clock.monotonic_ms() + LOAD_SLICE_MS
         try:
             for batch in committed.batches:
@@ -349,7 +361,10 @@ class CoordinatorRuntime(Generic[S]):
     # Decisions
 
     def _apply_result(self, slot: _ShardSlot[S], decision: CoordinatorResult, now: ClockReading) -> _CommitWait | None:
-        """Append, replay, and reply once the records are committed. Returns the wait, if one is needed."""
+        """Append a result's records, replay them into the shard, and reply once they are committed.
+
+        Return the `_CommitWait` if the replies have to wait, and otherwise None.
+        """
         if decision.batch is not None:
             assert slot.shard is not None
             try:
@@ -385,6 +400,7 @@ class CoordinatorRuntime(Generic[S]):
         return wait
 
     def _committed(self, wait: _CommitWait, error: ErrorCode, then: list[Callable[[], None]]) -> None:
+        """Send the replies that waited for a commit. If the commit failed, reload the shard."""
         slot = wait.slot
         if error is not ErrorCode.NONE and self._slots.get(slot.index) is slot:
             self._fail(slot, error)
@@ -396,7 +412,7 @@ class CoordinatorRuntime(Generic[S]):
             self._waits.popleft()
 
     def _fail(self, slot: _ShardSlot[S], error: ErrorCode) -> None:
-        """The log lost records that the shard has replayed: reload it at the next tick, after the log has recovered.
+        """Unload a shard whose state is ahead of its failed log, and reload it at the next tick.
 
         Repeated failures back off: on a full disk a due timer would otherwise reload the whole log at every tick.
         """
@@ -410,6 +426,7 @@ class CoordinatorRuntime(Generic[S]):
         self._unload(slot)
 
     def _finish(self, wait: _CommitWait, error: ErrorCode) -> None:
+        """Send the replies that waited for a commit, unless they were already sent."""
         if not wait.done:
             wait.done = True
             replies, wait.replies = wait.replies, []

@@ -27,14 +27,14 @@ _cached_hash = lru_cache(maxsize=10_000)(string_hash)
 
 
 def java_hash(text: str) -> int:
-    """Java's String.hashCode: signed 32 bits over UTF-16 units."""
+    """Return Java's `String.hashCode` of the text, as a signed 32-bit number."""
     # Called for every heartbeat. Long ids are not cached, which bounds the cache's memory.
     value = _cached_hash(text) if len(text) <= CACHED_ID_LENGTH_MAX else string_hash(text)
     return value - (1 << 32) if value & 0x80000000 else value
 
 
 def partition_of_hash(value: int, partitions: int) -> int:
-    """As in Kafka: the absolute value modulo `partitions`, where Integer.MIN_VALUE counts as 0."""
+    """Map a hash to a partition as Kafka does. Java's `Integer.MIN_VALUE` counts as 0."""
     return (0 if value == -(1 << 31) else abs(value)) % partitions
 
 
@@ -53,7 +53,10 @@ class CoordinatorRecord(NamedTuple):
 
 
 def leading_int16(data: bytes) -> int:
-    """The type of a record's key, or the version of its value. Raises CorruptData."""
+    """Return the first two bytes as a number: the type of a record key, or the version of a value.
+
+    Raise CorruptData if the data is too short.
+    """
     if len(data) < _INT16.size:
         raise CorruptData(f"a record needs at least 2 bytes, but has {len(data)}")
     number: int = _INT16.unpack_from(data)[0]
@@ -61,13 +64,13 @@ def leading_int16(data: bytes) -> int:
 
 
 def encode_record(key: object, value: object) -> CoordinatorRecord:
-    """Encode a declared key with its type, and its value in version 0. None makes a tombstone."""
+    """Encode a key and a value (in version 0) as a record. A value of None gives a tombstone."""
     encoded = _INT16.pack(schema_of(type(key)).key) + codec.encoder(type(key), 0)(key)
     return CoordinatorRecord(encoded, None if value is None else _INT16.pack(0) + codec.encoder(type(value), 0)(value))
 
 
 def decode_value(message: type[T], value: bytes, newest: int) -> T:
-    """Decode a record's value in the version that it begins with. Raises CorruptData."""
+    """Decode a record value that starts with its version. Raise CorruptData if it is unreadable."""
     version = leading_int16(value)
     if not 0 <= version <= newest:
         raise CorruptData(f"unsupported value version {version}, the newest known is {newest}")
@@ -80,7 +83,8 @@ class CoordinatorResult:
 
     records: list[CoordinatorRecord] = field(default_factory=list)
     replies: list[tuple[Pending[Any], Any]] = field(default_factory=list)
-    # Hold the replies until the whole log is committed, even without records. For replies that expose its state.
+    # Hold the replies until the whole log is committed, even if there are no new records. Set this if the replies
+    # reveal state that may be uncommitted.
     after_commit: bool = False
     # The shard changes only through these records, so it stays loaded if the log rejects them.
     only_records: bool = False
@@ -97,53 +101,53 @@ class CoordinatorResult:
 
 
 def read_result(waiter: Pending[Any], answer: object) -> CoordinatorResult:
-    """The result of a request that only reads: `answer`, once the state that it shows is committed."""
+    """Return a result without records, which sends `answer` once the current state is committed."""
     return CoordinatorResult(replies=[(waiter, answer)], after_commit=True)
 
 
 class ShardLog(Protocol):
     @property
     def end_offset(self) -> int:
-        """Next offset to assign."""
+        """The offset that the next appended record gets."""
 
     @property
     def committed_offset(self) -> int:
-        """All records below this offset are committed."""
+        """The offset below which all records are committed."""
 
     @property
     def stalled(self) -> bool:
         """Whether nothing can be committed at present, because too few replicas are in sync."""
 
     def append(self, batch: bytes) -> int:
-        """Append one batch; returns its base offset. Raises KafkaError when the log cannot take it."""
+        """Append one batch and return its base offset. Raise KafkaError if the log rejects it."""
 
     def when_committed(self, end_offset: int, then: Callable[[ErrorCode], None]) -> None:
-        """Call `then` exactly once: with NONE as soon as `committed_offset >= end_offset`, else with the error.
+        """Call `then` exactly once: with NONE when `end_offset` is committed, or with an error.
 
-        A log that loses what was appended fails the waits above its new end before it assigns those offsets again.
+        A log that loses appended records must fail the callbacks that wait for them before it reuses their offsets.
         """
 
     def batches(self) -> Iterator[bytes]:
-        """All committed batches, oldest first."""
+        """Yield all committed batches, oldest first."""
 
 
 class CoordinatorShard(Protocol):
     """The state machine that the runtime drives."""
 
     def load(self, batch: bytes) -> int:
-        """Replay one stored batch; returns how many records it held. Never raises for bytes it cannot read."""
+        """Replay one stored batch and return its record count. Skip unreadable data without raising."""
 
     def replay(self, record: CoordinatorRecord) -> None:
         """Apply one record that was just appended."""
 
     def loaded(self, now: ClockReading) -> CoordinatorResult:
-        """Loading is complete: start the timers."""
+        """Start the shard's timers after loading."""
 
     def next_deadline_ms(self) -> int | None:
-        """When the next timer is due, on the monotonic clock."""
+        """Return the monotonic time at which the next timer is due."""
 
     def expire(self, now: ClockReading) -> CoordinatorResult | None:
-        """Run one due timer; None if none is due."""
+        """Run one due timer and return its result, or None if no timer is due."""
 
     def unload(self) -> list[Pending[Any]]:
-        """The shard is being unloaded; return the waiting requests."""
+        """Shut down the shard, and return the requests that are still waiting."""

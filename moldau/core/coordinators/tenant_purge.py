@@ -23,7 +23,10 @@ GROUPS_AT_ONCE = 200
 
 
 class TenantPurge:
-    """`delete_share_group` removes a share group with its members and its state."""
+    """Deletes the groups and transactional ids of tenants that are marked for deletion.
+
+    `delete_share_group` removes a share group with its members and its state.
+    """
 
     def __init__(
         self,
@@ -42,7 +45,7 @@ class TenantPurge:
     def update(self, tenants: Mapping[str, Tenant]) -> None:
         if tenants is not self._tenants:
             self._tenants = tenants
-            self._prefixes = tuple(each.prefix for each in tenants.values() if each.deleting)
+            self._prefixes = tuple(tenant.prefix for tenant in tenants.values() if tenant.deleting)
             self._pause_ms, self._due_ms = PAUSE_MIN_MS, 0
 
     def tick(self, now_ms: int) -> None:
@@ -55,10 +58,11 @@ class TenantPurge:
         when_complete(self._groups.list_groups(), self._listed)
 
     def _listed(self, groups: Any) -> None:
+        """Start deleting the listed groups that belong to a tenant that is being deleted."""
         if isinstance(groups, ErrorCode):
             return
-        doomed = [each.group_id for each in groups if each.group_id.startswith(self._prefixes)]
-        for group_id in doomed[:GROUPS_AT_ONCE]:
+        group_ids = [group.group_id for group in groups if group.group_id.startswith(self._prefixes)]
+        for group_id in group_ids[:GROUPS_AT_ONCE]:
             self._pause_ms = PAUSE_MIN_MS
             if self._groups.is_share_group(group_id):
                 self._delete_share_group(group_id)
@@ -68,9 +72,9 @@ class TenantPurge:
             when_complete(self._groups.describe_consumers(group_id), partial(self._delete, group_id))
 
     def _delete(self, group_id: str, description: Any) -> None:
-        """Errors are ignored: the next round finds the group again."""
+        """Remove a group's members and delete it. Errors are ignored, because the next round retries."""
         if isinstance(description, ErrorCode) or not group_id.startswith(self._prefixes):
             return
         if description.members:
-            self._groups.leave(group_id, [LeavingMember(each.member_id, None) for each in description.members])
+            self._groups.leave(group_id, [LeavingMember(member.member_id, None) for member in description.members])
         self._groups.delete(group_id)

@@ -1,4 +1,4 @@
-"""Deadlines by key, for a state machine that reads no clock.
+"""Keeps deadlines by key for a coordinator shard, without reading a clock.
 
 Postponing a deadline, which every heartbeat does, only writes to a dictionary; the heap is corrected when the old
 deadline reaches its top. An earlier deadline gets a new heap entry.
@@ -14,7 +14,7 @@ K = TypeVar("K", bound=Hashable)
 
 
 class CoordinatorTimers(Generic[K]):
-    """At most one deadline per key, in milliseconds of whatever clock the owner uses."""
+    """Holds at most one deadline per key, in milliseconds of the owner's clock."""
 
     __slots__ = ("_count", "_deadlines", "_entries", "_heap")
 
@@ -45,7 +45,7 @@ class CoordinatorTimers(Generic[K]):
         return self._heap[0][0] if self._heap else None
 
     def pop_due(self, now_ms: int) -> K | None:
-        """Take the earliest key whose deadline is not after `now_ms`."""
+        """Remove and return the key with the earliest deadline, or None if none is due at `now_ms`."""
         self._settle()
         if not self._heap or self._heap[0][0] > now_ms:
             return None

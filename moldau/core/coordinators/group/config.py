@@ -20,6 +20,7 @@ _MIGRATION_POLICIES = ("disabled", "downgrade", "upgrade", "bidirectional")
 
 
 def _migration_policy(text: str) -> str | None:
+    """Return an error message if `text` is not a valid migration policy."""
     if text.lower() in _MIGRATION_POLICIES:
         return None
     return f"String must be one of (case insensitive): {', '.join(_MIGRATION_POLICIES).upper()}"
@@ -158,7 +159,7 @@ class GroupConfig:
     )
 
     def limits(self) -> dict[str, int]:
-        """The broker's bounds for per-group settings, by key."""
+        """Return the broker's minimum and maximum values for per-group settings, by key."""
         return {
             row.key: getattr(self, row.field)
             for row in table(type(self)).values()
@@ -189,7 +190,7 @@ class GroupConfig:
         return self.offsets_retention_minutes * MS_PER_MINUTE
 
     def offsets_topic_configs(self) -> dict[str, str]:
-        """The topic configs for creating `__consumer_offsets`."""
+        """Return the topic configs with which `__consumer_offsets` is created."""
         return {
             "cleanup.policy": "compact",
             "compression.type": "producer",

@@ -50,7 +50,7 @@ T = TypeVar("T")
 
 
 class GroupCoordinator:
-    """All groups whose partitions of `__consumer_offsets` this broker leads."""
+    """Coordinates all groups whose partitions of `__consumer_offsets` this broker leads."""
 
     def __init__(
         self,
@@ -59,7 +59,10 @@ class GroupCoordinator:
         new_uuid: Callable[[], str],
         call_soon: Callable[[Callable[[], None]], object],
     ) -> None:
-        """`new_uuid` generates the random part of member ids; `call_soon` schedules a call on the event loop."""
+        """Create a coordinator that leads no partitions yet.
+
+        `new_uuid` generates the random part of member ids. `call_soon` schedules a call on the event loop.
+        """
         self.config = config
         self.partitions = config.offsets_topic_partitions
         self.new_member_id = new_uuid
@@ -75,15 +78,18 @@ class GroupCoordinator:
     # Events from the broker
 
     def on_partition_led(self, index: int, log: ShardLog) -> None:
-        """This broker leads partition `index` of `__consumer_offsets`, whose log is `log`."""
+        """Start coordinating the groups in partition `index` of `__consumer_offsets`."""
         self._runtime.lead(index, log)
 
     def on_partition_lost(self, index: int) -> None:
-        """This broker does not lead partition `index` any more."""
+        """Stop coordinating the groups in partition `index` of `__consumer_offsets`."""
         self._runtime.lose(index)
 
     def on_image(self, image: MetadataImage, before: MetadataImage) -> None:
-        """Take over new committed metadata. Also called with the first image, before any partition is led."""
+        """Apply newly committed cluster metadata, and delete the offsets of deleted topics.
+
+        This is also called with the first image, before the broker leads any partition.
+        """
         self._world.image = image
         topic = image.topics_by_name.get(OFFSETS_TOPIC)
         self.partitions = self.config.offsets_topic_partitions if topic is None else len(topic.partitions)
@@ -92,7 +98,7 @@ class GroupCoordinator:
             self.on_topics_deleted(before.topics_by_id[topic_id].name for topic_id in gone)
 
     def reconfigure(self, config: GroupConfig) -> None:
-        """Apply the one dynamic setting."""
+        """Apply the assignment interval, which is the only setting that can change at run time."""
         self._world.assignment_interval_ms = config.consumer_assignment_interval_ms
 
     def configure_share_groups(self, config: ShareConfig) -> None:
@@ -104,7 +110,10 @@ class GroupCoordinator:
             self._runtime.run_everywhere(lambda shard, _now: shard.forget_topics(names))
 
     def tick(self, now_ms: int) -> None:
-        """Run the timers due at `now_ms` (monotonic). After a late tick, drain the sockets first."""
+        """Run the timers that are due at the monotonic time `now_ms`.
+
+        A caller that is late should first read its sockets, so that waiting heartbeats are counted.
+        """
         self._runtime.tick(now_ms)
 
     def next_deadline_ms(self) -> int | None:
@@ -113,24 +122,24 @@ class GroupCoordinator:
     # Members
 
     def partition_for(self, group_id: str) -> int:
-        """The partition of `__consumer_offsets` that a group belongs to."""
+        """Return the partition of `__consumer_offsets` that a group belongs to."""
         return partition_of_hash(java_hash(group_id), self.partitions)
 
     def join(self, request: JoinParams) -> CoordinatorReply[JoinResult]:
-        """JoinGroup: completes when the group reaches its next generation."""
+        """Handle JoinGroup. The reply completes when the group reaches its next generation."""
         if not request.group_id:
             return JoinResult(error=ErrorCode.INVALID_GROUP_ID, member_id=request.member_id)
         if not self.config.session_timeout_min_ms <= request.session_timeout_ms <= self.config.session_timeout_max_ms:
             return JoinResult(error=ErrorCode.INVALID_SESSION_TIMEOUT, member_id=request.member_id)
         if request.member_id == NO_MEMBER and request.protocol_type and request.protocols:
-            # The first member creates the group, in a record of its own, so that the join is decided against it.
+            # Create the group with a separate record first, so that it exists when the join is handled.
             self._runtime.run(
                 self.partition_for(request.group_id), lambda shard, now: shard.create(request.group_id, now)
             )
         return self._ask(request.group_id, lambda shard, waiter, now: shard.join(request, waiter, now))
 
     def sync(self, request: SyncParams) -> CoordinatorReply[SyncResult]:
-        """SyncGroup: completes when the leader has sent the assignment."""
+        """Handle SyncGroup. The reply completes when the leader has sent the assignment."""
         if not request.group_id:
             return ErrorCode.INVALID_GROUP_ID
         return self._ask(request.group_id, lambda shard, waiter, now: shard.sync(request, waiter, now))
@@ -153,7 +162,7 @@ class GroupCoordinator:
         return self._ask(group_id, lambda shard, waiter, now: shard.leave(group_id, leavers, waiter, now))
 
     def unsupported_assignor(self, name: str | None) -> Refusal | None:
-        """The error for an assignor that is not configured; None if it is, or if the member named none."""
+        """Return an error if a member requests an assignor that is not configured."""
         names = self.config.consumer_assignors
         if name is None or name in names:
             return None
@@ -161,7 +170,7 @@ class GroupCoordinator:
         return Refusal(ErrorCode.UNSUPPORTED_ASSIGNOR, message)
 
     def consumer_heartbeat(self, request: ConsumerHeartbeatParams) -> CoordinatorReply[ConsumerHeartbeatResult]:
-        """ConsumerGroupHeartbeat (KIP-848). The handler has validated the request."""
+        """Handle a ConsumerGroupHeartbeat (KIP-848) that the caller has validated."""
         return self._ask(request.group_id, lambda shard, waiter, now: shard.consumer_heartbeat(request, waiter, now))
 
     # Share groups
@@ -169,7 +178,7 @@ class GroupCoordinator:
     def share_heartbeat(
         self, request: ShareHeartbeat
     ) -> ShareHeartbeatResult | Refusal | Pending[ShareHeartbeatResult | Refusal]:
-        """ShareGroupHeartbeat. The handler has validated the request."""
+        """Handle a ShareGroupHeartbeat that the caller has validated."""
         reply: Any = self._ask(
             request.group_id, lambda shard, waiter, now: shard.shares.heartbeat(request, waiter, now)
         )
@@ -178,14 +187,14 @@ class GroupCoordinator:
     def change_share_group(
         self, group_id: str, change: GroupChange, *, create: bool = False
     ) -> ShareGroup | Refusal | Pending[ShareGroup | Refusal]:
-        """Store what `change` does to the group's draft, and return that draft once it is committed."""
+        """Apply `change` to a copy of a share group, and return the copy once the change is committed."""
         reply: Any = self._ask(
             group_id, lambda shard, waiter, _now: shard.shares.change(group_id, change, waiter, create=create)
         )
         return map_pending(reply, _as_refusal)
 
     def share_group(self, group_id: str) -> ShareGroup | Refusal | Pending[ShareGroup | Refusal]:
-        """A copy of the committed group."""
+        """Return a copy of a share group's committed state."""
         return self.change_share_group(group_id, lambda _draft, _image: None)
 
     def is_share_group(self, group_id: str) -> bool:
@@ -195,20 +204,26 @@ class GroupCoordinator:
     # Offsets
 
     def commit(self, request: OffsetCommitParams) -> CoordinatorReply[list[ErrorCode]]:
-        """OffsetCommit: one error code per offset, in order. The empty group id is allowed, as in Kafka."""
+        """Commit offsets, and return one error code per offset, in order.
+
+        The empty group id is allowed, as in Kafka.
+        """
         return self._ask(request.group_id, lambda shard, waiter, now: shard.commit(request, waiter, now))
 
     def commit_in_transaction(
         self, request: OffsetCommitParams, producer: tuple[int, int]
     ) -> CoordinatorReply[list[ErrorCode]]:
-        """TxnOffsetCommit. The transaction coordinator has confirmed that `producer` (id, epoch) has one open."""
+        """Handle TxnOffsetCommit for `producer`, which is a pair (id, epoch).
+
+        The transaction coordinator has already confirmed that the producer has an open transaction.
+        """
         return self._ask(
             request.group_id,
             lambda shard, waiter, now: transactional_offsets.commit(shard, request, producer, waiter, now),
         )
 
     def end_transaction(self, index: int, marker: bytes) -> CoordinatorReply[ErrorCode]:
-        """Append a transaction marker to partition `index`; NONE once it is committed."""
+        """Append a transaction marker to partition `index`. Reply with NONE once it is committed."""
         return self._runtime.ask(index, lambda _shard, waiter, _now: transactional_offsets.end(marker, waiter))
 
     def fetch(
@@ -219,7 +234,10 @@ class GroupCoordinator:
         require_stable: bool,
         member: tuple[str | None, int] = (None, NO_EPOCH),
     ) -> CoordinatorReply[list[FetchedTopic]]:
-        """OffsetFetch, of all topics if `topics` is None. `member`: id and epoch of a KIP-848 member."""
+        """Fetch a group's committed offsets, for all topics if `topics` is None.
+
+        `member` is the id and epoch of the KIP-848 member that asks, if any.
+        """
         reader = OffsetFetchCaller(group_id, *member)
         answer: Any = self._ask(
             group_id, lambda shard, waiter, _now: shard.fetch(reader, topics, require_stable, waiter)
@@ -229,11 +247,11 @@ class GroupCoordinator:
     # Deleting
 
     def delete(self, group_id: str) -> CoordinatorReply[ErrorCode]:
-        """Delete an empty group and its offsets; NONE on success. Any group id is allowed."""
+        """Delete an empty group and its offsets. The group id is not validated."""
         return self._ask(group_id, lambda shard, waiter, _now: shard.delete_group(group_id, waiter))
 
     def delete_offsets(self, group_id: str, topics: list[tuple[str, list[int]]]) -> CoordinatorReply[list[ErrorCode]]:
-        """OffsetDelete: one error code per topic, in order."""
+        """Delete a group's offsets, and return one error code per topic, in order."""
         if not group_id:
             return ErrorCode.INVALID_GROUP_ID
         return self._ask(group_id, lambda shard, waiter, _now: shard.delete_offsets(group_id, topics, waiter))
@@ -241,11 +259,17 @@ class GroupCoordinator:
     # Describing
 
     def describe(self, group_id: str) -> CoordinatorReply[ClassicGroupDescription]:
-        """Describe a classic group; GROUP_ID_NOT_FOUND if there is none, WRONG_GROUP_TYPE for a KIP-848 group."""
+        """Describe a classic group.
+
+        The error is GROUP_ID_NOT_FOUND for an unknown group, and WRONG_GROUP_TYPE for a KIP-848 group.
+        """
         return self._ask(group_id, lambda shard, waiter, _now: shard.describe(group_id, waiter))
 
     def describe_consumers(self, group_id: str) -> CoordinatorReply[ConsumerGroupDescription]:
-        """Describe a KIP-848 group; GROUP_ID_NOT_FOUND if there is none, WRONG_GROUP_TYPE for a classic group."""
+        """Describe a KIP-848 group.
+
+        The error is GROUP_ID_NOT_FOUND for an unknown group, and WRONG_GROUP_TYPE for a classic group.
+        """
         return self._ask(group_id, lambda shard, waiter, _now: shard.describe_consumers(group_id, waiter))
 
     def list_groups(self) -> CoordinatorReply[list[GroupOverview]]:
@@ -256,17 +280,18 @@ class GroupCoordinator:
         return map_pending(gather_pending(answers), _joined_lists)
 
     def would_create(self, group_id: str) -> bool:
-        """Whether this broker coordinates the group, and does not have it."""
+        """Return whether this broker coordinates the group id and no such group exists yet."""
         shard = self._runtime.look(self.partition_for(group_id))
         return shard is not None and not shard.has(group_id)
 
     def shards(self) -> list[GroupShard]:
-        """The loaded shards, including uncommitted state. For metrics; read-only."""
+        """Return the loaded shards for metrics. They include uncommitted state and must not be changed."""
         return self._runtime.loaded()
 
     def _ask(
         self, group_id: str, decide: Callable[[GroupShard, Pending[T | ErrorCode], ClockReading], CoordinatorResult]
     ) -> CoordinatorReply[T]:
+        """Run `decide` on the shard that owns the group, and return its reply."""
         return self._runtime.ask(self.partition_for(group_id), decide)
 
 
@@ -275,11 +300,13 @@ def _as_refusal(reply: Any) -> Any:
 
 
 def _fetch_refusal(answer: list[FetchedTopic] | ErrorCode) -> list[FetchedTopic] | ErrorCode:
+    """Replace COORDINATOR_NOT_AVAILABLE with NOT_COORDINATOR in an OffsetFetch result."""
     # Consumers before 3.9 do not retry COORDINATOR_NOT_AVAILABLE here; NOT_COORDINATOR makes them rediscover it.
     return ErrorCode.NOT_COORDINATOR if answer is ErrorCode.COORDINATOR_NOT_AVAILABLE else answer
 
 
 def _joined_lists(answers: list[list[GroupOverview] | ErrorCode]) -> list[GroupOverview] | ErrorCode:
+    """Concatenate the group lists of all shards, or return the first error."""
     groups: list[GroupOverview] = []
     for answer in answers:
         if not isinstance(answer, ErrorCode):

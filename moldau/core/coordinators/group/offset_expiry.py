@@ -26,7 +26,7 @@ STEP_PAUSE_MS = 5
 
 
 class OffsetExpiry:
-    """Walks the groups of a shard, round after round."""
+    """Periodically checks the groups of a shard for expired offsets."""
 
     __slots__ = ("_config", "_consumers", "_groups", "_left", "_offsets")
 
@@ -44,7 +44,10 @@ class OffsetExpiry:
         self._left: list[str] = []  # groups still to look at in this round
 
     def step(self, wall_ms: int, out: CoordinatorResult) -> int:
-        """Add the tombstones of what has expired; returns the milliseconds until the next step."""
+        """Check the next groups, and add tombstones for expired offsets and groups to `out`.
+
+        Return the milliseconds until the next step.
+        """
         if not self._left:
             self._left = [*self._groups, *self._consumers.by_id]
         budget = STEP_OFFSETS
@@ -64,7 +67,10 @@ class OffsetExpiry:
         return self._config.offsets_retention_check_interval_ms
 
     def _expire_classic(self, group: ClassicGroup, wall_ms: int, out: CoordinatorResult) -> int:
-        """Returns how many offsets were looked at."""
+        """Expire a classic group's offsets, and return how many were checked.
+
+        The group itself is deleted if it has no members and no offsets left.
+        """
         group_id = group.group_id
         is_empty = group.state is ClassicGroupState.EMPTY
         # Without a protocol type no member ever joined: the group only holds offsets.
@@ -86,7 +92,7 @@ class OffsetExpiry:
     ) -> tuple[int, bool]:
         """Expire a group's offsets, and return (offsets checked, whether any remain).
 
-        `topics` are the subscribed ones. `since_ms` is when the group became empty, or -1.
+        `topics` holds the subscribed topics. `since_ms` is the time when the group became empty, or -1.
         """
         looked_at, kept = 0, False
         for topic, partition, offset in self._offsets.of_group(group_id):
@@ -100,6 +106,7 @@ class OffsetExpiry:
         return looked_at, kept
 
     def _is_gone(self, topic_id: bytes) -> bool:
+        """Return whether the topic with this id was deleted. ZERO_UUID stands for an unknown id."""
         return topic_id != ZERO_UUID and topic_id not in self._consumers.image.topics_by_id
 
     def _is_expired(self, offset: OffsetAndMetadata, since_ms: int, wall_ms: int) -> bool:

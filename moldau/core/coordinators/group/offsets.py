@@ -29,7 +29,7 @@ TopicPartitionKey = tuple[str, int]
 
 
 class _OffsetSlot(NamedTuple):
-    """Where the value of a key lives."""
+    """The location of a committed offset: its group's dictionary, and the key in that dictionary."""
 
     offsets: dict[TopicPartitionKey, bytes]
     partition: TopicPartitionKey
@@ -44,7 +44,7 @@ class _PendingOffset(NamedTuple):
 
 
 class OffsetStore:
-    """Offsets by group, topic and partition."""
+    """Stores committed and pending offsets by group, topic and partition."""
 
     __slots__ = ("_count", "_groups", "_keys", "_pending", "_places")
 
@@ -61,16 +61,17 @@ class OffsetStore:
         return sum(len(offsets) for offsets in self._groups.values())
 
     def overwrite(self, key: bytes, value: bytes) -> bool:
-        """Fast path of `put`: replace the value of an existing `key`, and return whether it existed.
+        """Replace the offset that is stored under an encoded key, and return whether the key existed.
 
-        Must be called first for every non-transactional commit.
+        This is the fast path of `put`. Call it first for every non-transactional commit, because it also marks the
+        key's pending offsets as superseded.
         """
         if self._pending:
             self._supersede_all(key)
-        place = self._places.get(key)
-        if place is None:
+        slot = self._places.get(key)
+        if slot is None:
             return False
-        place.offsets[place.partition] = value
+        slot.offsets[slot.partition] = value
         return True
 
     def put(self, key: OffsetKey, value: bytes) -> None:
@@ -92,24 +93,26 @@ class OffsetStore:
             del self._groups[key.group_id]
 
     def hold(self, producer_id: int, key: OffsetKey, value: bytes | None) -> None:
-        """Add a pending offset (None: a pending deletion) to a producer's transaction."""
+        """Add a pending offset to a producer's transaction. A value of None is a pending deletion."""
         self._count += 1
         self._pending.setdefault(key.group_id, {}).setdefault(key, {})[producer_id] = _PendingOffset(self._count, value)
         self._keys.setdefault(producer_id, {})[key] = None
 
     def release(self, producer_id: int, *, commits: bool = True) -> dict[OffsetKey, bytes | None]:
-        """End a producer's transaction, and return the offsets to `put`."""
+        """End a producer's transaction, and return the offsets that the caller must now store."""
         held = {key: self._take_held(producer_id, key) for key in self._keys.pop(producer_id, ())}
         if not commits:
             return {}
-        for key, each in held.items():
-            self._supersede(key, each.number)
-        return {key: each.value for key, each in held.items() if not each.superseded}
+        for key, pending in held.items():
+            self._supersede(key, pending.number)
+        return {key: pending.value for key, pending in held.items() if not pending.superseded}
 
     def _holders(self, key: OffsetKey) -> dict[int, _PendingOffset]:
+        """Return the pending transactional offsets of a key, by producer id."""
         return self._pending.get(key.group_id, {}).get(key, {})
 
     def _take_held(self, producer_id: int, key: OffsetKey) -> _PendingOffset:
+        """Remove and return a producer's pending offset for a key."""
         of_group = self._pending[key.group_id]
         held = of_group[key].pop(producer_id)
         if not of_group[key]:
@@ -119,12 +122,14 @@ class OffsetStore:
         return held
 
     def _supersede(self, key: OffsetKey, number: int) -> None:
+        """Mark a key's pending offsets as superseded if their sequence number is below `number`."""
         holders = self._holders(key)
         for producer_id, held in holders.items():
             if held.number < number:
                 holders[producer_id] = held._replace(superseded=True)
 
     def _supersede_all(self, key: bytes) -> None:
+        """Mark all pending offsets of an encoded key as superseded by a later commit."""
         try:
             parsed = parse_key(key)
         except CorruptData:
@@ -139,7 +144,7 @@ class OffsetStore:
         return group_id in self._pending
 
     def has(self, key: OffsetKey) -> bool:
-        """Whether the offset is committed or pending."""
+        """Return whether the key has a committed or pending offset."""
         return (key.topic, key.partition) in self._groups.get(key.group_id, ()) or self.is_pending(key)
 
     def has_group(self, group_id: str) -> bool:
@@ -153,7 +158,7 @@ class OffsetStore:
         return list(self._groups.get(group_id, ()))
 
     def of_group(self, group_id: str) -> Iterator[tuple[str, int, OffsetAndMetadata]]:
-        """All offsets of a group, as (topic, partition, offset)."""
+        """Yield all offsets of a group as (topic, partition, offset)."""
         for (topic, partition), value in self._groups.get(group_id, {}).items():
             offset = _read(group_id, topic, partition, value)
             if offset is not None:

@@ -93,7 +93,10 @@ def offset_value(offset: OffsetAndMetadata) -> bytes:
 
 
 def parse_key(key: bytes) -> OffsetKey | GroupKey | None:
-    """Decode a key; None for other record types. Raises CorruptData."""
+    """Decode the key of an offset or a classic group. Return None for other record types.
+
+    Raise CorruptData if the key is damaged.
+    """
     kind = leading_int16(key)
     if kind in (OFFSET_TYPE, LEGACY_OFFSET_TYPE):
         offset, _ = codec.decoder(OffsetCommitKey, 0)(key, 2, len(key))
@@ -105,12 +108,12 @@ def parse_key(key: bytes) -> OffsetKey | GroupKey | None:
 
 
 def parse_group(value: bytes) -> GroupMetadataValue:
-    """Decode a group metadata value. Raises CorruptData."""
+    """Decode a group metadata value. Raise CorruptData if it is damaged."""
     return decode_value(GroupMetadataValue, value, VALUE_VERSION_MAX)
 
 
 def parse_offset(value: bytes) -> OffsetAndMetadata:
-    """Decode an offset value. Raises CorruptData."""
+    """Decode an offset value. Raise CorruptData if it is damaged."""
     message = decode_value(OffsetCommitValue, value, VALUE_VERSION_MAX)
     return OffsetAndMetadata(
         message.offset,

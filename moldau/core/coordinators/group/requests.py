@@ -69,7 +69,7 @@ class JoinResult:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SyncParams:
-    """A SyncGroup request. The leader's contains all assignments, by member id."""
+    """A SyncGroup request. The leader's request contains all assignments, by member id."""
 
     group_id: str
     member_id: str
@@ -87,7 +87,7 @@ class SyncResult(NamedTuple):
 
 
 class LeavingMember(NamedTuple):
-    """Identified by member id, or by instance id and an empty member id (removal by an admin client)."""
+    """A member in a LeaveGroup request. An admin client may give only the instance id."""
 
     member_id: str
     instance_id: str | None

@@ -52,7 +52,7 @@ _OFFSETS_TIMER: TimerKey = (TimerKind.OFFSETS, "", "")
 
 
 class GroupShard:
-    """Groups by id, and their offsets."""
+    """Holds the groups of one partition of `__consumer_offsets`, and their offsets."""
 
     __slots__ = ("_config", "_expiry", "_new_uuid", "_timers", "consumers", "groups", "offsets", "shares")
 
@@ -68,13 +68,13 @@ class GroupShard:
         self._expiry = OffsetExpiry(self.groups, self.consumers, self.offsets, config)
 
     def has(self, group_id: str) -> bool:
-        """Whether there is a group of any type."""
+        """Return whether a group of any type has this id."""
         return group_id in self.groups or group_id in self.consumers.by_id or group_id in self.shares.by_id
 
     # Members
 
     def create(self, group_id: str, now: ClockReading) -> CoordinatorResult:
-        """Create a classic group if needed, so that the following join is decided against it."""
+        """Create a classic group if needed, so that it exists when the following join is handled."""
         consumers = self.consumers.by_id.get(group_id)
         if consumers.subscriptions if consumers is not None else self.has(group_id):
             return CoordinatorResult()
@@ -113,7 +113,7 @@ class GroupShard:
     def heartbeat(
         self, group_id: str, member_id: str, instance_id: str | None, generation: int, waiter: Waiter, now: ClockReading
     ) -> CoordinatorResult:
-        """Handle Heartbeat. Replies with an ErrorCode."""
+        """Handle Heartbeat, and reply with an ErrorCode."""
         out = CoordinatorResult()
         group = self.groups.get(group_id)
         if group is None and group_id in self.consumers.by_id:
@@ -127,13 +127,13 @@ class GroupShard:
     def leave(
         self, group_id: str, leavers: list[LeavingMember], waiter: Waiter, now: ClockReading
     ) -> CoordinatorResult:
-        """Handle LeaveGroup. Replies with a `LeaveResult` per member, in order."""
+        """Handle LeaveGroup, and reply with one `LeaveResult` per member, in order."""
         out = CoordinatorResult()
         group = self.groups.get(group_id)
         if group is None and group_id in self.consumers.by_id:
             out.reply(waiter, self.consumers.leave(group_id, leavers, now, out))
         elif group is None:
-            out.reply(waiter, [LeaveResult(*who, ErrorCode.UNKNOWN_MEMBER_ID) for who in leavers])
+            out.reply(waiter, [LeaveResult(*leaver, ErrorCode.UNKNOWN_MEMBER_ID) for leaver in leavers])
         else:
             out.reply(waiter, group.leave(leavers, now, out))
         return out
@@ -141,7 +141,7 @@ class GroupShard:
     def consumer_heartbeat(
         self, request: ConsumerHeartbeatParams, waiter: Waiter, now: ClockReading
     ) -> CoordinatorResult:
-        """Handle ConsumerGroupHeartbeat. Replies with a `ConsumerHeartbeatResult`."""
+        """Handle ConsumerGroupHeartbeat, and reply with a `ConsumerHeartbeatResult`."""
         if request.group_id in self.shares.by_id:
             text = f"Group {request.group_id} is not a consumer group."
             return read_result(waiter, ConsumerHeartbeatResult(ErrorCode.GROUP_ID_NOT_FOUND, text))
@@ -152,7 +152,7 @@ class GroupShard:
     # Offsets
 
     def commit(self, request: OffsetCommitParams, waiter: Waiter, now: ClockReading) -> CoordinatorResult:
-        """Handle OffsetCommit. Replies with an ErrorCode per offset."""
+        """Handle OffsetCommit, and reply with one ErrorCode per offset."""
         out = CoordinatorResult(only_records=True)
         error = self._check_commit(request, now)
         if error is not ErrorCode.NONE:
@@ -177,6 +177,7 @@ class GroupShard:
         return out
 
     def _check_commit(self, request: OffsetCommitParams, now: ClockReading) -> ErrorCode:
+        """Check that the sender may commit offsets for the group. A valid commit counts as a heartbeat."""
         if request.group_id in self.shares.by_id:
             return ErrorCode.GROUP_ID_NOT_FOUND
         names_nobody = request.generation == -1 and request.member_id == NO_MEMBER and request.instance_id is None
@@ -200,7 +201,7 @@ class GroupShard:
     def fetch(
         self, reader: OffsetFetchCaller, topics: list[RequestedPartitions] | None, require_stable: bool, waiter: Waiter
     ) -> CoordinatorResult:
-        """Handle OffsetFetch, of all topics if `topics` is None. Replies with a list of `FetchedTopic`."""
+        """Handle OffsetFetch, and reply with a list of `FetchedTopic`. None stands for all topics."""
         group_id = reader.group_id
         if group_id in self.consumers.by_id:
             error = validate_offset_fetch(self.consumers.by_id[group_id], reader.member_id, reader.epoch)
@@ -232,8 +233,8 @@ class GroupShard:
     # Deleting
 
     def delete_group(self, group_id: str, waiter: Waiter) -> CoordinatorResult:
-        """Delete an empty group and its offsets. Replies with an ErrorCode."""
-        out = CoordinatorResult(after_commit=True)  # errors wait too: they may rest on an uncommitted deletion
+        """Delete an empty group and its offsets, and reply with an ErrorCode."""
+        out = CoordinatorResult(after_commit=True)  # an error may also depend on an uncommitted deletion
         group, consumers = self.groups.get(group_id), self.consumers.by_id.get(group_id)
         if group is None and consumers is None:
             out.reply(waiter, ErrorCode.GROUP_ID_NOT_FOUND)
@@ -246,42 +247,42 @@ class GroupShard:
         return out
 
     def delete_offsets(self, group_id: str, topics: list[tuple[str, list[int]]], waiter: Waiter) -> CoordinatorResult:
-        """Delete offsets of topics that the group does not subscribe to. Replies with an ErrorCode per topic."""
+        """Delete offsets of topics that the group does not subscribe to. Reply with one code per topic."""
         out = CoordinatorResult(after_commit=True)
         group = self.groups.get(group_id)
-        found = group if group is not None else self.consumers.by_id.get(group_id)
-        if found is None:
+        any_group = group if group is not None else self.consumers.by_id.get(group_id)
+        if any_group is None:
             return read_result(waiter, ErrorCode.GROUP_ID_NOT_FOUND)
         consumes = group is None or group.protocol_type == CONSUMER
         if group is not None and group.state is not ClassicGroupState.EMPTY and not consumes:
             return read_result(waiter, ErrorCode.NON_EMPTY_GROUP)  # the subscriptions of its members are unknown
-        read = self.consumers.topics_in_use(found)
+        subscribed = self.consumers.topics_in_use(any_group)
         errors: list[ErrorCode] = []
-        doomed: dict[OffsetKey, None] = {}
+        keys: dict[OffsetKey, None] = {}
         for topic, partitions in topics:
-            is_read = consumes if read is None else topic in read
+            is_read = consumes if subscribed is None else topic in subscribed
             errors.append(ErrorCode.GROUP_SUBSCRIBED_TO_TOPIC if is_read else ErrorCode.NONE)
             if not is_read:
-                doomed.update(dict.fromkeys(OffsetKey(group_id, topic, partition) for partition in partitions))
-        out.records += [CoordinatorRecord(records.offset_key(key), None) for key in doomed if self.offsets.has(key)]
+                keys.update(dict.fromkeys(OffsetKey(group_id, topic, partition) for partition in partitions))
+        out.records += [CoordinatorRecord(records.offset_key(key), None) for key in keys if self.offsets.has(key)]
         out.reply(waiter, errors)
         return out
 
     # Describing
 
     def describe(self, group_id: str, waiter: Waiter) -> CoordinatorResult:
-        """Replies with a `ClassicGroupDescription`, GROUP_ID_NOT_FOUND or WRONG_GROUP_TYPE."""
+        """Reply with a classic group's description, or with GROUP_ID_NOT_FOUND or WRONG_GROUP_TYPE."""
         group = self.groups.get(group_id)
         error = WRONG_GROUP_TYPE if self.has(group_id) else ErrorCode.GROUP_ID_NOT_FOUND
         return read_result(waiter, error if group is None else describe_classic_group(group))
 
     def describe_consumers(self, group_id: str, waiter: Waiter) -> CoordinatorResult:
-        """Replies with a `ConsumerGroupDescription`, GROUP_ID_NOT_FOUND or WRONG_GROUP_TYPE."""
+        """Reply with a KIP-848 group's description, or with GROUP_ID_NOT_FOUND or WRONG_GROUP_TYPE."""
         error = WRONG_GROUP_TYPE if self.has(group_id) else ErrorCode.GROUP_ID_NOT_FOUND
         return read_result(waiter, self.consumers.describe(group_id) or error)
 
     def list_groups(self, waiter: Waiter) -> CoordinatorResult:
-        """Replies with a list of `GroupOverview`."""
+        """Reply with a `GroupOverview` for each group of this shard."""
         return read_result(
             waiter, [*map(group_overview, self.groups.values()), *self.consumers.listed(), *self.shares.listed()]
         )
@@ -289,11 +290,11 @@ class GroupShard:
     # Time
 
     def next_deadline_ms(self) -> int | None:
-        """When the next timer is due, on the monotonic clock."""
+        """Return the monotonic time at which the next timer is due."""
         return self._timers.next_deadline_ms()
 
     def expire(self, now: ClockReading) -> CoordinatorResult | None:
-        """Run one due timer; None if none is due."""
+        """Run one due timer and return its result, or None if no timer is due."""
         key = self._timers.pop_due(now.monotonic_ms)
         if key is None:
             return None
@@ -329,6 +330,7 @@ class GroupShard:
         return len(pairs)
 
     def _load_special(self, batch: bytes) -> int:
+        """Replay a compressed, transactional or control batch, and return its record count."""
         try:
             contents = read(batch)
         except CorruptData as error:
@@ -344,7 +346,7 @@ class GroupShard:
         return len(contents.pairs)
 
     def replay(self, record: CoordinatorRecord) -> None:
-        """Apply one record. Raises CorruptData."""
+        """Apply one record to the shard. Raise CorruptData if the record is damaged."""
         if record.value is not None and self.offsets.overwrite(record.key, record.value):
             return
         key = records.parse_key(record.key)
@@ -358,7 +360,7 @@ class GroupShard:
             self.shares.replay(record)
 
     def loaded(self, now: ClockReading) -> CoordinatorResult:
-        """Loading is complete: restart all sessions."""
+        """Start the session timers and the offset expiry timer after loading."""
         out = CoordinatorResult()
         for group in self.groups.values():
             group.loaded(now, out)
@@ -371,7 +373,7 @@ class GroupShard:
         return out
 
     def unload(self) -> list[Waiter]:
-        """The shard is being unloaded; return the waiting requests."""
+        """Shut down the shard's groups, and return the requests that are still waiting."""
         return [waiter for group in self.groups.values() for waiter in group.unload()]
 
     def _replay_or_report(self, record: CoordinatorRecord) -> None:
@@ -405,6 +407,7 @@ class GroupShard:
             self._ensure_group(group_id)
 
     def _hold(self, producer_id: int, key: bytes, value: bytes | None) -> None:
+        """Keep an offset from a transactional batch pending until the transaction ends."""
         try:
             parsed = records.parse_key(key)
         except CorruptData as error:
@@ -433,10 +436,10 @@ class GroupShard:
 
 
 def _java_length(text: str) -> int:
-    """Length in UTF-16 units, which is what Kafka counts."""
+    """Return the length in UTF-16 units, which is what Kafka counts."""
     return len(text) if text.isascii() else len(text.encode("utf-16-le", "surrogatepass")) // 2
 
 
 def _is_of_another_topic(committed: bytes, wanted: bytes) -> bool:
-    """Whether both ids are known and differ: the topic was deleted and recreated since the commit."""
+    """Return whether two known topic ids differ, which means that the topic was recreated."""
     return committed != wanted and ZERO_UUID not in (committed, wanted)

@@ -1,4 +1,4 @@
-"""The states of a classic group, and the only table of its transitions; the states of a KIP-848 group.
+"""Defines the states of classic and KIP-848 groups, and the transitions of a classic group.
 
     Empty -> PreparingRebalance -> CompletingRebalance -> Stable
       ^             |   ^                   |               |
@@ -18,7 +18,7 @@ from moldau.core.base.errors import InvariantBroken
 
 
 class ClassicGroupState(Enum):
-    """Values are the names that clients see."""
+    """The state of a classic group. The values are the names that clients see."""
 
     EMPTY = "Empty"
     PREPARING_REBALANCE = "PreparingRebalance"
@@ -28,7 +28,7 @@ class ClassicGroupState(Enum):
 
 
 class ConsumerGroupState(Enum):
-    """Values are the names that clients see."""
+    """The state of a KIP-848 or share group. The values are the names that clients see."""
 
     EMPTY = "Empty"
     ASSIGNING = "Assigning"

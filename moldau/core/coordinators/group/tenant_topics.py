@@ -1,22 +1,13 @@
-"""Subscriptions and regular expressions use the tenant's names, including those of topics that are shared with it.
+"""Translates topic names for the consumer groups of tenants.
 
-- A KIP-848 group gains or loses a shared topic's partitions at its next assignment after the share changes.
-- Offsets in a shared topic belong to the reader's group. After the share ends they are hidden, and they expire like
-  those of any topic that the group no longer reads.
-- An operator sees full topic names in a group's offsets and assignments, so tools show its lag.
-- An operator can manage a tenant's group under its full name, but should not consume in it. Regular expressions and the
-  migration to KIP-848 would read the operator's topic names as the tenant's.
-
-Implementation:
-Topic names in the groups of tenants. Pure.
-
-A group belongs to the tenant whose prefix its id has. For the group `blue.g`, which reads `red.orders` as `sales`:
+A group belongs to a tenant if its id starts with the tenant's prefix. Suppose that the topic `red.orders` is shared
+with the tenant `blue` under the alias `sales`. The group `blue.g` then uses three names for it:
 
     in the consumer protocol's bytes, and for regular expressions     sales
     in the subscriptions of a KIP-848 group                           blue.sales
     in committed offsets                                              red.orders
 
-Subscriptions are resolved on each use, so a group follows when a topic is shared or a share is revoked.
+Subscriptions are resolved on each use, so a group notices when a topic is shared or a share is revoked.
 """
 
 from __future__ import annotations
@@ -32,18 +23,24 @@ from moldau.security.tenants.tenant import Tenant, owner_of
 
 
 def prefix_of(image: MetadataImage, group_id: str) -> str:
-    """What the group's members leave out of topic names; empty for a group without a tenant."""
+    """Return the name prefix of the group's tenant, or an empty string if it has no tenant."""
     tenant = owner_of(image.tenants, group_id)
     return "" if tenant is None else tenant.prefix
 
 
 def subscription_of(names: Iterable[str], prefix: str) -> frozenset[str]:
-    """The names in a classic member's bytes as a subscription. One that is too long for a topic might not fit."""
+    """Return a classic member's topic names with the tenant's prefix added.
+
+    Names that are too long for a topic are dropped, because they might not fit into a record with the prefix.
+    """
     return frozenset(prefix + name for name in names if len(name) <= NAME_MAX) if prefix else frozenset(names)
 
 
 def stored_topics(subscription: frozenset[str], image: MetadataImage) -> frozenset[str]:
-    """The names under which the offsets of a subscription are stored. `image` is the group's."""
+    """Return the topic names under which a subscription's offsets are stored.
+
+    `image` must be the group's view of the metadata, which resolves the aliases of shared topics.
+    """
     if not image.tenants:
         return subscription
     topics = image.topics_by_name
@@ -51,10 +48,10 @@ def stored_topics(subscription: frozenset[str], image: MetadataImage) -> frozens
 
 
 def stored_classic_topics(names: frozenset[str], image: MetadataImage, group_id: str) -> frozenset[str]:
-    """Like `stored_topics`, for the names in the bytes of classic members.
+    """Return the topic names under which the offsets of a classic group's subscription are stored.
 
-    A member without a tenant may have joined, and it sends full names. So those count too, unless the tenant has a
-    topic of that name.
+    A tenant's members send names without its prefix, but a member without a tenant sends full names. So a name that
+    matches no topic of the tenant is also returned unchanged.
     """
     prefix = prefix_of(image, group_id)
     if not prefix:
@@ -64,7 +61,7 @@ def stored_classic_topics(names: frozenset[str], image: MetadataImage, group_id:
 
 
 class GroupImages:
-    """The metadata as each group sees it: a topic that is shared with its tenant is also found by its alias."""
+    """Caches each tenant's view of the metadata, in which shared topics are also found by alias."""
 
     __slots__ = ("_base", "_images")
 
@@ -73,15 +70,17 @@ class GroupImages:
         self._images: dict[str, MetadataImage] = {}  # by tenant
 
     def of(self, image: MetadataImage, group_id: str) -> MetadataImage:
+        """Return the metadata as a group sees it, with the aliases of topics shared with its tenant."""
         tenant = owner_of(image.tenants, group_id) if image.tenants else None
         if tenant is None or not tenant.shares:
             return image
-        # Groups notice changes by the identity of `topics_by_name`, so it is kept while topics and tenants are.
+        # Groups detect changes by the identity of `topics_by_name`, so reuse that object until topics or tenants
+        # change.
         if image.topics_by_name is not self._base.topics_by_name or image.tenants is not self._base.tenants:
             self._images.clear()
         elif image is not self._base:
             self._images = {
-                name: replace(image, topics_by_name=each.topics_by_name) for name, each in self._images.items()
+                name: replace(image, topics_by_name=cached.topics_by_name) for name, cached in self._images.items()
             }
         self._base = image
         if tenant.name not in self._images:
@@ -91,5 +90,5 @@ class GroupImages:
 
 def _with_aliases(image: MetadataImage, tenant: Tenant) -> MetadataImage:
     topics = image.topics_by_name
-    aliases = {tenant.stored_name(own): topics[stored] for own, stored in tenant.shares.items() if stored in topics}
+    aliases = {tenant.stored_name(alias): topics[stored] for alias, stored in tenant.shares.items() if stored in topics}
     return replace(image, topics_by_name=ChainMap(aliases, cast("Any", topics)))

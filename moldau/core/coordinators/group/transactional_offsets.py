@@ -1,4 +1,4 @@
-"""Transactional offset commits: batches of a producer's transaction, which a marker commits or aborts.
+"""Writes offset commits as part of a producer's transaction, which a marker commits or aborts.
 
 A batch is replayed by the code that loads it, so a restarted broker has the same state as a live one.
 """
@@ -21,7 +21,7 @@ NO_SEQUENCE = -1
 def commit(
     shard: GroupShard, request: OffsetCommitParams, producer: tuple[int, int], waiter: Pending[Any], now: ClockReading
 ) -> CoordinatorResult:
-    """Like `GroupShard.commit`, for the transaction of `producer` (id, epoch)."""
+    """Commit offsets in the transaction of `producer`, which is a pair (id, epoch)."""
     out = shard.commit(request, waiter, now)
     if out.records:
         out.batch = build(out.records, now.wall_ms, ProducerSequence(*producer, NO_SEQUENCE))
@@ -30,7 +30,7 @@ def commit(
 
 
 def end(batch: bytes, waiter: Pending[Any]) -> CoordinatorResult:
-    """Append the transaction marker `batch`. Replies with NONE once it is committed."""
+    """Append the transaction marker `batch`, and reply with NONE once it is committed."""
     out = CoordinatorResult(batch=batch, only_records=True)
     out.reply(waiter, ErrorCode.NONE)
     return out

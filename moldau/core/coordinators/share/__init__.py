@@ -1,1 +1,4 @@
-"""The delivery state of share groups (KIP-932): in a partition's leader, and in the share coordinator. Pure."""
+"""Tracks the delivery state of share groups (KIP-932) in partition leaders and the share coordinator.
+
+This package does no I/O.
+"""

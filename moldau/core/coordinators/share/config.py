@@ -159,7 +159,7 @@ class ShareConfig:
     )
 
     def limits(self) -> dict[str, int]:
-        """The broker's bounds for per-group settings, by key."""
+        """Return the broker's minimum and maximum values for per-group settings, by key."""
         names = [f"{end}.{name}" for name in _BOUNDED for end in ("min", "max")]
         return {f"group.share.{name}": self._value(name) for name in names}
 
@@ -173,10 +173,10 @@ class ShareConfig:
             raise ConfigError("group.share.heartbeat.interval.ms must be less than group.share.session.timeout.ms")
 
     def of_group(self, image: MetadataImage, group_id: str) -> GroupSettings:
-        """The group's own settings within this broker's bounds, and this broker's defaults for the rest."""
-        given = image.config(ResourceType.GROUP, group_id)
-        settings = {key: text for key, text in given.items() if _is_valid(key, text)}
-        if _RESET in given.keys() - settings.keys():
+        """Return a group's effective settings, clamped to the broker's bounds and filled with defaults."""
+        stored = image.config(ResourceType.GROUP, group_id)
+        settings = {key: text for key, text in stored.items() if _is_valid(key, text)}
+        if _RESET in stored.keys() - settings.keys():
             settings[_RESET] = "earliest"  # the default would skip records
         for name in _BOUNDED:
             value = int(settings.get(f"share.{name}", self._value(name)))
@@ -184,7 +184,10 @@ class ShareConfig:
         return parse(GroupSettings, settings)
 
     def topic_configs(self) -> dict[str, str]:
-        """The topic configs for creating `__share_group_state`. Only the coordinator may delete its records."""
+        """Return the topic configs with which `__share_group_state` is created.
+
+        Retention is disabled, because only the coordinator may delete records.
+        """
         return {
             "cleanup.policy": "delete",
             "compression.type": "producer",
@@ -200,7 +203,10 @@ class ShareConfig:
 
 
 def _is_valid(key: str, text: str) -> bool:
-    """Another release, or Apache Kafka, may have stored a setting that this one does not accept."""
+    """Return whether this release accepts a stored group setting.
+
+    The setting may have been stored by another release or by Apache Kafka.
+    """
     try:
         parse(GroupSettings, {key: text})
     except ConfigError:

@@ -38,19 +38,22 @@ _NEGATIVE_PARTITION = Refusal(ErrorCode.INVALID_REQUEST, "The partition id canno
 
 class ShareStateLog(ShardLog, Protocol):
     def prune(self, offset: int, replaced_by: int) -> bool:
-        """Delete the records below `offset` if those below `replaced_by` are synced; else start that sync."""
+        """Delete the records below `offset`, and return whether that was done.
+
+        The records below `replaced_by` must be on disk first. If they are not, only start syncing them.
+        """
 
 
 @dataclass(slots=True)
 class _Pruning:
     log: ShareStateLog
     due_ms: int
-    end_offset: int = 0  # after the last snapshots
-    snapshots: tuple[int, int] | None = None  # their offsets, from their commit until the log is pruned
+    end_offset: int = 0  # the log end offset after the last snapshots
+    snapshots: tuple[int, int] | None = None  # offset range of committed snapshots, until the log is pruned
 
 
 class ShareCoordinator:
-    """All share-partitions whose partitions of `__share_group_state` this broker leads."""
+    """Stores the share state in the partitions of `__share_group_state` that this broker leads."""
 
     def __init__(self, config: ShareConfig, clock: Clock, call_soon: Callable[[Callable[[], None]], object]) -> None:
         self.image = MetadataImage()
@@ -70,13 +73,13 @@ class ShareCoordinator:
         self._runtime.lose(index)
 
     def partition_for(self, key: SharePartitionKey) -> int:
-        """The partition of `__share_group_state` that a share-partition belongs to."""
+        """Return the partition of `__share_group_state` that a share-partition belongs to."""
         topic = self.image.topics_by_name.get(SHARE_STATE)
         partitions = self._config.topic_partitions if topic is None else len(topic.partitions)
         return partition_of_hash(_hash_of(key), partitions)
 
     def run(self, operation: StateOperation, key: SharePartitionKey, request: Any) -> Any:
-        """Run an operation for one PartitionData. Returns its PartitionResult, or a `Pending` of it."""
+        """Run an operation on one share-partition, and return its PartitionResult or a `Pending` of it."""
 
         def decide(shard: ShareShard, waiter: Pending[Any], now: ClockReading) -> CoordinatorResult:
             outcome = _NEGATIVE_PARTITION if key.partition < 0 else operation.decide(shard, key, request, now.wall_ms)
@@ -91,10 +94,11 @@ class ShareCoordinator:
         return map_pending(reply, lambda got: operation.failed(key, got) if isinstance(got, ErrorCode) else got)
 
     def shards(self) -> list[ShareShard]:
-        """The loaded shards, including uncommitted state. For metrics; read-only."""
+        """Return the loaded shards for metrics. They include uncommitted state and must not be changed."""
         return self._runtime.loaded()
 
     def tick(self, now_ms: int) -> None:
+        """Run the due timers, and start pruning the log of at most one shard."""
         self._runtime.tick(now_ms)
         for index, pruning in list(self._prunings.items()):
             if pruning.snapshots is not None and pruning.log.prune(*pruning.snapshots):
@@ -110,6 +114,7 @@ class ShareCoordinator:
                     return  # one shard per tick, to keep the loop responsive
 
     def _prune(self, index: int, keys: list[SharePartitionKey], pruning: _Pruning) -> None:
+        """Write a snapshot for each key, so that the older records of the log can be deleted."""
         offset = pruning.log.end_offset
         replies: list[Any] = [self._runtime.ask(index, partial(self._rewrite, key)) for key in keys]
         replies.append(self._runtime.ask(index, lambda _shard, waiter, _now: read_result(waiter, ErrorCode.NONE)))
@@ -124,6 +129,7 @@ class ShareCoordinator:
     def _rewrite(
         self, key: SharePartitionKey, shard: ShareShard, waiter: Pending[Any], now: ClockReading
     ) -> CoordinatorResult:
+        """Write a share-partition's snapshot, or a tombstone if the partition no longer exists."""
         record = snapshot(key, shard.states[key], now.wall_ms)
         return _result(record if self.exists(key) else CoordinatorRecord(record.key, None), waiter, ErrorCode.NONE)
 

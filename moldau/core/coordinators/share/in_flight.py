@@ -1,11 +1,12 @@
-"""The records of a share-partition between its start offset and the first one that was never read.
+"""Tracks the delivery state of a share-partition's records, from its start offset to the last one read.
 
     AVAILABLE -> ACQUIRED -> ACKNOWLEDGED                  accepted
         ^           |  +---> (ARCHIVING ->) ARCHIVED       rejected, or out of deliveries
         +-(DELAYED)-+                                      released, or its lock expired
 
-They are kept as runs of offsets in the same state, without holes. A change applies at once and is collected for the
-share coordinator; nothing is rolled back, because a leader that cannot store its changes loads the state again.
+The records are kept as runs: ranges of offsets in the same state, without holes between them. A change applies at once
+and is collected for the share coordinator. Nothing is rolled back, because a leader that cannot store its changes loads
+the state again.
 """
 
 from __future__ import annotations
@@ -67,7 +68,10 @@ class LogBatch(NamedTuple):
 
 
 class Demand(NamedTuple):
-    """What a member asks for. Unless `is_strict`, it gets whole batches even if that exceeds `max_records`."""
+    """A member's request for records.
+
+    Without `is_strict`, the member gets whole batches, even if they exceed `max_records`.
+    """
 
     member_id: str
     max_records: int
@@ -76,7 +80,7 @@ class Demand(NamedTuple):
 
 
 class FailedRecords(NamedTuple):
-    """Offsets that wait for their dead letters."""
+    """A range of failed records that must still be written to the dead-letter topic."""
 
     first: int
     last: int
@@ -94,18 +98,23 @@ class _Unit:
 
 @dataclass(slots=True)
 class _Run:
+    """A range of consecutive offsets that have the same delivery state."""
+
     first: int
     last: int
     state: int
     deliveries: int
     unit: _Unit
     member_id: str = ""
-    deadline_ms: int = 0  # of its lock or its backoff
+    deadline_ms: int = 0  # when the lock or the backoff ends
     is_rejected: bool = False
 
 
 class InFlightRecords:
-    """The offsets from `start_offset` to below `end_offset`. `counts` has their number in each state."""
+    """Tracks the delivery state of the offsets from `start_offset` up to, but excluding, `end_offset`.
+
+    `counts` holds the number of offsets in each state.
+    """
 
     def __init__(self, settings: GroupSettings, start_offset: int, stored: Iterable[OffsetRange] = ()) -> None:
         self.settings = settings
@@ -127,7 +136,7 @@ class InFlightRecords:
         self._advance()
 
     def take_changes(self) -> list[OffsetRange]:
-        """What has to be stored along with the current start offset."""
+        """Return and clear the state changes that the share coordinator has yet to store."""
         ranges: list[OffsetRange] = []
         merge(ranges, self.changes, self.start_offset)
         self.changes = []
@@ -136,7 +145,7 @@ class InFlightRecords:
     # Acquiring
 
     def next_offset(self) -> int | None:
-        """The first offset that can be acquired; None while too many records are in flight."""
+        """Return the first offset that can be acquired, or None while too many records are in flight."""
         if self._can_join and len(self._runs) >= self.settings.share_partition_max_record_locks:
             self._join_finished()
         for run in self._available() if self.counts[AVAILABLE] else ():
@@ -145,7 +154,7 @@ class InFlightRecords:
         return self.end_offset if self._room() > 0 else None
 
     def last_wanted(self, max_records: int) -> int:
-        """How far the log must be read to acquire this many records."""
+        """Return the last offset that must be read from the log to acquire `max_records` records."""
         if not self.counts[AVAILABLE]:
             return self.end_offset + max(0, min(max_records, self._room())) - 1
         left, last = self._budget(max_records), self.end_offset - 1
@@ -161,7 +170,10 @@ class InFlightRecords:
         return last
 
     def acquire(self, demand: Demand, batches: Sequence[LogBatch], now_ms: int) -> list[AcquiredRecords]:
-        """Lock records for a member. `batches` were read from `next_offset` on."""
+        """Lock available records for a member, and return their offset ranges.
+
+        `batches` must have been read from the log starting at `next_offset()`.
+        """
         if not self.counts[AVAILABLE] and (new := self._acquire_new(demand, batches, now_ms)):
             return [new]
         left, has_room = self._budget(demand.max_records), self._room() > 0
@@ -199,7 +211,10 @@ class InFlightRecords:
         return acquired
 
     def _acquire_new(self, demand: Demand, batches: Sequence[LogBatch], now_ms: int) -> AcquiredRecords | None:
-        """The fast path of `acquire`: ordinary batches that follow the records in flight, and form one unit."""
+        """Lock all new records in `batches` as one range. This is the fast path of `acquire`.
+
+        Return None if the batches exceed a limit, leave a gap, or include an aborted or empty batch.
+        """
         member_id, max_records, batch_size, is_strict = demand
         first, last = self.end_offset, batches[-1].last
         room = min(max_records, self._room())
@@ -218,7 +233,11 @@ class InFlightRecords:
         return AcquiredRecords(first, last, 1)
 
     def _choose_available(self, last_read: int, left: int, is_strict: bool) -> tuple[list[tuple[int, int]], int]:
-        """The ranges to deliver from those in flight, and how many more records may follow."""
+        """Choose available in-flight records for delivery.
+
+        Return their offset ranges, and how many more records may be added. Records that have failed repeatedly
+        (suspects) are not combined with records from other acquisitions.
+        """
         chosen: list[tuple[int, int]] = []
         suspect_from = max(2, (self.settings.share_delivery_count_limit + 1) // 2)
         for _, grouped in groupby(self._available(last_read), _unit):
@@ -238,19 +257,21 @@ class InFlightRecords:
         return chosen, left
 
     def _suspects_at_once(self, runs: list[_Run], suspect_from: int) -> int:
-        """Records that keep failing come in ever smaller portions, and alone at their last delivery.
+        """Return how many records to deliver at once from runs that have failed repeatedly.
 
-        So a record that crashes its worker does not use up the deliveries of its neighbours.
+        The portion halves with each delivery, and a record's last delivery is alone. A record that crashes its worker
+        therefore does not use up the deliveries of its neighbours.
         """
         limit = self.settings.share_delivery_count_limit
         deliveries = next(run.deliveries for run in runs if run.deliveries >= suspect_from)
         portion = max(1, runs[0].unit.size >> (deliveries - suspect_from + 1))
         before_last = _size(takewhile(lambda run: limit <= 2 or run.deliveries != limit - 1, runs))
         if _size(takewhile(lambda run: run.deliveries < suspect_from, runs)) >= portion:
-            return before_last  # as in Kafka, a portion that is full before its first suspect does not apply
+            return before_last  # as in Kafka, ignore the portion if it would contain no suspect record
         return max(1, min(before_last, portion))
 
     def _choose_new(self, demand: Demand, batches: Sequence[LogBatch], left: int) -> list[tuple[int, int]]:
+        """Start tracking records that were never read before, and return the offset range to deliver."""
         first = self.end_offset
         wanted = last = min(first + left - 1, batches[-1].last)
         for batch in batches:
@@ -292,7 +313,10 @@ class InFlightRecords:
         return None
 
     def _accept_run(self, member_id: str, batch: Acknowledgement) -> bool:
-        """The fast path of `acknowledge`: a member accepts exactly what it has acquired."""
+        """Handle the common case that a member accepts exactly one range that it acquired.
+
+        Return False, without changing anything, for any other acknowledgement.
+        """
         runs = self._runs
         index = bisect_left(runs, batch.first_offset, key=_last)
         if index == len(runs) or batch.acknowledge_types != _ONLY_ACCEPT:
@@ -308,7 +332,7 @@ class InFlightRecords:
         return True
 
     def _check(self, member_id: str, batch: Acknowledgement, *, repeats: bool) -> Refusal | None:
-        """Kafka's errors and messages."""
+        """Return Kafka's error if the member may not acknowledge the offsets in `batch`."""
         if not self._runs:
             return _invalid("Batch record not found. The request batch offsets are not found in the cache.")
         if batch.last_offset >= self.end_offset:
@@ -330,7 +354,7 @@ class InFlightRecords:
         return any(run.state == ACQUIRED and run.member_id == member_id for run in self._runs)
 
     def release_all(self, member_id: str, now_ms: int) -> None:
-        """The member's session has ended."""
+        """Release all records that a member has locked, because its session has ended."""
         for run in self._runs:
             if run.state == ACQUIRED and run.member_id == member_id:
                 self._release(run, now_ms)
@@ -356,7 +380,10 @@ class InFlightRecords:
     # Records that are not delivered again
 
     def skip_to(self, offset: int, *, unlock: bool) -> int:
-        """The log has no records below `offset`. Returns how many unfinished offsets that affects."""
+        """Archive the available records below `offset`, which the log no longer has.
+
+        `unlock` archives locked records too. Return the number of skipped offsets.
+        """
         before = self.counts[ARCHIVED]
         self._archive_below(offset, (AVAILABLE, ACQUIRED) if unlock else (AVAILABLE,))
         skipped = self.counts[ARCHIVED] - before
@@ -364,18 +391,19 @@ class InFlightRecords:
         return skipped
 
     def failed(self) -> list[FailedRecords]:
-        """The records that wait for their dead letters, in order."""
+        """Return the records that must still be written to the dead-letter topic, in order."""
         runs = (run for run in self._runs if run.state == ARCHIVING)
         return [FailedRecords(run.first, run.last, run.deliveries, run.is_rejected) for run in runs]
 
     def archive(self, written: Iterable[FailedRecords]) -> None:
-        """These records have their dead letters."""
+        """Archive failed records that have been written to the dead-letter topic."""
         for records in written:
             for run in self._isolate(records.first, records.last):
                 self._finish(run, ARCHIVED)
         self._advance()
 
     def _archive_below(self, offset: int, states: tuple[int, ...]) -> None:
+        """Archive the records below `offset` that are in one of `states`."""
         first = self.start_offset if ACQUIRED in states else self._available_from
         if not self.counts[AVAILABLE] and ACQUIRED not in states:
             first = self.end_offset
@@ -392,6 +420,7 @@ class InFlightRecords:
         self.next_expiry_ms = min(self.next_expiry_ms, run.deadline_ms)
 
     def _release(self, run: _Run, now_ms: int) -> None:
+        """Make records available again, after the retry backoff. Fail them at the delivery limit."""
         if run.deliveries >= self.settings.share_delivery_count_limit:
             self.exhausted += run.last - run.first + 1
             self._fail(run)
@@ -405,11 +434,12 @@ class InFlightRecords:
             self._finish(run, AVAILABLE)
 
     def _fail(self, run: _Run) -> None:
+        """Stop delivering records: queue them for the dead-letter topic, or archive them if it is unset."""
         self.totals["rejected"] += run.last - run.first + 1
         self._finish(run, ARCHIVING if self.settings.dead_letter_topic else ARCHIVED)
 
     def _finish(self, run: _Run, state: int) -> None:
-        """End a delivery, and note the change for the coordinator."""
+        """Move records to `state`, and collect the change for the share coordinator."""
         self._set_state(run, state)
         if state == ACKNOWLEDGED:
             self.totals["accepted"] += run.last - run.first + 1
@@ -428,8 +458,9 @@ class InFlightRecords:
     def _room(self) -> int:
         """Return how many new records may be read.
 
-        Kafka counts all offsets from the oldest unfinished one, so one delayed record would soon stop the others. With
-        a backoff, the limit applies to the unfinished records, and also to the runs, which bounds the stored state.
+        Kafka applies the lock limit to all offsets after the oldest unfinished record, so one delayed record would soon
+        stop the others. With a retry backoff, only unfinished records count here. The number of runs is limited too,
+        which bounds the stored state.
         """
         limit, span = self.settings.share_partition_max_record_locks, self.end_offset - self.start_offset
         if self.settings.share_retry_backoff_ms and len(self._runs) < limit:
@@ -447,7 +478,10 @@ class InFlightRecords:
         self._runs, self._can_join = joined, False
 
     def _budget(self, max_records: int) -> int:
-        """Without room, the records in flight can still be delivered again."""
+        """Return how many records one fetch may acquire.
+
+        When there is no room for new records, in-flight records can still be delivered again.
+        """
         room = self._room()
         return min(max_records, room) if room > 0 else max_records
 
@@ -457,18 +491,19 @@ class InFlightRecords:
         return [run for run in self._between(self._available_from, last) if run.state == AVAILABLE]
 
     def _between(self, first: int, last: int) -> list[_Run]:
-        """The runs that overlap a range."""
+        """Return the runs that overlap the offsets from `first` to `last`."""
         runs = self._runs
         if last < self.start_offset:
             return []
         return runs[bisect_left(runs, first, key=_last) : bisect_left(runs, last, key=_last) + 1]
 
     def _isolate(self, first: int, last: int) -> list[_Run]:
-        """The runs within a range, after splitting those at its ends."""
+        """Split the runs at both ends of an offset range, and return the runs inside the range."""
         low = self._split_before(first)
         return self._runs[low : self._split_before(last + 1)]
 
     def _split_before(self, offset: int) -> int:
+        """Split a run, if needed, so that one starts at `offset`. Return that run's index."""
         runs = self._runs
         index = bisect_left(runs, offset, key=_last)
         if index == len(runs) or (run := runs[index]).first >= offset:
@@ -481,12 +516,14 @@ class InFlightRecords:
         return index + 1
 
     def _extend(self, last: int, state: int, deliveries: int = 0) -> None:
+        """Append a run that covers the untracked offsets up to `last`."""
         if (size := last - self.end_offset + 1) > 0:
             self._runs.append(_Run(self.end_offset, last, state, deliveries, _Unit(size)))
             self.counts[state] += size
             self.end_offset = last + 1
 
     def _advance(self) -> None:
+        """Move the start offset past the finished records at the front, and drop their runs."""
         finished = 0
         for run in self._runs:
             if run.state not in COMPLETE:
@@ -498,7 +535,7 @@ class InFlightRecords:
 
 
 def by_type(batch: Acknowledgement) -> Iterator[tuple[int, int, int]]:
-    """Yield (first offset, last offset, type)."""
+    """Yield (first offset, last offset, type) for each range with the same acknowledgement type."""
     first, types = batch.first_offset, batch.acknowledge_types
     if len(types) == 1:
         yield first, batch.last_offset, types[0]
@@ -510,6 +547,7 @@ def by_type(batch: Acknowledgement) -> Iterator[tuple[int, int, int]]:
 
 
 def _has_records(ranges: Sequence[tuple[int, int]], batches: Sequence[LogBatch]) -> bool:
+    """Return whether any of the offset ranges overlaps a batch that is neither empty nor aborted."""
     for batch in batches:
         if not (batch.is_empty or batch.is_aborted):
             for first, last in ranges:

@@ -16,7 +16,10 @@ from moldau.core.protocol.messages import write_share_group_state as write
 
 
 class StateOperation(NamedTuple):
-    """An API's message classes, its decision, and the fields that it returns from the state before that decision."""
+    """One API of the share coordinator.
+
+    `decide` handles one partition. `fields` returns the response fields, from the state before the operation.
+    """
 
     request: type[Any]
     topic_data: type[Any]
@@ -27,7 +30,7 @@ class StateOperation(NamedTuple):
     fields: Callable[[ShareState], dict[str, Any]] | None = None
 
     def failed(self, key: SharePartitionKey, error: Refusal | ErrorCode) -> Any:
-        """The PartitionResult for an error."""
+        """Return the PartitionResult that reports an error."""
         refusal = error if isinstance(error, Refusal) else Refusal(error)
         return self.partition_result(key.partition, refusal.code, refusal.message)
 

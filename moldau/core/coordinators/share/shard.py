@@ -50,7 +50,11 @@ _FENCED_STATE = Refusal(
 
 @dataclass(slots=True)
 class ShareState:
-    """`state_epoch` changes when the offsets are reset. `complete_count`: finished records after the start offset."""
+    """The stored state of one share-partition.
+
+    `state_epoch` changes when the offsets are reset. `complete_count` is the number of finished records after the start
+    offset.
+    """
 
     snapshot_epoch: int = UNSET
     state_epoch: int = 0
@@ -72,7 +76,7 @@ class ShareState:
         self.leader_epoch = max(self.leader_epoch, update.leader_epoch)
         self.complete_count = update.delivery_complete_count
         merge(self.ranges, ranges_of(update.state_batches), self.start_offset)
-        if self.end_offset > end_offset:  # otherwise the update may be a delayed one, which knows less of the log
+        if self.end_offset > end_offset:  # otherwise the update may be delayed, and its log epoch outdated
             self.log_epoch = LogEpoch.of(update)
         self.updates += 1
 
@@ -85,13 +89,14 @@ class ShareShard:
     def initialize(
         self, key: SharePartitionKey, request: initialize_share_group_state.PartitionData, wall_ms: int
     ) -> Outcome:
+        """Create or reset a share-partition's state, unless the request's state epoch is outdated."""
         before = self.states.get(key) or ShareState()
         if request.state_epoch != UNSET and request.state_epoch < before.state_epoch:
             return _FENCED_STATE
         is_unset = request.start_offset == UNSET
         if is_unset and key in self.states and request.state_epoch == before.state_epoch:
-            # A delayed retry must not erase the progress since the first attempt. Nor may a new group inherit it from a
-            # deleted one, so it has to try again with a higher epoch.
+            # A delayed retry must not erase the progress made since the first attempt. A new group must not inherit the
+            # progress of a deleted group either, so it has to try again with a higher epoch.
             return None if before.start_offset == UNSET else _FENCED_STATE
         count = UNSET if is_unset else 0
         state = ShareState(before.snapshot_epoch, request.state_epoch, before.leader_epoch, request.start_offset, count)
@@ -99,7 +104,7 @@ class ShareShard:
         return snapshot(key, state, wall_ms)
 
     def read(self, key: SharePartitionKey, request: read_share_group_state.PartitionData, wall_ms: int) -> Outcome:
-        """Fence the partition's earlier leaders."""
+        """Validate a read of the state, and store a newer leader epoch to fence earlier leaders."""
         state = self.states.get(key)
         if state is None:
             return _uninitialized("Read")
@@ -116,7 +121,7 @@ class ShareShard:
             return _uninitialized("Write")
         if request.leader_epoch != UNSET and request.leader_epoch < state.leader_epoch:
             return _FENCED_LEADER
-        if request.state_epoch not in (UNSET, state.state_epoch):  # a higher one is of a deleted group of this name
+        if request.state_epoch not in (UNSET, state.state_epoch):  # a higher epoch belongs to a deleted group
             return _FENCED_STATE
         start_offset, count = request.start_offset, request.delivery_complete_count
         if UNSET < start_offset < state.start_offset:  # a delayed write must not bring accepted records back
@@ -133,6 +138,7 @@ class ShareShard:
     def _update(
         self, key: SharePartitionKey, state: ShareState, update: ShareUpdateValue, wall_ms: int
     ) -> CoordinatorRecord:
+        """Return the record for an update, or a full snapshot if enough updates have accumulated."""
         if state.updates < self._updates_per_snapshot:
             return encode_record(ShareUpdateKey(*key), update)
         after = replace(state, ranges=list(state.ranges))
@@ -153,7 +159,7 @@ class ShareShard:
         return len(pairs)
 
     def replay(self, record: CoordinatorRecord) -> None:
-        """Apply one record. Raises CorruptData."""
+        """Apply one snapshot, update or tombstone. Raise CorruptData if the record is damaged."""
         kind = leading_int16(record.key)
         if kind not in (SNAPSHOT_TYPE, UPDATE_TYPE):
             return
@@ -191,7 +197,7 @@ class ShareShard:
 
 
 def snapshot(key: SharePartitionKey, state: ShareState, wall_ms: int) -> CoordinatorRecord:
-    """The record that makes all earlier ones of this key redundant."""
+    """Return a record with a share-partition's full state, which replaces all its earlier records."""
     value = ShareSnapshotValue(
         state.snapshot_epoch + 1,
         state.state_epoch,

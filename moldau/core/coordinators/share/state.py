@@ -17,7 +17,7 @@ ACQUIRED: Final = 1  # never stored
 ACKNOWLEDGED: Final = 2
 ARCHIVING: Final = 3  # waits for its dead letter; stored as AVAILABLE, since Kafka 4.3 would never finish it
 ARCHIVED: Final = 4
-DELAYED: Final = 5  # not Kafka's: waits for the end of its retry backoff; stored as AVAILABLE
+DELAYED: Final = 5  # Moldau only: waits for its retry backoff to end; stored as AVAILABLE
 COMPLETE: Final = frozenset((ACKNOWLEDGED, ARCHIVED))
 
 UNSET: Final = -1  # a start offset, a count or an epoch
@@ -26,7 +26,7 @@ _first_offset, _last_offset = attrgetter("first_offset"), attrgetter("last_offse
 
 
 class SharePartitionKey(NamedTuple):
-    """One group's view of one partition."""
+    """Identifies a share-partition: one partition as it is read by one share group."""
 
     group_id: str
     topic_id: bytes
@@ -34,12 +34,12 @@ class SharePartitionKey(NamedTuple):
 
     @property
     def text(self) -> str:
-        """The key of FindCoordinator."""
+        """The key as a string, in the format that FindCoordinator uses."""
         return f"{self.group_id}:{uuid_text(self.topic_id)}:{self.partition}"
 
     @classmethod
     def parse(cls, text: str) -> SharePartitionKey:
-        """The inverse of `text`. Raises ValueError."""
+        """Parse a key of the form `group:topic id:partition`. Raise ValueError if it is malformed."""
         group_id, topic_id, partition = text.rsplit(":", 2)
         if not group_id.strip():
             raise ValueError("the group id is empty")
@@ -49,7 +49,7 @@ class SharePartitionKey(NamedTuple):
 
 
 class OffsetRange(NamedTuple):
-    """Has the fields of the StateBatch in Kafka's messages and records."""
+    """A range of offsets with one delivery state. It has the fields of Kafka's StateBatch."""
 
     first_offset: int
     last_offset: int
@@ -58,10 +58,10 @@ class OffsetRange(NamedTuple):
 
 
 class LogEpoch(NamedTuple):
-    """The history of the log that a state refers to.
+    """Identifies the history of the log that a share state refers to.
 
-    Its offsets from `start_offset` on were written in `leader_epoch`, and the others before. A log that has lost
-    committed records reuses their offsets in a later epoch, and those must not count as finished.
+    The offsets from `start_offset` on were written in `leader_epoch`, and lower offsets in earlier epochs. A log that
+    has lost committed records reuses their offsets in a later epoch. The new records must not count as finished.
     """
 
     leader_epoch: int = UNSET
@@ -69,12 +69,12 @@ class LogEpoch(NamedTuple):
 
     @classmethod
     def of(cls, message: Any) -> LogEpoch:
-        """Read the tagged fields of any message."""
+        """Read the log epoch from the tagged fields of a request, response or record."""
         return cls(message.log_epoch, message.log_epoch_start)
 
 
 def ranges_of(batches: Iterable[Any]) -> list[OffsetRange]:
-    """Convert the StateBatch structs of any message."""
+    """Convert the StateBatch structs of a message or record into offset ranges."""
     return [
         OffsetRange(batch.first_offset, batch.last_offset, batch.delivery_state, batch.delivery_count)
         for batch in batches
@@ -84,7 +84,7 @@ def ranges_of(batches: Iterable[Any]) -> list[OffsetRange]:
 def merge(ranges: list[OffsetRange], changes: Iterable[OffsetRange], start_offset: int) -> None:
     """Apply changes to sorted, disjoint ranges, and drop the offsets below `start_offset`.
 
-    The further state wins, so the order of changes does not matter, and neither does a repeated or delayed write.
+    Where ranges overlap, the more advanced state wins. Reordered, repeated or delayed writes therefore do no harm.
     """
     for change in changes:
         if change.last_offset >= max(change.first_offset, start_offset):
@@ -97,7 +97,10 @@ def merge(ranges: list[OffsetRange], changes: Iterable[OffsetRange], start_offse
 
 
 def _overlay(touched: list[OffsetRange], change: OffsetRange) -> list[OffsetRange]:
-    """`touched` overlap or adjoin `change`, so the result has no holes."""
+    """Merge `change` into the ranges `touched`, keeping the more advanced state of each offset.
+
+    Each range in `touched` overlaps or adjoins `change`, so the result has no holes.
+    """
     result: list[OffsetRange] = []
 
     def extend(first: int, last: int, source: OffsetRange) -> None:
@@ -118,4 +121,5 @@ def _overlay(touched: list[OffsetRange], change: OffsetRange) -> list[OffsetRang
 
 
 def _progress(offsets: OffsetRange) -> tuple[bool, int, int]:
+    """Return a sort key that orders delivery states by how far they have advanced."""
     return offsets.delivery_state in COMPLETE, offsets.delivery_count, offsets.delivery_state

@@ -64,7 +64,7 @@ class TransactionConfig:
     )
 
     def topic_configs(self) -> dict[str, str]:
-        """The topic configs for creating `__transaction_state`."""
+        """Return the topic configs with which `__transaction_state` is created."""
         return {
             "cleanup.policy": "compact",
             "compression.type": "uncompressed",

@@ -16,7 +16,10 @@ Partitions: TypeAlias = Mapping[bytes, frozenset[int]]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AssignorMember:
-    """A member as an assignor sees it. `topics` are the ids of existing topics; `owned` is its last target."""
+    """An assignor's view of a group member.
+
+    `topics` holds the ids of the subscribed topics that exist. `owned` is the member's previous target assignment.
+    """
 
     topics: frozenset[bytes]
     owned: Partitions = field(default_factory=dict)

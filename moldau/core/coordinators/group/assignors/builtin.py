@@ -8,4 +8,6 @@ from moldau.core.coordinators.group.assignors import PartitionAssignor
 from moldau.core.coordinators.group.assignors.ranges import RangeAssignor
 from moldau.core.coordinators.group.assignors.uniform import UniformAssignor
 
-ASSIGNORS: Mapping[str, PartitionAssignor] = {each.name: each for each in (UniformAssignor(), RangeAssignor())}
+ASSIGNORS: Mapping[str, PartitionAssignor] = {
+    assignor.name: assignor for assignor in (UniformAssignor(), RangeAssignor())
+}

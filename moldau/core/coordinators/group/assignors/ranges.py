@@ -1,4 +1,7 @@
-"""The range assignor: contiguous partitions per topic, so that co-partitioned topics meet at the same member."""
+"""The range assignor, which gives each member a contiguous range of each topic's partitions.
+
+A member therefore gets the same partition numbers of all co-partitioned topics.
+"""
 
 from __future__ import annotations
 
@@ -29,5 +32,6 @@ class RangeAssignor:
 
 
 def _place(member_id: str, member: AssignorMember) -> tuple[bool, str]:
+    """Return a member's sort key: static members by instance id, then the others by member id."""
     # A static member keeps its position, and so its range, when its member id changes.
     return (member.instance_id is None, member.instance_id or member_id)

@@ -17,19 +17,19 @@ ROUNDS_MAX = 16
 
 
 class UniformAssignor:
-    """Equal shares over all topics together."""
+    """Gives each member an equal share of the partitions of all topics together."""
 
     name = "uniform"
 
     def assign(self, members: Mapping[str, AssignorMember], topics: Mapping[bytes, int]) -> dict[str, Partitions]:
         if not members:
             return {}
-        hands = _AssignmentBuilder(members, topics)
+        builder = _AssignmentBuilder(members, topics)
         if len({member.topics for member in members.values()}) == 1:
-            _balance_homogeneous(hands)
+            _balance_homogeneous(builder)
         else:
-            _HeterogeneousBalancer(hands, members).run()
-        return hands.assignment()
+            _HeterogeneousBalancer(builder, members).run()
+        return builder.assignment()
 
 
 class _AssignmentBuilder:
@@ -37,19 +37,19 @@ class _AssignmentBuilder:
 
     def __init__(self, members: Mapping[str, AssignorMember], topics: Mapping[bytes, int]) -> None:
         self._members = members
-        read = frozenset[bytes]().union(*{member.topics for member in members.values()})
-        self.counts = {topic_id: topics[topic_id] for topic_id in sorted(read & topics.keys())}
+        subscribed = frozenset[bytes]().union(*{member.topics for member in members.values()})
+        self.counts = {topic_id: topics[topic_id] for topic_id in sorted(subscribed & topics.keys())}
         free = {topic_id: set(range(count)) for topic_id, count in self.counts.items()}
         self.held: dict[str, dict[bytes, list[int]]] = {}
         for member_id in sorted(members):
             member = members[member_id]
-            mine = self.held[member_id] = {}
+            held = self.held[member_id] = {}
             for topic_id in sorted(member.owned.keys() & member.topics & free.keys()):
-                # Only free partitions count, so that each has one owner whatever the log contains.
-                mine[topic_id] = sorted(member.owned[topic_id] & free[topic_id])
-                free[topic_id].difference_update(mine[topic_id])
+                # Keep only partitions that are still free, so that each has one owner even if the log names two.
+                held[topic_id] = sorted(member.owned[topic_id] & free[topic_id])
+                free[topic_id].difference_update(held[topic_id])
         self.free = {topic_id: sorted(partitions) for topic_id, partitions in free.items() if partitions}
-        self.sizes = {member_id: sum(map(len, mine.values())) for member_id, mine in self.held.items()}
+        self.sizes = {member_id: sum(map(len, held.values())) for member_id, held in self.held.items()}
 
     def give(self, member_id: str, topic_id: bytes, partitions: Sequence[int]) -> None:
         self.held[member_id].setdefault(topic_id, []).extend(partitions)
@@ -57,59 +57,66 @@ class _AssignmentBuilder:
 
     def take(self, member_id: str, topic_id: bytes, count: int) -> list[int]:
         """Take `count` partitions of a topic from a member, newest first, so that its old ones stay."""
-        mine = self.held[member_id][topic_id]
-        taken = mine[-count:]
-        del mine[-count:]
+        held = self.held[member_id][topic_id]
+        taken = held[-count:]
+        del held[-count:]
         self.sizes[member_id] -= count
         return taken
 
     def assignment(self) -> dict[str, Partitions]:
         result: dict[str, Partitions] = {}
-        for member_id, mine in self.held.items():
-            assigned = {topic_id: frozenset(partitions) for topic_id, partitions in mine.items() if partitions}
+        for member_id, held in self.held.items():
+            assigned = {topic_id: frozenset(partitions) for topic_id, partitions in held.items() if partitions}
             owned = self._members[member_id].owned
             result[member_id] = owned if assigned == owned else assigned
         return result
 
 
-def _balance_homogeneous(hands: _AssignmentBuilder) -> None:
-    """Homogeneous subscriptions: the members that own most get the larger shares, so that they revoke less."""
-    share, larger_shares = divmod(sum(hands.counts.values()), len(hands.held))
-    shares = dict.fromkeys(hands.held, share)
-    for member_id in sorted(hands.held, key=lambda member_id: -min(hands.sizes[member_id], share + 1))[:larger_shares]:
+def _balance_homogeneous(builder: _AssignmentBuilder) -> None:
+    """Balance the partitions over members that all subscribe to the same topics.
+
+    The members that own the most partitions get the larger shares, so that they revoke fewer.
+    """
+    share, larger_shares = divmod(sum(builder.counts.values()), len(builder.held))
+    shares = dict.fromkeys(builder.held, share)
+    for member_id in sorted(builder.held, key=lambda member_id: -min(builder.sizes[member_id], share + 1))[
+        :larger_shares
+    ]:
         shares[member_id] += 1
-    for member_id, mine in hands.held.items():
-        for topic_id in reversed(mine):
-            above = hands.sizes[member_id] - shares[member_id]
-            if above > 0:
-                given_up = hands.take(member_id, topic_id, min(above, len(mine[topic_id])))
-                hands.free.setdefault(topic_id, []).extend(given_up)
-    left = [(topic_id, partition) for topic_id in sorted(hands.free) for partition in sorted(hands.free[topic_id])]
+    for member_id, held in builder.held.items():
+        for topic_id in reversed(held):
+            excess = builder.sizes[member_id] - shares[member_id]
+            if excess > 0:
+                given_up = builder.take(member_id, topic_id, min(excess, len(held[topic_id])))
+                builder.free.setdefault(topic_id, []).extend(given_up)
+    left = [(topic_id, partition) for topic_id in sorted(builder.free) for partition in sorted(builder.free[topic_id])]
     first = 0
     for member_id, size in shares.items():
-        missing = size - hands.sizes[member_id]
+        missing = size - builder.sizes[member_id]
         for topic_id, partition in left[first : first + missing]:
-            hands.give(member_id, topic_id, (partition,))
+            builder.give(member_id, topic_id, (partition,))
         first += missing
 
 
 class _HeterogeneousBalancer:
     """Balances members with heterogeneous subscriptions."""
 
-    def __init__(self, hands: _AssignmentBuilder, members: Mapping[str, AssignorMember]) -> None:
-        self._hands = hands
-        self._readers: dict[bytes, list[str]] = {topic_id: [] for topic_id in hands.counts}
-        for member_id in hands.held:
-            for topic_id in members[member_id].topics & hands.counts.keys():
+    def __init__(self, builder: _AssignmentBuilder, members: Mapping[str, AssignorMember]) -> None:
+        self._builder = builder
+        self._readers: dict[bytes, list[str]] = {topic_id: [] for topic_id in builder.counts}
+        for member_id in builder.held:
+            for topic_id in members[member_id].topics & builder.counts.keys():
                 self._readers[topic_id].append(member_id)
         # Topics with the fewest subscribers per partition come first: the others can still compensate for them.
-        self._topics = sorted(hands.counts, key=self._place)
+        self._topics = sorted(builder.counts, key=self._place)
 
     def _place(self, topic_id: bytes) -> tuple[float, int, bytes]:
+        """Return the sort key that puts topics with the most partitions per subscriber first."""
         readers = len(self._readers[topic_id])
-        return (-self._hands.counts[topic_id] / readers, readers, topic_id)
+        return (-self._builder.counts[topic_id] / readers, readers, topic_id)
 
     def run(self) -> None:
+        """Assign the free partitions, then balance the topics in rounds until nothing moves."""
         for topic_id in self._topics:
             self._assign_unassigned(topic_id)
         for _ in range(ROUNDS_MAX):
@@ -120,30 +127,33 @@ class _HeterogeneousBalancer:
     def _assign_unassigned(self, topic_id: bytes) -> None:
         """Give each unassigned partition to the subscriber with the smallest share."""
         smallest = self._by_size(self._readers[topic_id], 1)
-        for partition in self._hands.free.get(topic_id, ()):
+        for partition in self._builder.free.get(topic_id, ()):
             size, member_id = smallest[0]
-            self._hands.give(member_id, topic_id, (partition,))
+            self._builder.give(member_id, topic_id, (partition,))
             heapreplace(smallest, (size + 1, member_id))
 
     def _level(self, topic_id: bytes) -> bool:
-        """Move partitions of a topic from the largest shares to the smallest while that helps; whether any moved."""
-        hands = self._hands
+        """Move a topic's partitions from the most loaded members to the least loaded ones.
+
+        Return whether any partition moved.
+        """
+        builder = self._builder
         readers = self._readers[topic_id]
-        sizes = [hands.sizes[member_id] for member_id in readers]
+        sizes = [builder.sizes[member_id] for member_id in readers]
         if max(sizes) - min(sizes) <= 1:
             return False
         smallest = self._by_size(readers, 1)
-        largest = self._by_size([member_id for member_id in readers if hands.held[member_id].get(topic_id)], -1)
+        largest = self._by_size([member_id for member_id in readers if builder.held[member_id].get(topic_id)], -1)
         moved = False
-        # No member both gives and takes here: larger shares only shrink and smaller ones only grow until they meet. So
-        # a heap's stale entries (members of the other kind) never reach its top.
+        # No member both gives and takes here: larger shares only shrink and smaller shares only grow until they meet.
+        # So the outdated entries (givers in `smallest`, takers in `largest`) never reach the top of a heap.
         while largest:
             (minus_most, giver), (least, taker) = largest[0], smallest[0]
             if -minus_most - least <= 1:
                 break
-            hands.give(taker, topic_id, hands.take(giver, topic_id, 1))
+            builder.give(taker, topic_id, builder.take(giver, topic_id, 1))
             heapreplace(smallest, (least + 1, taker))
-            if hands.held[giver][topic_id]:
+            if builder.held[giver][topic_id]:
                 heapreplace(largest, (minus_most + 1, giver))
             else:
                 heappop(largest)
@@ -151,7 +161,7 @@ class _HeterogeneousBalancer:
         return moved
 
     def _by_size(self, member_ids: list[str], sign: int) -> list[tuple[int, str]]:
-        """A heap of members by the size of their shares: the smallest first, or with -1 the largest."""
-        heap = [(sign * self._hands.sizes[member_id], member_id) for member_id in member_ids]
+        """Return a heap of members by partition count: smallest first, or largest if `sign` is -1."""
+        heap = [(sign * self._builder.sizes[member_id], member_id) for member_id in member_ids]
         heapify(heap)
         return heap

@@ -8,7 +8,7 @@ from moldau.core.coordinators.group.states import ClassicGroupState
 
 
 def describe_classic_group(group: ClassicGroup) -> ClassicGroupDescription:
-    """The protocol and the members' metadata are included only while the group is stable."""
+    """Describe a classic group. Only a stable group reports its protocol and members' metadata."""
     is_stable = group.state is ClassicGroupState.STABLE
     members = tuple(
         ClassicMemberDescription(

@@ -55,7 +55,10 @@ TimerKey = tuple[TimerKind, str, str]
 
 
 class ClassicGroup:
-    """One group. Requests and timers add records and replies to the `CoordinatorResult` that they are given."""
+    """The state machine of one classic group.
+
+    Its methods add their records and replies to the `CoordinatorResult` that is passed as `out`.
+    """
 
     __slots__ = (
         "_config",
@@ -80,12 +83,13 @@ class ClassicGroup:
     ) -> None:
         self.group_id = group_id
         self.state = _EMPTY
-        self.state_since_ms = -1  # wall clock of the last record; -1: never recorded, or by a very old Kafka
+        self.state_since_ms = -1  # wall-clock time of the last record; -1 if unknown
         self.generation = 0
         self.protocol_type: str | None = None
         self.protocol: str | None = None
         self.members = ClassicMembership()
-        # What the members of the last generation sent with its protocol; None before there was any.
+        # The metadata that the last generation's members sent for the chosen protocol. None before the first
+        # generation.
         self.generation_metadata: tuple[bytes, ...] | None = None
         # The first rebalance of an empty group waits for more members, and extends the wait if some joined.
         self._is_first_rebalance = False
@@ -112,6 +116,10 @@ class ClassicGroup:
             self._join_known(request, waiter, now, out)
 
     def _join_new(self, request: JoinParams, waiter: Waiter, now: ClockReading, out: CoordinatorResult) -> None:
+        """Handle a join without a member id, and generate an id for the member.
+
+        Newer clients without an instance id get MEMBER_ID_REQUIRED, and must join again with the new id.
+        """
         if request.instance_id is not None:
             member_id = f"{request.instance_id}-{self._new_uuid()}"
             known_as = self.members.instances.get(request.instance_id)
@@ -129,6 +137,7 @@ class ClassicGroup:
         out.reply(waiter, JoinResult(error=ErrorCode.MEMBER_ID_REQUIRED, member_id=member_id))
 
     def _join_known(self, request: JoinParams, waiter: Waiter, now: ClockReading, out: CoordinatorResult) -> None:
+        """Handle a join from a client that already has a member id."""
         if request.member_id in self.members.pending:
             if request.instance_id is None:
                 self._add(request.member_id, request, waiter, now, out)
@@ -155,6 +164,7 @@ class ClassicGroup:
     def _add(
         self, member_id: str, request: JoinParams, waiter: Waiter, now: ClockReading, out: CoordinatorResult
     ) -> None:
+        """Add a new member, and make its join wait for the rebalance that this starts."""
         if not self.members:
             self.protocol_type = request.protocol_type
         member = ClassicGroupMember(
@@ -183,7 +193,7 @@ class ClassicGroup:
         now: ClockReading,
         out: CoordinatorResult,
     ) -> None:
-        """A static member rejoined without its member id: give it a new id and fence the old one."""
+        """Give a new id to a static member that rejoined without its member id, and fence the old id."""
         old_id, leader_before = member.member_id, self.members.leader
         self.members.complete_join(member, JoinResult(error=ErrorCode.FENCED_INSTANCE_ID, member_id=old_id), out)
         self.members.complete_sync(member, ErrorCode.FENCED_INSTANCE_ID, out)
@@ -209,6 +219,7 @@ class ClassicGroup:
         out.reply(waiter, answer)
 
     def _has_room(self, member_id: str) -> bool:
+        """Return whether the group's size limit allows this member to join."""
         if self.state is _EMPTY:
             return True
         if self.state is _PREPARING:
@@ -219,6 +230,7 @@ class ClassicGroup:
         return member_id in self.members.by_id or len(self.members) < self._config.max_size
 
     def _supports(self, request: JoinParams) -> bool:
+        """Return whether a joining member's protocols are compatible with the group."""
         if self.state is _EMPTY:
             return bool(request.protocol_type) and bool(request.protocols)
         return request.protocol_type == self.protocol_type and self.members.has_common_protocol(request.protocols)
@@ -226,13 +238,14 @@ class ClassicGroup:
     # Rebalancing
 
     def _rebalance(self, now: ClockReading, out: CoordinatorResult) -> None:
-        """Members or their metadata changed: begin a rebalance, or see whether the one in progress can end."""
+        """Start a rebalance, or complete the current join phase if all members have joined."""
         if self.state is _PREPARING:
             self._maybe_complete_join(now, out)
         else:
             self._prepare_rebalance(now, out)
 
     def _prepare_rebalance(self, now: ClockReading, out: CoordinatorResult) -> None:
+        """Move the group to PreparingRebalance, and wait for its members to join."""
         if self.state is _COMPLETING:
             for member in self.members:
                 member.assignment = b""
@@ -263,7 +276,10 @@ class ClassicGroup:
             self._complete_join(now, out)
 
     def on_join_timeout(self, now: ClockReading, out: CoordinatorResult) -> None:
-        """The rebalance timeout or initial delay expired: start the generation with the members that have joined."""
+        """Start the next generation with the members that joined before the timeout.
+
+        If members joined during the initial delay of a new group, extend that delay instead.
+        """
         if self.state is not _PREPARING:
             return
         if self._is_first_rebalance and self._joined_during_delay and self._delay_left_ms > 0:
@@ -278,7 +294,7 @@ class ClassicGroup:
     def _complete_join(self, now: ClockReading, out: CoordinatorResult) -> None:
         """Start the next generation with all waiting members. Absent static members stay until their session ends."""
         self._timers.cancel(self._timer(TimerKind.JOIN))
-        for member in [each for each in self.members if each.waiting_join is None and not each.is_static]:
+        for member in [member for member in self.members if member.waiting_join is None and not member.is_static]:
             self._remove(member.member_id, out)
         if not self.members:
             check_transition(self.group_id, self.state, _EMPTY)
@@ -286,7 +302,7 @@ class ClassicGroup:
             return
         self._is_first_rebalance = False
         if not self.members.elect_leader():
-            self._wait_for_members(now)  # only static members, and none has rejoined: wait for them or their sessions
+            self._wait_for_members(now)  # Only static members are left, and none has rejoined.
             return
         self.generation += 1
         self.protocol = self.members.choose_protocol()
@@ -322,9 +338,9 @@ class ClassicGroup:
         check_transition(self.group_id, self.state, _STABLE)
         assignments = {member_id: request.assignments.get(member_id, b"") for member_id in self.members.by_id}
         out.records.append(self._stable_record(assignments, now))
-        for each in self.members:
-            if self.members.complete_sync(each, self._synced(assignments[each.member_id]), out):
-                self._reset_session(each, now)
+        for peer in self.members:
+            if self.members.complete_sync(peer, self._synced(assignments[peer.member_id]), out):
+                self._reset_session(peer, now)
 
     def _check_sync(self, request: SyncParams) -> ErrorCode:
         error = self.members.check(request.member_id, request.instance_id)
@@ -337,7 +353,7 @@ class ClassicGroup:
         return ErrorCode.REBALANCE_IN_PROGRESS if self.state is _PREPARING else _NONE
 
     def on_sync_timeout(self, now: ClockReading, out: CoordinatorResult) -> None:
-        """Members of this generation that never synced are dropped."""
+        """Remove the members that did not send SyncGroup in time, and start a rebalance."""
         if self.state not in (_COMPLETING, _STABLE) or not self.members.unsynced:
             return
         for member_id in sorted(self.members.unsynced):
@@ -356,13 +372,16 @@ class ClassicGroup:
         return ErrorCode.REBALANCE_IN_PROGRESS if self.state is _PREPARING else _NONE
 
     def leave(self, leavers: Iterable[LeavingMember], now: ClockReading, out: CoordinatorResult) -> list[LeaveResult]:
-        """Remove members, at their own request or an admin client's."""
-        answers = [LeaveResult(who.member_id, who.instance_id, self._leave_one(who, out)) for who in leavers]
-        if any(answer.error is _NONE for answer in answers) and self.state is not _EMPTY:
+        """Remove members that leave the group, or that an admin client evicts."""
+        results = [
+            LeaveResult(leaver.member_id, leaver.instance_id, self._leave_one(leaver, out)) for leaver in leavers
+        ]
+        if any(answer.error is _NONE for answer in results) and self.state is not _EMPTY:
             self._rebalance(now, out)
-        return answers
+        return results
 
     def _leave_one(self, who: LeavingMember, out: CoordinatorResult) -> ErrorCode:
+        """Remove the member with the given member id or instance id, and return its error code."""
         member_id = who.member_id
         if member_id == NO_MEMBER:
             known_as = self.members.instances.get(who.instance_id) if who.instance_id is not None else None
@@ -415,7 +434,7 @@ class ClassicGroup:
         return ErrorCode.REBALANCE_IN_PROGRESS if self.state is _COMPLETING and not transactional else _NONE
 
     def committed(self, member_id: str, now: ClockReading) -> None:
-        """A commit of a member counts as a heartbeat."""
+        """Restart a member's session timer, because an offset commit counts as a heartbeat."""
         member = self.members.by_id.get(member_id)
         if member is not None:
             self._reset_session(member, now)
@@ -423,7 +442,7 @@ class ClassicGroup:
     # The log
 
     def created(self, now: ClockReading) -> CoordinatorRecord:
-        """The record that creates this group, still empty."""
+        """Return the record that creates this group without members."""
         return records.group_metadata(self.group_id, metadata_record.empty(self.protocol_type, 0, now.wall_ms))
 
     def _empty_record(self, now: ClockReading) -> CoordinatorRecord:
@@ -453,7 +472,7 @@ class ClassicGroup:
             self.state = _PREPARING  # downgraded from KIP-848: its members have to join a classic generation
 
     def loaded(self, now: ClockReading, out: CoordinatorResult) -> None:
-        """Loading is complete: give each member a full session."""
+        """Start the group's timers after loading. Each member gets a full session timeout."""
         for member in self.members:
             self._reset_session(member, now)
         if self.state is _PREPARING:
@@ -462,7 +481,7 @@ class ClassicGroup:
             self._prepare_rebalance(now, out)  # the limit was lowered: the last to rejoin will be rejected
 
     def unload(self) -> list[Waiter]:
-        """The shard is being unloaded; return the waiting requests."""
+        """Mark the group as dead because its shard is unloaded, and return the waiting requests."""
         self._move(ClassicGroupState.DEAD)
         return self.members.waiters()
 
@@ -471,7 +490,10 @@ class ClassicGroup:
     def joined(
         self, member_id: str, *, with_members: bool, skip_assignment: bool = False, leader: str | None = None
     ) -> JoinResult:
-        """The current generation as a result for `member_id`. `leader` overrides the real leader."""
+        """Return a member's JoinGroup result for the current generation.
+
+        `leader`, if given, is reported in place of the real leader.
+        """
         members: tuple[JoinedMember, ...] = ()
         if with_members:
             members = tuple(
@@ -489,6 +511,7 @@ class ClassicGroup:
         )
 
     def _note_metadata(self) -> None:
+        """Remember the metadata that this generation's members sent for the chosen protocol."""
         if self.protocol_type:
             self.generation_metadata = tuple(member.metadata(self.protocol) for member in self.members)
 
@@ -503,9 +526,11 @@ class ClassicGroup:
         self._timers.set(self._session(member.member_id), now.monotonic_ms + member.session_timeout_ms)
 
     def _session(self, member_id: str) -> TimerKey:
+        """Return the key of a member's session timer."""
         return (TimerKind.SESSION, self.group_id, member_id)
 
     def _timer(self, kind: TimerKind) -> TimerKey:
+        """Return the key of a timer for the whole group."""
         return (kind, self.group_id, "")
 
 

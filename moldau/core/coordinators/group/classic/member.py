@@ -14,7 +14,10 @@ Waiter = Pending[Any]
 
 @dataclass(slots=True, kw_only=True)
 class ClassicGroupMember:
-    """The fields up to `assignment` are persisted once the group is stable; the rest is transient."""
+    """A member of a classic group.
+
+    The fields up to `assignment` are persisted once the group is stable. The others are transient.
+    """
 
     member_id: str
     instance_id: str | None
@@ -24,7 +27,7 @@ class ClassicGroupMember:
     session_timeout_ms: int
     protocols: Protocols
     assignment: bytes = b""
-    # Has joined, but has not yet received a join response.
+    # True until the member has received its first join response.
     is_new: bool = False
     waiting_join: Waiter | None = None
     waiting_sync: Waiter | None = None
@@ -35,15 +38,16 @@ class ClassicGroupMember:
 
     @property
     def keeps_session(self) -> bool:
-        """Whether the session continues without heartbeats: a member that waits for a response sends none."""
+        """Whether the member is waiting for a response, and so keeps its session without heartbeats."""
         return not self.is_new and (self.waiting_join is not None or self.waiting_sync is not None)
 
     def metadata(self, protocol: str | None) -> bytes:
-        """What the member sent with `protocol`; empty where it did not offer it."""
+        """Return the member's metadata for `protocol`, or empty bytes if it did not offer the protocol."""
         for name, metadata in self.protocols:
             if name == protocol:
                 return metadata
         return b""
 
     def vote(self, candidates: Container[str]) -> str | None:
+        """Return the protocol that the member prefers among `candidates`, or None if it offers none."""
         return next((name for name, _ in self.protocols if name in candidates), None)

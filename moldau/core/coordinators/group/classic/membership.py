@@ -1,4 +1,4 @@
-"""The members of one classic group: their ids, protocols and waiting requests. Bookkeeping only."""
+"""Tracks the members of one classic group: their ids, protocols and waiting requests."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ from moldau.core.coordinators.shard import CoordinatorResult
 
 
 class ClassicMembership:
-    """Members by id. Invariant: all members share a protocol, because a join without one is rejected."""
+    """The members of a classic group, by id.
+
+    All members have at least one protocol in common, because other joins are rejected.
+    """
 
     __slots__ = ("_support", "by_id", "instances", "leader", "pending", "unsynced", "waiting_joins")
 
@@ -32,7 +35,7 @@ class ClassicMembership:
         return iter(self.by_id.values())
 
     def put(self, member: ClassicGroupMember) -> None:
-        """Add a member; the first one leads."""
+        """Add a member. The first member becomes the leader."""
         self.by_id[member.member_id] = member
         self.pending.discard(member.member_id)
         if member.instance_id is not None:
@@ -72,7 +75,7 @@ class ClassicMembership:
             self.leader = member_id
 
     def update(self, member: ClassicGroupMember, request: JoinParams) -> None:
-        """Take over the protocols and timeouts of a rejoining member."""
+        """Update a member's protocols and timeouts from its join request."""
         self.offer(member, request.protocols)
         member.rebalance_timeout_ms = request.rebalance_timeout_ms
         member.session_timeout_ms = request.session_timeout_ms
@@ -90,14 +93,17 @@ class ClassicMembership:
         return ErrorCode.NONE if member_id in self.by_id else ErrorCode.UNKNOWN_MEMBER_ID
 
     def all_joined(self) -> bool:
-        """Whether all members have rejoined and no member id is pending."""
+        """Return whether all members have rejoined and no member id is pending."""
         return self.waiting_joins == len(self.by_id) and not self.pending
 
     def rebalance_timeout_ms(self) -> int:
         return max((member.rebalance_timeout_ms for member in self), default=0)
 
     def elect_leader(self) -> bool:
-        """Keep the leader if it has rejoined, else pick the first member that has. False if none has."""
+        """Choose a leader among the members that have rejoined, preferring the current leader.
+
+        Return False if no member has rejoined.
+        """
         leader = self.by_id.get(self.leader) if self.leader is not None else None
         if leader is not None and leader.waiting_join is not None:
             return True
@@ -111,7 +117,7 @@ class ClassicMembership:
         return any(self._support[name] == len(self.by_id) for name, _ in protocols)
 
     def choose_protocol(self) -> str | None:
-        """The common protocol with the most votes; the first one in a tie."""
+        """Return the common protocol with the most votes. In a tie, the first one wins."""
         candidates = {name for name, members in self._support.items() if members == len(self.by_id)}
         votes = Counter(choice for member in self if (choice := member.vote(candidates)) is not None)
         return votes.most_common(1)[0][0] if votes else None
@@ -136,7 +142,7 @@ class ClassicMembership:
         member.waiting_sync = waiter
 
     def complete_sync(self, member: ClassicGroupMember, answer: SyncResult | ErrorCode, out: CoordinatorResult) -> bool:
-        """Complete the member's waiting sync; False if there is none."""
+        """Complete the member's waiting SyncGroup request, and return whether it had one."""
         if member.waiting_sync is None:
             return False
         out.reply(member.waiting_sync, answer)
@@ -144,7 +150,9 @@ class ClassicMembership:
         return True
 
     def waiters(self) -> list[Waiter]:
-        return [w for member in self for w in (member.waiting_join, member.waiting_sync) if w is not None]
+        return [
+            waiter for member in self for waiter in (member.waiting_join, member.waiting_sync) if waiter is not None
+        ]
 
     def _add_support(self, protocols: Protocols) -> None:
         self._support.update({name for name, _ in protocols})

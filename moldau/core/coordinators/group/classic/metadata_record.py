@@ -26,7 +26,10 @@ def stable(
     generation: int,
     wall_ms: int,
 ) -> GroupMetadataValue:
-    """A generation with its assignments, by member id. Of each member's protocols only the chosen one is kept."""
+    """Return the record value of a stable generation, with each member's assignment.
+
+    Only the metadata of the chosen protocol is stored.
+    """
     value = empty(protocol_type, generation, wall_ms)
     value.protocol = protocol
     value.leader = members.leader
@@ -47,9 +50,10 @@ def stable(
 
 
 def restore(members: ClassicMembership, value: GroupMetadataValue) -> list[str]:
-    """Replace `members` by those of the record, and return the ids of the removed ones.
+    """Update `members` to match a group metadata record, and return the ids of removed members.
 
-    Live members hold more than the record (all their protocols, waiting requests). That is kept where it agrees.
+    A member in memory also has its other protocols and its waiting requests. It keeps the requests, and keeps the
+    protocols if they include the recorded one.
     """
     kept = {stored.member_id for stored in value.members}
     gone = [member_id for member_id in members.by_id if member_id not in kept]
@@ -62,6 +66,7 @@ def restore(members: ClassicMembership, value: GroupMetadataValue) -> list[str]:
 
 
 def _restore_member(members: ClassicMembership, stored: MemberMetadata, protocol: str) -> None:
+    """Add or update one member from its entry in a group metadata record."""
     offered = (protocol, stored.subscription)
     # Version 0 of the record has no rebalance timeout.
     rebalance_timeout_ms = stored.rebalance_timeout if stored.rebalance_timeout >= 0 else stored.session_timeout

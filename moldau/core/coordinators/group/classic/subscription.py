@@ -16,7 +16,7 @@ CONSUMER = "consumer"
 
 
 def subscribed_topics(group: ClassicGroup) -> frozenset[str] | None:
-    """The topics of the last generation's members; None if they are unknown."""
+    """Return the topics that the last generation's members subscribe to, or None if unknown."""
     if group.protocol_type != CONSUMER or group.generation_metadata is None:
         return None
     topics: set[str] = set()

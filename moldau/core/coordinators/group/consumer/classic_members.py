@@ -1,4 +1,4 @@
-"""Classic-protocol members of a KIP-848 group (online migration).
+"""Handles members of a KIP-848 group that still use the classic protocol (online migration).
 
 They get a target assignment like all members, but reconcile by rejoining: their heartbeat returns
 REBALANCE_IN_PROGRESS, the join takes one reconciliation step, and the following sync returns their partitions.
@@ -40,10 +40,12 @@ from moldau.security.tenants.tenant import owner_of
 
 
 def supports(group: ConsumerGroup, request: JoinParams) -> bool:
-    """Whether a joining member offers a protocol that all classic members offer."""
+    """Return whether a joining member offers a protocol that all classic members offer."""
     if request.protocol_type != CONSUMER or not request.protocols:
         return False
-    offers = [{name for name, _ in each.classic.protocols} for each in group.subscriptions.values() if each.classic]
+    offers = [
+        {name for name, _ in member.classic.protocols} for member in group.subscriptions.values() if member.classic
+    ]
     return any(all(name in offered for offered in offers) for name, _ in request.protocols)
 
 
@@ -57,7 +59,10 @@ def check_instance(group: ConsumerGroup, member_id: str, instance_id: str | None
 def join(
     group: ConsumerGroup, request: JoinParams, member_id: str, rules: HeartbeatContext
 ) -> ConsumerGroupDraft | ErrorCode:
-    """The group after a join whose protocols it supports."""
+    """Apply a classic member's JoinGroup to a draft of the group. Return the draft or an error.
+
+    The caller has checked that the group supports the member's protocols.
+    """
     if request.instance_id is not None and request.member_id != NO_MEMBER:
         error = check_instance(group, request.member_id, request.instance_id)
         if error is not ErrorCode.NONE:
@@ -69,7 +74,7 @@ def join(
     prefix = prefix_of(rules.image, group.group_id)
     owned = consumer_protocol.owned_of(wanted, rules.image, prefix)
     if owned and member_id not in group.subscriptions and request.instance_id is None:
-        # Its session expired and its partitions may have a new owner, so it must drop them first.
+        # The member's session expired and its partitions may have a new owner, so it must drop them first.
         return ErrorCode.UNKNOWN_MEMBER_ID
     draft = ConsumerGroupDraft(group)
     before = replace_static_member(draft, member_id, request.instance_id)
@@ -87,7 +92,7 @@ def join(
 
 
 def joined(group: ConsumerGroup, member_id: str) -> JoinResult:
-    """A join result with the member's epoch as the generation, and no leader."""
+    """Return a JoinGroup result that has the member's epoch as its generation, and no leader."""
     return JoinResult(
         member_id=member_id,
         generation=group.current_assignment(member_id).epoch,
@@ -97,7 +102,7 @@ def joined(group: ConsumerGroup, member_id: str) -> JoinResult:
 
 
 def check_member(group: ConsumerGroup, member_id: str, instance_id: str | None, generation: int) -> ErrorCode:
-    """Whether a sync or a heartbeat comes from a classic member at its epoch."""
+    """Check that a request comes from a classic member, and that `generation` is its epoch."""
     error = check_instance(group, member_id, instance_id)
     if error is ErrorCode.NONE and group.subscriptions[member_id].classic is None:
         error = ErrorCode.UNKNOWN_MEMBER_ID
@@ -107,7 +112,7 @@ def check_member(group: ConsumerGroup, member_id: str, instance_id: str | None, 
 
 
 def sync(group: ConsumerGroup, request: SyncParams, image: MetadataImage) -> SyncResult | ErrorCode:
-    """The member's assignment, encoded for the classic consumer protocol."""
+    """Return a classic member's assignment in the format of the consumer protocol, or an error."""
     error = check_member(group, request.member_id, request.instance_id, request.generation)
     if error is not ErrorCode.NONE:
         return error
@@ -126,7 +131,7 @@ def sync(group: ConsumerGroup, request: SyncParams, image: MetadataImage) -> Syn
 
 
 def must_join(group: ConsumerGroup, member_id: str, rules: HeartbeatContext) -> bool:
-    """Whether a classic member must rejoin, to reconcile or to trigger a new target assignment."""
+    """Return whether a classic member must rejoin, to reconcile or to trigger a new assignment."""
     current = group.current_assignment(member_id)
     if current.is_revoking or current.epoch < group.target_epoch.epoch:
         return True
@@ -141,13 +146,14 @@ def must_join(group: ConsumerGroup, member_id: str, rules: HeartbeatContext) -> 
 
 
 def _has_other_topics(group: ConsumerGroup, image: MetadataImage) -> bool:
+    """Return whether the subscribed topics' ids or partition counts changed in this group epoch."""
     if group.seen_topics is image.topics_by_name:
         return False
     return topics_hash(group.topics(), image) != group.topics_hash
 
 
 def leaving(group: ConsumerGroup, leavers: Iterable[LeavingMember]) -> list[tuple[str, ErrorCode]]:
-    """The member id and error code of each leaving member, of either protocol."""
+    """Look up the leaving members, and return the member id and error code of each."""
     results = []
     for member_id, instance_id in leavers:
         if member_id == NO_MEMBER and instance_id is not None:

@@ -1,4 +1,4 @@
-"""The embedded consumer protocol: subscriptions and assignments of classic members, decoded for online migration.
+"""Reads and writes the subscriptions and assignments of classic members, for online migration.
 
 int16 version | ConsumerProtocolSubscription or ConsumerProtocolAssignment
 
@@ -29,7 +29,10 @@ _VERSION = struct.Struct(">h")
 
 
 def version_of(data: bytes) -> int:
-    """The version of a member's metadata, capped at the newest that we know. Raises CorruptData."""
+    """Return the version of a member's metadata, capped at the newest known version.
+
+    Raise CorruptData if the version is missing or negative.
+    """
     version: int = _VERSION.unpack_from(data)[0] if len(data) >= _VERSION.size else -1
     if version < 0:
         raise CorruptData("a subscription or assignment must begin with its version")
@@ -37,33 +40,39 @@ def version_of(data: bytes) -> int:
 
 
 def read(kind: type[M], data: bytes) -> M:
-    """Decode a message; newer versions only append fields. Raises CorruptData."""
+    """Decode a subscription or an assignment. Raise CorruptData if it is malformed.
+
+    Unknown newer versions can be read too, because they only append fields.
+    """
     message, _ = codec.decoder(kind, version_of(data))(data, _VERSION.size, len(data))
     return message
 
 
 def owned_of(subscription: ConsumerProtocolSubscription, image: MetadataImage, prefix: str = "") -> Partitions:
-    """The partitions that a member reports as owned."""
-    return _by_id([(prefix + each.topic, each.partitions) for each in subscription.owned_partitions], image)
+    """Return the partitions that a member reports as owned."""
+    return _by_id([(prefix + owned.topic, owned.partitions) for owned in subscription.owned_partitions], image)
 
 
 def assigned_of(assignment: ConsumerProtocolAssignment, image: MetadataImage, prefix: str = "") -> Partitions:
-    """The partitions that the leader assigned to a member."""
-    return _by_id([(prefix + each.topic, each.partitions) for each in assignment.assigned_partitions], image)
+    """Return the partitions that the leader assigned to a member."""
+    return _by_id([(prefix + entry.topic, entry.partitions) for entry in assignment.assigned_partitions], image)
 
 
 def write_assignment(partitions: Partitions, image: MetadataImage, version: int, tenant: Tenant | None = None) -> bytes:
-    """Encode an assignment in `version`, without deleted topics and those that `tenant` cannot see."""
-    topics = [(image.topics_by_id.get(topic_id), each) for topic_id, each in partitions.items()]
-    named = sorted((topic.name, sorted(each)) for topic, each in topics if topic is not None)
+    """Encode an assignment, leaving out topics that are deleted or that `tenant` cannot see."""
+    topics = [(image.topics_by_id.get(topic_id), indexes) for topic_id, indexes in partitions.items()]
+    named = sorted((topic.name, sorted(indexes)) for topic, indexes in topics if topic is not None)
     if tenant is not None:
-        named = sorted((own, each) for name, each in named if (own := tenant.own_topic(name)) is not None)
-    message = ConsumerProtocolAssignment([AssignedPartitions(name, each) for name, each in named])
+        named = sorted((own, indexes) for name, indexes in named if (own := tenant.own_topic(name)) is not None)
+    message = ConsumerProtocolAssignment([AssignedPartitions(name, indexes) for name, indexes in named])
     return _VERSION.pack(version) + codec.encoder(ConsumerProtocolAssignment, version)(message)
 
 
 def with_stored_names(assignment: bytes, image: MetadataImage, tenant: Tenant) -> bytes:
-    """Rewrite an assignment in a tenant's group with the names that operators use. Return b"" if it is invalid."""
+    """Replace a tenant's topic names in an encoded assignment with the full, cluster-wide names.
+
+    Return empty bytes if the assignment is malformed.
+    """
     try:
         version, message = version_of(assignment), read(ConsumerProtocolAssignment, assignment)
     except CorruptData:
@@ -76,9 +85,10 @@ def with_stored_names(assignment: bytes, image: MetadataImage, tenant: Tenant) -
 
 
 def _by_id(topics: list[tuple[str, list[int]]], image: MetadataImage) -> Partitions:
-    found: dict[bytes, frozenset[int]] = {}
+    """Return the partitions by topic id instead of topic name. Unknown topics are left out."""
+    by_id: dict[bytes, frozenset[int]] = {}
     for name, partitions in topics:
         topic = image.topics_by_name.get(name)
         if topic is not None and partitions:
-            found[topic.id] = found.get(topic.id, frozenset()).union(partitions)
-    return found
+            by_id[topic.id] = by_id.get(topic.id, frozenset()).union(partitions)
+    return by_id

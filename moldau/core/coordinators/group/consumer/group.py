@@ -40,7 +40,10 @@ NO_PARTITIONS: Partitions = {}
 
 @dataclass(slots=True, eq=False)
 class ConsumerGroup:
-    """One group. Each member has a subscription, a current assignment and a target assignment."""
+    """The state of one KIP-848 group.
+
+    Each member has a subscription, a current assignment and a target assignment.
+    """
 
     group_id: str
     epoch: int = FIRST_EPOCH
@@ -73,21 +76,22 @@ class ConsumerGroup:
         return self.assignments.get(member_id, NO_ASSIGNMENT)
 
     def is_free_for(self, member_id: str, topic_id: bytes, partition: int) -> bool:
+        """Return whether no other member owns the partition."""
         return self.owners.get((topic_id, partition), member_id) == member_id
 
     def topics_of(self, subscription: MemberSubscription) -> frozenset[str]:
-        """The names of the topics that a member subscribes to, existing or not."""
+        """Return the names of the topics that a member subscribes to, whether they exist or not."""
         resolved = self.regexes.get(subscription.regex) if subscription.regex else None
         return subscription.topics if resolved is None else subscription.topics | resolved.topics
 
     def topics(self) -> frozenset[str]:
-        """The names of the topics that any member subscribes to."""
-        named = {each.topics for each in self.subscriptions.values()}
-        patterns = {each.regex for each in self.subscriptions.values()} & self.regexes.keys()
+        """Return the names of the topics that any member subscribes to."""
+        named = {member.topics for member in self.subscriptions.values()}
+        patterns = {member.regex for member in self.subscriptions.values()} & self.regexes.keys()
         return frozenset().union(*named, *(self.regexes[pattern].topics for pattern in patterns))
 
     def apply(self, change: ConsumerGroupChange) -> None:
-        """Replay one change."""
+        """Apply one decoded record to the group's state."""
         kind, name, value = change.kind, change.name, change.value
         if kind is ConsumerGroupRecordType.ASSIGNMENT:
             self._set_assignment(name, value)
@@ -105,6 +109,7 @@ class ConsumerGroup:
             self.has_topics_record = value is not None
 
     def _subscribe(self, member_id: str, subscription: MemberSubscription | None) -> None:
+        """Set or delete a member's subscription, and update the index of instance ids."""
         before = self.subscriptions.get(member_id)
         if before is not None and before.instance_id and self.instances.get(before.instance_id) == member_id:
             del self.instances[before.instance_id]
@@ -113,18 +118,19 @@ class ConsumerGroup:
             self.instances[subscription.instance_id] = member_id
 
     def _set_assignment(self, member_id: str, current: CurrentAssignment | None) -> None:
+        """Set or delete a member's current assignment, and update the index of partition owners."""
         before = self.assignments.get(member_id)
         if before is not None:
-            for place in _partition_keys(before.assigned, before.revoking):
-                if self.owners.get(place) == member_id:
-                    del self.owners[place]
+            for partition in _partition_keys(before.assigned, before.revoking):
+                if self.owners.get(partition) == member_id:
+                    del self.owners[partition]
         _put(self.assignments, member_id, current)
         if current is not None:
             self.owners.update(dict.fromkeys(_partition_keys(current.assigned, current.revoking), member_id))
 
 
 class ConsumerGroupDraft(ConsumerGroup):
-    """A group as it will be once `records` are in the log."""
+    """A copy of a group that collects, in `records`, a record for every change made to it."""
 
     __slots__ = ("records",)
 
@@ -157,6 +163,7 @@ class ConsumerGroupDraft(ConsumerGroup):
 
 
 def _put(place: dict[str, Any], name: str, value: Any) -> None:
+    """Set an entry of a dictionary, or delete the entry if `value` is None."""
     if value is None:
         place.pop(name, None)
     else:
@@ -164,4 +171,4 @@ def _put(place: dict[str, Any], name: str, value: Any) -> None:
 
 
 def _partition_keys(*held: PartitionEpochs) -> Iterable[tuple[bytes, int]]:
-    return [(topic_id, partition) for epochs in held for topic_id, each in epochs.items() for partition in each]
+    return [(topic_id, partition) for epochs in held for topic_id, indexes in epochs.items() for partition in indexes]

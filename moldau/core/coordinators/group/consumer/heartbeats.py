@@ -48,7 +48,7 @@ class HeartbeatContext(NamedTuple):
 
 
 def check_member(group: ConsumerGroup, request: ConsumerHeartbeatParams) -> Refusal | None:
-    """Validate the member id, instance id and epoch; None for a valid member or one that may join."""
+    """Validate a heartbeat's member id, instance id and epoch. Return the error, if any."""
     member_id = request.member_id
     if request.instance_id is not None:
         known_as = group.instances.get(request.instance_id)
@@ -70,6 +70,7 @@ def check_member(group: ConsumerGroup, request: ConsumerHeartbeatParams) -> Refu
 
 
 def _check_instance_released(group: ConsumerGroup, request: ConsumerHeartbeatParams, known_as: str) -> Refusal | None:
+    """Return an error if the joining member's instance id is still in use by member `known_as`."""
     is_classic = group.subscriptions[known_as].classic is not None  # a classic member may switch protocols
     if is_classic or group.current_assignment(known_as).epoch == STATIC_LEAVING_EPOCH:
         return None
@@ -81,6 +82,7 @@ def _check_instance_released(group: ConsumerGroup, request: ConsumerHeartbeatPar
 
 
 def _check_member_epoch(current: CurrentAssignment, request: ConsumerHeartbeatParams) -> Refusal | None:
+    """Return FENCED_MEMBER_EPOCH if the epoch in a heartbeat is not valid for the member."""
     if current.state is MemberState.UNKNOWN and request.owned != NO_PARTITIONS:
         message = (
             "The consumer group member is in a unknown state. The member must abandon all its partitions and rejoin."
@@ -88,7 +90,8 @@ def _check_member_epoch(current: CurrentAssignment, request: ConsumerHeartbeatPa
         return Refusal(ErrorCode.FENCED_MEMBER_EPOCH, message)
     if request.epoch == current.epoch:
         return None
-    # The response with the new epoch may have been lost. That is safe if it owns only assigned partitions.
+    # The response with the new epoch may have been lost. Accepting the previous epoch is safe if the member owns only
+    # partitions that are assigned to it.
     is_late = (
         request.epoch == current.previous_epoch and request.owned is not None and holds(current.assigned, request.owned)
     )
@@ -103,7 +106,7 @@ def _check_member_epoch(current: CurrentAssignment, request: ConsumerHeartbeatPa
 
 
 def subscription_after(before: MemberSubscription, request: ConsumerHeartbeatParams) -> MemberSubscription:
-    """What the member subscribes to after this heartbeat, which only names what has changed."""
+    """Return the member's subscription, updated with the fields that the heartbeat sets."""
     after = MemberSubscription(
         instance_id=before.instance_id if request.instance_id is None else request.instance_id,
         rack_id=before.rack_id if request.rack_id is None else request.rack_id,
@@ -122,7 +125,10 @@ def subscription_after(before: MemberSubscription, request: ConsumerHeartbeatPar
 def heartbeat(
     group: ConsumerGroup, request: ConsumerHeartbeatParams, rules: HeartbeatContext
 ) -> ConsumerGroupDraft | Refusal | None:
-    """The group after a validated member's heartbeat; None if nothing changes."""
+    """Apply a validated heartbeat to a draft of the group.
+
+    Return the draft, an error, or None if nothing changes.
+    """
     before = group.subscriptions.get(request.member_id)
     after = subscription_after(before or NO_SUBSCRIPTION, request)
     if (
@@ -168,7 +174,10 @@ def advance(
     owned: Partitions | None,
     rules: HeartbeatContext,
 ) -> Refusal | None:
-    """Apply a member's (old, new) `subscriptions`, update epoch and target, and take one reconciliation step."""
+    """Update a member's subscription, and move the member one step towards its target assignment.
+
+    `subscriptions` is the pair (old, new). The group epoch and the target assignment are updated if needed.
+    """
     before, after = subscriptions
     if draft.subscriptions.get(member_id) != after:
         draft.put(ConsumerGroupRecordType.MEMBER, after, member_id)
@@ -189,14 +198,21 @@ def advance(
 
 
 def may_assign(group: ConsumerGroup, rules: HeartbeatContext) -> bool:
-    """Whether the target is outdated and the assignment interval, which batches joins, has passed."""
+    """Return whether a new target assignment is due.
+
+    It is due if the target is outdated and the assignment interval has passed. The interval lets many joins share one
+    assignment.
+    """
     age_ms = rules.wall_ms - group.target_epoch.made_ms
     return group.epoch > group.target_epoch.epoch and not 0 <= age_ms < rules.assignment_interval_ms
 
 
 def _resolve(draft: ConsumerGroupDraft, regex_before: str, rules: HeartbeatContext) -> Refusal | None:
-    """Resolve regular expressions that are new or older than the topic list, and drop unused ones."""
-    used = {each.regex for each in draft.subscriptions.values() if each.regex}
+    """Match the group's regular expressions against the topic names, and drop an unused expression.
+
+    Known expressions are matched again only if the cluster's topics have changed.
+    """
+    used = {member.regex for member in draft.subscriptions.values() if member.regex}
     if len(used) > PATTERNS_MAX and used - draft.regexes.keys():
         text = f"Group {draft.group_id} already has the maximum of {PATTERNS_MAX} regular expressions."
         return Refusal(ErrorCode.INVALID_REGULAR_EXPRESSION, text)

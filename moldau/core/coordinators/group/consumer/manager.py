@@ -1,4 +1,4 @@
-"""The KIP-848 groups of one shard: routes their requests, runs their timers and replays their records."""
+"""Manages the KIP-848 groups of one shard: routes requests, runs timers and replays records."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ class ConsumerGroupManager:
         return self._world.image
 
     def topics_in_use(self, group: ClassicGroup | ConsumerGroup) -> frozenset[str] | None:
-        """The stored names of the topics that a group of either protocol subscribes to; None if they are unknown."""
+        """Return the full names of the topics that a group subscribes to, or None if they are unknown."""
         image = self._world.image_of(group.group_id)
         if isinstance(group, ConsumerGroup):
             return stored_topics(group.topics(), image)
@@ -110,25 +110,26 @@ class ConsumerGroupManager:
             return ConsumerHeartbeatResult(ErrorCode.GROUP_ID_NOT_FOUND, f"{what} {request.group_id} {why}.")
         if classic is None:
             return self._decide(ConsumerGroup(request.group_id), request, now, out)
-        made = ConsumerGroupDraft(ConsumerGroup(request.group_id))
+        draft = ConsumerGroupDraft(ConsumerGroup(request.group_id))
         if classic.members:
             upgraded = migration.upgraded(classic, self._config, self._world.image_of(request.group_id))
             if isinstance(upgraded, Refusal):
                 return ConsumerHeartbeatResult(upgraded.code, upgraded.message)
-            made = upgraded
-        answer = self._decide(made, request, now, out)
+            draft = upgraded
+        answer = self._decide(draft, request, now, out)
         if answer.error is ErrorCode.NONE:
-            out.records[:0] = [group_tombstone(request.group_id), *made.records]
+            out.records[:0] = [group_tombstone(request.group_id), *draft.records]
             migration.ask_waiters_to_rejoin(classic, out)
             for kind in (TimerKind.JOIN, TimerKind.SYNC):
                 self._timers.cancel((kind, request.group_id, ""))
-            for member_id in made.subscriptions:  # members that waited for a response had no session timer
-                self._reset_session(made, member_id, now)
+            for member_id in draft.subscriptions:  # members that waited for a response had no session timer
+                self._reset_session(draft, member_id, now)
         return answer
 
     def _decide(
         self, group: ConsumerGroup, request: ConsumerHeartbeatParams, now: ClockReading, out: CoordinatorResult
     ) -> ConsumerHeartbeatResult:
+        """Validate a heartbeat, and handle it as a join, a regular heartbeat or a leave."""
         refusal = check_member(group, request)
         if refusal is None and request.epoch == JOINING_EPOCH:
             refusal = self._check_capacity(group, request.member_id, request.instance_id)
@@ -146,7 +147,7 @@ class ConsumerGroupManager:
         return ConsumerHeartbeatResult(member_id=request.member_id, epoch=request.epoch)
 
     def _check_capacity(self, group: ConsumerGroup, member_id: str, instance_id: str | None) -> Refusal | None:
-        """The error if the group has no room for this member. A returning static member keeps its place."""
+        """Return an error if the group is full. A returning static member keeps its place."""
         size = self._config.consumer_max_size
         if len(group.subscriptions) < size or member_id in group.subscriptions or instance_id in group.instances:
             return None
@@ -156,6 +157,7 @@ class ConsumerGroupManager:
     def _join_or_heartbeat(
         self, group: ConsumerGroup, request: ConsumerHeartbeatParams, now: ClockReading, out: CoordinatorResult
     ) -> ConsumerHeartbeatResult:
+        """Apply the heartbeat of a member that joins or stays, reset its timers and build the response."""
         member_id = request.member_id
         before = group.current_assignment(member_id)
         after = heartbeat(group, request, self._rules(group.group_id, now)._replace(may_describe=request.may_describe))
@@ -188,7 +190,7 @@ class ConsumerGroupManager:
             out.records += draft.records
             self._downgrade(draft, now, out)
             return
-        used = {each.regex for each in draft.subscriptions.values()}
+        used = {member.regex for member in draft.subscriptions.values()}
         for regex in draft.regexes.keys() - used:
             draft.put(ConsumerGroupRecordType.REGEX, None, regex)
         new_hash = topics_hash(draft.topics(), self._world.image_of(group.group_id))
@@ -196,23 +198,26 @@ class ConsumerGroupManager:
         out.records += draft.records
 
     def _downgrade(self, group: ConsumerGroup, now: ClockReading, out: CoordinatorResult) -> None:
-        """Only classic members are left: they join the next generation of a classic group."""
+        """Convert a group that has only classic members into a classic group, which then rebalances."""
         out.records += migration.downgraded(group, self.image, now.wall_ms)
         for member_id in group.subscriptions:
             self._forget_timers(group.group_id, member_id)
             self._reset_session(group, member_id, now)
-        longest_ms = max(each.rebalance_timeout_ms for each in group.subscriptions.values())
+        longest_ms = max(member.rebalance_timeout_ms for member in group.subscriptions.values())
         self._timers.set((TimerKind.JOIN, group.group_id, ""), now.monotonic_ms + longest_ms)
 
     # Members of the classic protocol
 
     def join(self, request: JoinParams, now: ClockReading, out: CoordinatorResult) -> JoinResult:
-        """Handle a classic member's JoinGroup: it joins a non-empty group or takes a reconciliation step."""
+        """Handle a classic member's JoinGroup in a KIP-848 group.
+
+        The request adds the member, or moves it one step towards its target assignment.
+        """
         group = self.by_id[request.group_id]
         member_id = request.member_id or self._new_uuid()
         error = ErrorCode.NONE
         if not group.subscriptions:
-            error = ErrorCode.UNKNOWN_MEMBER_ID  # a new member would have found a classic group
+            error = ErrorCode.UNKNOWN_MEMBER_ID  # for a new member, the empty group was already replaced
         elif self._check_capacity(group, request.member_id, request.instance_id) is not None:
             error = ErrorCode.GROUP_MAX_SIZE_REACHED
         elif not classic_members.supports(group, request):
@@ -233,7 +238,7 @@ class ConsumerGroupManager:
         return classic_members.joined(after, member_id)
 
     def sync(self, request: SyncParams, waiter: Waiter, now: ClockReading, out: CoordinatorResult) -> None:
-        """Handle a classic member's SyncGroup. Replies with a `SyncResult`."""
+        """Handle a classic member's SyncGroup, and reply with its assignment or an error."""
         group = self.by_id[request.group_id]
         answer = classic_members.sync(group, request, self.image)
         if not isinstance(answer, ErrorCode):
@@ -261,18 +266,18 @@ class ConsumerGroupManager:
     def leave(
         self, group_id: str, leavers: Sequence[LeavingMember], now: ClockReading, out: CoordinatorResult
     ) -> list[LeaveResult]:
-        """Remove members of either protocol, at their own request or an admin client's."""
+        """Remove members that leave the group, or that an admin client evicts."""
         group = self.by_id[group_id]
-        found = classic_members.leaving(group, leavers)
-        gone = dict.fromkeys(member_id for member_id, error in found if error is ErrorCode.NONE)
+        results = classic_members.leaving(group, leavers)
+        gone = dict.fromkeys(member_id for member_id, error in results if error is ErrorCode.NONE)
         if gone:
             self._remove(group, gone, now, out)
-        return [LeaveResult(*who, error) for who, (_, error) in zip(leavers, found, strict=True)]
+        return [LeaveResult(*leaver, error) for leaver, (_, error) in zip(leavers, results, strict=True)]
 
     # Offsets
 
     def check_commit(self, request: OffsetCommitParams, now: ClockReading) -> ErrorCode:
-        """Whether offsets may be committed."""
+        """Validate an offset commit. A valid commit restarts the member's session timer."""
         group = self.by_id[request.group_id]
         error = validate_offset_commit(group, request)
         if error is ErrorCode.NONE and request.member_id in group.subscriptions:
@@ -301,6 +306,7 @@ class ConsumerGroupManager:
             self._remove(group, [member_id], now, out)
 
     def _watch_revocation(self, group: ConsumerGroup, member_id: str, now: ClockReading) -> None:
+        """Start a member's revocation timer if it must give up partitions, and cancel it otherwise."""
         key = (TimerKind.REVOKE, group.group_id, member_id)
         subscription = group.subscriptions[member_id]
         if group.current_assignment(member_id).is_revoking and subscription.classic is None:
@@ -335,7 +341,7 @@ class ConsumerGroupManager:
             group.apply(change)
 
     def loaded(self, now: ClockReading) -> None:
-        """Loading is complete: restart each member's session and revocation timers."""
+        """Start each member's session and revocation timers after loading."""
         for group in self.by_id.values():
             for member_id in group.subscriptions:
                 self._reset_session(group, member_id, now)
@@ -344,9 +350,11 @@ class ConsumerGroupManager:
     # Helpers
 
     def _rules(self, group_id: str, now: ClockReading) -> HeartbeatContext:
+        """Return the metadata, settings and time that a heartbeat of this group needs."""
         interval_ms = self._setting(group_id, ASSIGNMENT_INTERVAL, self._world.assignment_interval_ms)
         return HeartbeatContext(self._world.image_of(group_id), self._assignors, interval_ms, now.wall_ms)
 
     def _setting(self, group_id: str, key: str, default: int) -> int:
-        own = self.image.config(ResourceType.GROUP, group_id).get(key)
-        return default if own is None else int(own)
+        """Return the group's own value of an integer setting, or `default` if it has none."""
+        value = self.image.config(ResourceType.GROUP, group_id).get(key)
+        return default if value is None else int(value)

@@ -1,4 +1,7 @@
-"""A member of a KIP-848 group: its subscription and its current assignment, two values with a record each."""
+"""The state of a member of a KIP-848 group: its subscription and its current assignment.
+
+Each of the two is stored in a separate record.
+"""
 
 from __future__ import annotations
 
@@ -65,16 +68,20 @@ class CurrentAssignment:
         return self.state is MemberState.UNREVOKED_PARTITIONS
 
     def left_temporarily(self) -> CurrentAssignment:
-        """After a static member left temporarily: pending revocations are released, the rest stays reserved."""
+        """Return the assignment that a static member keeps while it has left temporarily.
+
+        The partitions that it was revoking are released. Its other partitions stay reserved.
+        """
         return replace(self, epoch=STATIC_LEAVING_EPOCH, state=MemberState.STABLE, revoking={})
 
 
 def only_partitions(epochs: PartitionEpochs) -> Partitions:
+    """Return the partitions without the epochs at which they were assigned."""
     return {topic_id: frozenset(partitions) for topic_id, partitions in epochs.items()}
 
 
 def owned_partitions(current: CurrentAssignment) -> Partitions:
-    """The partitions that a member may be consuming: assigned, or not yet revoked."""
+    """Return the partitions that a member may be consuming: assigned, or not yet revoked."""
     held = dict(only_partitions(current.assigned))
     for topic_id, epochs in current.revoking.items():
         held[topic_id] = held.get(topic_id, frozenset()) | epochs.keys()
@@ -82,8 +89,10 @@ def owned_partitions(current: CurrentAssignment) -> Partitions:
 
 
 def holds(epochs: PartitionEpochs, partitions: Partitions) -> bool:
+    """Return whether `epochs` contains all of `partitions`."""
     return all(partitions[topic_id] <= epochs.get(topic_id, {}).keys() for topic_id in partitions)
 
 
 def overlaps(epochs: PartitionEpochs, partitions: Partitions) -> bool:
+    """Return whether `epochs` contains any of `partitions`."""
     return any(not partitions[topic_id].isdisjoint(epochs.get(topic_id, ())) for topic_id in partitions)

@@ -1,4 +1,6 @@
-"""Online migration: a classic group is upgraded when a KIP-848 member joins, and downgraded when the last leaves.
+"""Converts groups between the classic and the KIP-848 protocol while they have members.
+
+A classic group is upgraded when a KIP-848 member joins, and downgraded when the last such member leaves.
 
 In both directions every member keeps its id and partitions. Classic members are told to rejoin, which is how they learn
 their new assignment.
@@ -45,7 +47,10 @@ _WITHOUT_STATE_OF_THEIR_OWN = frozenset({"sticky", "cooperative-sticky"})
 
 
 def upgraded(classic: ClassicGroup, config: GroupConfig, image: MetadataImage) -> ConsumerGroupDraft | Refusal:
-    """Convert a non-empty classic group; its generation becomes the group epoch."""
+    """Convert a non-empty classic group into a draft of a KIP-848 group, or return an error.
+
+    The generation becomes the group epoch.
+    """
     problem = _why_not_upgraded(classic, config)
     if problem is not None:
         return _refused(classic, problem)
@@ -88,7 +93,9 @@ def upgraded(classic: ClassicGroup, config: GroupConfig, image: MetadataImage) -
     for member_id, partitions in owned.items():
         # A cooperative member keeps consuming the partitions that it joined with until it learns its generation.
         current = group.current_assignment(member_id)
-        others = {t: each.difference(current.assigned.get(t, ())) for t, each in partitions.items()}
+        others = {
+            topic_id: indexes.difference(current.assigned.get(topic_id, ())) for topic_id, indexes in partitions.items()
+        }
         revoking = _free_for_member(group, member_id, others, generation)
         if revoking:
             state = MemberState.UNREVOKED_PARTITIONS
@@ -97,8 +104,12 @@ def upgraded(classic: ClassicGroup, config: GroupConfig, image: MetadataImage) -
 
 
 def _free_for_member(group: ConsumerGroup, member_id: str, partitions: Partitions, epoch: int) -> PartitionEpochs:
-    free = {t: {p: epoch for p in each if group.is_free_for(member_id, t, p)} for t, each in partitions.items()}
-    return {topic_id: each for topic_id, each in free.items() if each}
+    """Return the given partitions that no other member owns, each marked as assigned at `epoch`."""
+    free = {
+        topic_id: {index: epoch for index in indexes if group.is_free_for(member_id, topic_id, index)}
+        for topic_id, indexes in partitions.items()
+    }
+    return {topic_id: epochs for topic_id, epochs in free.items() if epochs}
 
 
 def _why_not_upgraded(classic: ClassicGroup, config: GroupConfig) -> str | None:
@@ -141,6 +152,7 @@ def _subscription(member: ClassicGroupMember, wanted: ConsumerProtocolSubscripti
 
 
 def _assigned(member: ClassicGroupMember, protocol: str | None, image: MetadataImage, prefix: str) -> Partitions:
+    """Decode a classic member's assignment. Raise _CustomAssignorData if user data would be lost."""
     if not member.assignment:
         return NO_PARTITIONS
     assignment = consumer_protocol.read(ConsumerProtocolAssignment, member.assignment)
@@ -150,7 +162,7 @@ def _assigned(member: ClassicGroupMember, protocol: str | None, image: MetadataI
 
 
 def may_downgrade(group: ConsumerGroup, config: GroupConfig) -> bool:
-    """Whether only classic members are left and the settings allow a downgrade."""
+    """Return whether only classic members are left and the settings allow a downgrade."""
     members = group.subscriptions.values()
     return (
         config.consumer_migration_policy.lower() in DOWNGRADING
@@ -160,8 +172,11 @@ def may_downgrade(group: ConsumerGroup, config: GroupConfig) -> bool:
 
 
 def downgraded(group: ConsumerGroup, image: MetadataImage, wall_ms: int) -> list[CoordinatorRecord]:
-    """The records that replace a KIP-848 group by a classic one. It has no leader, so it has to rebalance."""
-    offers = Counter(name for each in group.subscriptions.values() for name in _offered(each))
+    """Return the records that replace a KIP-848 group with a classic group.
+
+    The classic group has no leader, which forces it to rebalance.
+    """
+    offers = Counter(name for member in group.subscriptions.values() for name in _offered(member))
     common = [name for name, count in offers.items() if count == len(group.subscriptions)]
     protocol = common[0] if common else None
     tenant = owner_of(image.tenants, group.group_id)
@@ -170,7 +185,8 @@ def downgraded(group: ConsumerGroup, image: MetadataImage, wall_ms: int) -> list
         classic = subscription.classic
         assert classic is not None
         metadata = _offered(subscription).get(protocol or "", classic.protocols[0][1])
-        # The owned partitions, not the target: it consumes them until it rejoins, and an upgrade may come first.
+        # Store the owned partitions instead of the target. The member consumes them until it rejoins, and the group may
+        # be upgraded again before that.
         held = owned_partitions(group.current_assignment(member_id))
         members.append(
             MemberMetadata(
@@ -193,11 +209,12 @@ def downgraded(group: ConsumerGroup, image: MetadataImage, wall_ms: int) -> list
 
 
 def _offered(subscription: MemberSubscription) -> dict[str, bytes]:
+    """Return a classic member's metadata by protocol name. A KIP-848 member has none."""
     return dict(subscription.classic.protocols) if subscription.classic is not None else {}
 
 
 def tombstones(group: ConsumerGroup) -> list[CoordinatorRecord]:
-    """The tombstones of a group and its members; the group's own comes last."""
+    """Return the tombstones that delete a group and its members. The group's tombstone comes last."""
     draft = ConsumerGroupDraft(group)
     for member_id in group.subscriptions:
         draft.remove_member(member_id)

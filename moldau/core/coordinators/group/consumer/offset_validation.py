@@ -8,9 +8,10 @@ from moldau.core.coordinators.group.requests import NO_MEMBER, OffsetCommitParam
 
 
 def validate_offset_commit(group: ConsumerGroup, request: OffsetCommitParams) -> ErrorCode:
-    """NONE for a member's current epoch, an older epoch in which it owned the partitions, or an empty group.
+    """Return the error code for an offset commit to a KIP-848 group, or NONE if it is allowed.
 
-    A transactional commit that names no member is allowed too.
+    A member may commit at its current epoch, or at an older epoch in which it already owned the partitions. A commit
+    without a member is allowed if the group is empty or the commit is transactional.
     """
     if request.generation < 0 and not group.subscriptions:
         return ErrorCode.NONE
@@ -34,7 +35,7 @@ def validate_offset_commit(group: ConsumerGroup, request: OffsetCommitParams) ->
 
 
 def _held_since(group: ConsumerGroup, request: OffsetCommitParams) -> bool:
-    """Whether the member already had all partitions in the epoch that it commits in (KIP-1251)."""
+    """Return whether the member has owned all committed partitions since the commit's epoch (KIP-1251)."""
     current = group.current_assignment(request.member_id)
     for offset in request.offsets:
         since = current.assigned.get(offset.topic_id, {}).get(offset.partition)
@@ -46,7 +47,7 @@ def _held_since(group: ConsumerGroup, request: OffsetCommitParams) -> bool:
 
 
 def validate_offset_fetch(group: ConsumerGroup, member_id: str | None, epoch: int) -> ErrorCode:
-    """NONE for a member at its current epoch, and for a request that names no member."""
+    """Check that an offset fetch names either no member, or a member at its current epoch."""
     if epoch < 0 and not member_id:
         return ErrorCode.NONE
     if member_id is None or member_id not in group.subscriptions:

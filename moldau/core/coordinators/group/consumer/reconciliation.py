@@ -24,7 +24,10 @@ _NOTHING: frozenset[int] = frozenset()
 
 
 class MemberTarget(NamedTuple):
-    """A member's target assignment. Partitions of topics outside `readable` (unsubscribed) are not assigned."""
+    """A member's target assignment.
+
+    `readable` holds the ids of the subscribed topics. Partitions of other topics are not assigned.
+    """
 
     epoch: int
     partitions: Partitions
@@ -32,7 +35,7 @@ class MemberTarget(NamedTuple):
 
 
 def is_reconciled(current: CurrentAssignment, epoch: int) -> bool:
-    """Whether a member has reached the target of `epoch`."""
+    """Return whether a member has reached the target assignment of `epoch`."""
     return current.state is _STABLE and current.epoch == epoch
 
 
@@ -44,10 +47,10 @@ def reconcile(
     *,
     changed: bool,
 ) -> CurrentAssignment:
-    """The member's current assignment after this heartbeat.
+    """Move a member one step towards its target, and return its new current assignment.
 
-    `owned` is what it reports (None: not reported), `is_free` tells whether no other member owns a partition, and
-    `changed` whether its subscription has just changed.
+    `owned` holds the partitions that the member reported, or None if it sent no report. `is_free` returns whether no
+    other member owns a partition. `changed` says that the member's subscription has just changed.
     """
     if is_reconciled(current, goal.epoch) or (current.is_revoking and _still_owns(current.revoking, owned)):
         return _without_unsubscribed(current, goal, owned) if changed else current
@@ -55,12 +58,17 @@ def reconcile(
 
 
 def _still_owns(revoking: PartitionEpochs, owned: Partitions | None) -> bool:
+    """Return whether a member may still own a partition that it was told to revoke."""
     return owned is None or overlaps(revoking, owned)
 
 
 def _next_assignment(
     current: CurrentAssignment, goal: MemberTarget, owned: Partitions | None, is_free: Callable[[bytes, int], bool]
 ) -> CurrentAssignment:
+    """Return a member's next assignment on the way to its target.
+
+    The member must first revoke the partitions that are not in its target. Then it gets the target's free partitions.
+    """
     kept: dict[bytes, dict[int, int]] = {}
     revoking: dict[bytes, dict[int, int]] = {}
     for topic_id, epochs in current.assigned.items():
@@ -102,6 +110,7 @@ def _without_unsubscribed(
 def _moved(
     current: CurrentAssignment, epoch: int, state: MemberState, assigned: PartitionEpochs, revoking: PartitionEpochs
 ) -> CurrentAssignment:
+    """Return a new assignment that remembers the current epoch as its previous epoch."""
     # If the response with a new epoch is lost, the member sends the previous epoch. That is accepted until the next
     # step, even one within the same epoch.
     return CurrentAssignment(

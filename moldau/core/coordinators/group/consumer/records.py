@@ -82,7 +82,10 @@ def encode(change: ConsumerGroupChange) -> CoordinatorRecord:
 
 
 def parse(record: CoordinatorRecord) -> ConsumerGroupChange | None:
-    """Decode a record; None for the record types of other group types. Raises CorruptData."""
+    """Decode a record of a KIP-848 group. Return None for other record types.
+
+    Raise CorruptData if the record is damaged.
+    """
     number = _INT16.unpack_from(record.key)[0] if len(record.key) >= _INT16.size else 0
     if number not in _KEYS:
         return None
@@ -177,6 +180,7 @@ def _read_assignment(value: stored.ConsumerGroupCurrentMemberAssignmentValue) ->
 
 
 def _read_epochs(topics: list[stored.TopicPartitions], member_epoch: int) -> PartitionEpochs:
+    """Convert stored partitions into a mapping from each partition to its assignment epoch."""
     epochs: dict[bytes, dict[int, int]] = {}
     for topic in topics:
         # Kafka 4.2 and older store no assignment epochs. Assuming the member epoch rejects old commits, which is safe.

@@ -32,13 +32,13 @@ class ConsumerHeartbeatParams:
 
     @property
     def is_full(self) -> bool:
-        """Whether all fields are set: the member lost a response and needs its assignment again."""
+        """Whether all fields are set, which means that the member needs its assignment again."""
         reads = self.topics is not None or self.regex is not None
         return reads and self.rebalance_timeout_ms != -1 and self.owned is not None
 
 
 class ConsumerHeartbeatResult(NamedTuple):
-    """The member's epoch and, if it needs it, its assignment; or an error."""
+    """The result of a heartbeat: an error, or the member's epoch and an optional assignment."""
 
     error: ErrorCode = ErrorCode.NONE
     message: str | None = None

@@ -13,13 +13,13 @@ from moldau.core.metadata.image.metadata_image import MetadataImage
 
 
 def topic_ids(names: Iterable[str], image: MetadataImage) -> frozenset[bytes]:
-    """The ids of those topics that exist."""
+    """Return the ids of the named topics. Topics that do not exist are left out."""
     topics = image.topics_by_name
     return frozenset(topics[name].id for name in names if name in topics)
 
 
 def topics_hash(names: Iterable[str], image: MetadataImage) -> int:
-    """64 signed bits that change with the topics' ids and numbers of partitions; 0 where none of them exists.
+    """Return a signed 64-bit hash of the topics' ids and partition counts, or 0 if none exists.
 
     Kafka uses a different hash, so a group migrated from Kafka is reassigned once.
     """
@@ -33,14 +33,14 @@ def topics_hash(names: Iterable[str], image: MetadataImage) -> int:
 
 
 def preferred_assignor(group: ConsumerGroup, assignors: Sequence[PartitionAssignor]) -> PartitionAssignor:
-    """The assignor that most members request, or the first configured one if none does."""
-    votes = Counter(each.assignor for each in group.subscriptions.values() if each.assignor is not None)
+    """Return the assignor that most members request. The first configured one is the default."""
+    votes = Counter(member.assignor for member in group.subscriptions.values() if member.assignor is not None)
     return max(assignors, key=lambda assignor: votes[assignor.name])
 
 
 def assign(draft: ConsumerGroupDraft, image: MetadataImage, assignor: PartitionAssignor, wall_ms: int) -> None:
     """Compute the target assignment of the current epoch. Members whose target is unchanged get no record."""
-    readable = {each: topic_ids(each, image) for each in {draft.topics_of(s) for s in draft.subscriptions.values()}}
+    readable = {names: topic_ids(names, image) for names in {draft.topics_of(s) for s in draft.subscriptions.values()}}
     members = {
         member_id: AssignorMember(
             topics=readable[draft.topics_of(subscription)],

@@ -33,10 +33,10 @@ _NOWHERE = -1
 
 
 class Dfa:
-    """Matches whole names."""
+    """A deterministic finite automaton that tests whether a whole name matches a pattern."""
 
     def __init__(self, tree: RegexNode) -> None:
-        """Raises BadPattern if the pattern exceeds a limit."""
+        """Compile a parsed pattern. Raise BadPattern if it exceeds a limit."""
         rows = _DfaBuilder(_Nfa(tree))
         self._rows = rows.rows
         self._accepting = rows.accepting
@@ -53,7 +53,11 @@ class Dfa:
 
 
 class _Nfa:
-    """The NFA. Each place is a bit, and has a character set or an assertion, and its successors."""
+    """The nondeterministic automaton (NFA) of a parsed pattern.
+
+    Its states are called places, and a set of places is a bit mask. Each place either consumes a character or checks an
+    assertion, and has a set of successors.
+    """
 
     def __init__(self, tree: RegexNode) -> None:
         self.effort = 0
@@ -63,11 +67,13 @@ class _Nfa:
         self.first = self._enter(tree, _FINAL)
 
     def spend(self, steps: int) -> None:
+        """Count compilation steps, and raise BadPattern if the pattern needs too many."""
         self.effort += steps
         if self.effort > EFFORT_MAX:
             raise BadPattern("it takes too many steps to match")
 
     def _place(self, reads: int, after: int) -> int:
+        """Add an NFA state that consumes one of the characters in `reads`, and return its bit."""
         if len(self.reads) > PLACES_MAX:
             raise BadPattern(f"it has more than {PLACES_MAX} characters with its repetitions expanded")
         self.reads.append(reads)
@@ -75,12 +81,13 @@ class _Nfa:
         return 1 << (len(self.reads) - 1)
 
     def _fork(self, kind: str, after: int) -> int:
+        """Add an NFA state that checks the assertion `kind` and consumes nothing. Return its bit."""
         place = self._place(0, after)
         self.forks[place] = kind
         return place
 
     def _enter(self, node: RegexNode, after: int) -> int:
-        """Add the places of `node`, followed by the places `after`, and return its start places."""
+        """Add the NFA states for `node`, leading to the states `after`. Return the start states."""
         self.spend(1)
         if isinstance(node, CharSet):
             return self._place(node.mask, after)
@@ -98,6 +105,7 @@ class _Nfa:
         return self._repeat(node, after)
 
     def _repeat(self, node: Repetition, after: int) -> int:
+        """Add the NFA states for a repetition, leading to the states `after`. Return the start states."""
         least = node.least
         if node.most is None:
             again = self._fork("always", after)
@@ -115,7 +123,7 @@ class _Nfa:
 
 
 class _DfaBuilder:
-    """Subset construction: one row for each set of places that a prefix of some name reaches."""
+    """Builds a DFA's table by subset construction: one row for each reachable set of NFA states."""
 
     def __init__(self, places: _Nfa) -> None:
         self._places = places
@@ -137,22 +145,29 @@ class _DfaBuilder:
             self._add(reached, before)
 
     def _characters(self) -> list[tuple[str, int]]:
-        """One column per class of equivalent characters: word or not, and the places that consume it."""
+        """Group the characters that the pattern treats alike, and give each group a table column.
+
+        Return, for each column, whether it holds word characters and which NFA states consume them.
+        """
         masks = [WORD, *{*self._places.reads}]
         self._places.spend(len(masks) * len(ASCII) // 10)
         kinds: dict[tuple[int, ...], int] = {}
-        found: list[tuple[str, int]] = []
-        for code in range(len(ASCII) + 1):  # the last one represents all others
+        classes: list[tuple[str, int]] = []
+        for code in range(len(ASCII) + 1):  # the last code stands for all non-ASCII characters
             key = tuple(mask >> code & 1 for mask in masks)
             if key not in kinds or code == len(ASCII):
-                kinds[key] = len(found)
+                kinds[key] = len(classes)
                 readers = sum(1 << place for place, reads in enumerate(self._places.reads) if reads >> code & 1)
-                found.append((_WORD if key[0] else _OTHER, readers))
+                classes.append((_WORD if key[0] else _OTHER, readers))
             if code < len(ASCII):
                 self.columns[ASCII[code]] = kinds[key]
-        return found
+        return classes
 
     def _add(self, reached: int, before: str) -> None:
+        """Add the DFA's table row for a set of NFA states, and queue the new sets that it leads to.
+
+        `before` is the kind of the previous character, which assertions such as word boundaries need.
+        """
         self.accepting.append(bool(self._open(reached, self._passable[before, _EDGE]) & _FINAL))
         opened = {side: self._open(reached, self._passable[before, side]) for side in (_WORD, _OTHER)}
         following: dict[int, int] = {}
@@ -173,7 +188,7 @@ class _DfaBuilder:
         self.rows.append(row)
 
     def _past(self, hits: int) -> int:
-        """The places that follow once `hits` have consumed their character."""
+        """Return the NFA states that are reached after the states `hits` consume their character."""
         reached = 0
         while hits:
             place = hits & -hits
@@ -183,7 +198,7 @@ class _DfaBuilder:
         return self._open(reached, self._always)
 
     def _open(self, reached: int, passable: int) -> int:
-        """The epsilon closure of `reached` over the `passable` forks."""
+        """Return the epsilon closure of the NFA states `reached`, following only the `passable` forks."""
         waiting = reached & passable
         while waiting:
             fork = waiting & -waiting
@@ -195,7 +210,7 @@ class _DfaBuilder:
 
 
 def _holds(kind: str, before: str, behind: str) -> bool:
-    """Whether a fork's assertion holds between these two sides."""
+    """Return whether a zero-width assertion holds, given what is on each side of the position."""
     if kind == "start":
         return before == _EDGE
     if kind == "end":

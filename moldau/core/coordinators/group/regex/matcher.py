@@ -3,8 +3,8 @@
 Matching runs on the event loop, so its cost must not depend on the pattern: the pattern is compiled to a DFA first, and
 rejected if that is too large. This limit, Unicode scripts and non-ASCII literals are the differences from RE2/J.
 
-google-re2 has no such limit: it is linear in the text, but a hostile pattern of 98 characters takes 2 seconds on 10,000
-topic names, where this engine rejects it within 100 ms.
+google-re2 is not used because it has no such limit. Its time is linear in the text, but a hostile pattern of 98
+characters takes 2 seconds on 10,000 topic names. This engine rejects that pattern within 100 ms.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ class InvalidPattern(KafkaError):
 
 
 def matching_names(pattern: str, topics: Iterable[str]) -> frozenset[str]:
-    """The names that match as a whole. Raises InvalidPattern."""
+    """Return the names that fully match `pattern`. Raise InvalidPattern if it cannot be compiled."""
     try:
         matches = Dfa(parse(pattern)).matches
     except BadPattern as error:

@@ -1,7 +1,7 @@
 """Parses regular expressions in RE2's syntax into a tree.
 
-A character set has one bit per ASCII character (topic names use no others) and one bit for all other characters, which
-only sets that accept any character match. Names contain no line breaks.
+A character set is a bit mask with one bit per ASCII character, because topic names use no others. One extra bit stands
+for all non-ASCII characters together, so a set matches either all of them or none. Names contain no line breaks.
 """
 
 from __future__ import annotations
@@ -62,6 +62,7 @@ RegexNode: TypeAlias = CharSet | Assertion | Concatenation | Alternation | Repet
 
 
 def _mask(holds: Callable[[str], bool]) -> int:
+    """Return the bit mask of the ASCII characters for which `holds` is true."""
     return sum(1 << code for code, character in enumerate(ASCII) if holds(character))
 
 
@@ -116,7 +117,7 @@ _GROUP_FLAGS = re.compile(r"\?([imsU]*)(?:-([imsU]+))?([:)])")
 
 
 def parse(pattern: str) -> RegexNode:
-    """The tree of a pattern. Raises BadPattern."""
+    """Parse a pattern into a tree. Raise BadPattern if it is invalid or exceeds a limit."""
     if len(pattern) > LENGTH_MAX:
         raise BadPattern(f"it is longer than {LENGTH_MAX} characters")
     parser = _RegexParser(pattern)
@@ -133,7 +134,10 @@ def _count(digits: str) -> int:
 
 
 class _RegexParser:
-    """Recursive descent. `m`, `s` and `U` among the flags make no difference to whole names; `i` does."""
+    """A recursive-descent parser for RE2's syntax.
+
+    Only the flag `i` has an effect. The flags `m`, `s` and `U` make no difference when whole names are matched.
+    """
 
     def __init__(self, pattern: str) -> None:
         self._text = pattern
@@ -146,6 +150,7 @@ class _RegexParser:
         return self._at >= len(self._text)
 
     def choice(self) -> RegexNode:
+        """Parse one or more alternatives that are separated by `|`."""
         options = [self._sequence()]
         while self._take("|"):
             options.append(self._sequence())
@@ -159,18 +164,21 @@ class _RegexParser:
         return here
 
     def _match(self, wanted: re.Pattern[str]) -> re.Match[str] | None:
-        found = wanted.match(self._text, self._at)
-        if found is not None:
-            self._at = found.end()
-        return found
+        """Consume and return a match of `wanted` at the current position, or return None."""
+        match = wanted.match(self._text, self._at)
+        if match is not None:
+            self._at = match.end()
+        return match
 
     def _next(self, missing: str) -> str:
+        """Consume one character. At the end of the pattern, raise BadPattern with the text `missing`."""
         if self.at_end():
             raise BadPattern(missing)
         self._at += 1
         return self._text[self._at - 1]
 
     def _sequence(self) -> RegexNode:
+        """Parse atoms and their repetition operators up to the next `|` or `)`."""
         parts: list[RegexNode] = []
         repeated = False
         while not self.at_end() and self._text[self._at] not in "|)":
@@ -196,18 +204,21 @@ class _RegexParser:
         elif self._take("?"):
             counts = (0, 1)
         else:
-            found = self._match(_COUNTS)
-            if found is None:
+            match = self._match(_COUNTS)
+            if match is None:
                 return None
-            least, comma, most = found.groups()
+            least, comma, most = match.groups()
             counts = (_count(least), _count(most) if most else None if comma else _count(least))
             if counts[1] is not None and counts[0] > counts[1]:
-                raise BadPattern(f"invalid repeat count: {found[0]}")
+                raise BadPattern(f"invalid repeat count: {match[0]}")
         self._take("?")  # greediness does not matter for a full match
         return counts
 
     def _parts(self) -> list[RegexNode]:
-        """Parse one atom: usually one node, none for a change of flags, several for a quotation."""
+        """Parse one atom and return its nodes.
+
+        Most atoms give one node. A change of flags gives none, and quoted text gives one per character.
+        """
         if self._take("("):
             return self._group()
         if self._take("\\Q"):
@@ -232,6 +243,7 @@ class _RegexParser:
         return [CharSet(mask)]
 
     def _group(self) -> list[RegexNode]:
+        """Parse a group or a change of flags, after its opening parenthesis."""
         outside = self._fold
         if self._text.startswith("?", self._at):
             name = self._match(_GROUP_NAME)
@@ -279,7 +291,7 @@ class _RegexParser:
         return ANYTHING & ~mask if negated else mask
 
     def _posix(self) -> int | None:
-        """A set such as [:alpha:] or [:^alpha:], if that is what comes next."""
+        """Parse a POSIX class such as `[:alpha:]` and return its mask, or None if none comes next."""
         end = self._text.find(":]", self._at) if self._text.startswith("[:", self._at) else -1
         if end < 0:
             return None
@@ -288,7 +300,7 @@ class _RegexParser:
         return self._named(_POSIX, name.removeprefix("^"), negated=name.startswith("^"))
 
     def _set(self) -> int | None:
-        r"""A set with a name of its own, such as \d or \p{Lu}, if that is what comes next."""
+        r"""Parse an escaped class such as \d or \p{Lu} and return its mask, or None if none comes next."""
         letter = self._text[self._at + 1 : self._at + 2]
         if not letter or not self._text.startswith("\\", self._at):
             return None
@@ -298,12 +310,13 @@ class _RegexParser:
         if letter not in "pP":
             return None
         self._at += 1
-        found = self._match(_UNICODE_NAME)
-        if found is None:
+        match = self._match(_UNICODE_NAME)
+        if match is None:
             raise BadPattern("missing name of a character class")
-        return self._named(_UNICODE, found[4] or found[3], negated=(letter == "P") != bool(found[2]))
+        return self._named(_UNICODE, match[4] or match[3], negated=(letter == "P") != bool(match[2]))
 
     def _named(self, sets: dict[str, int], name: str, *, negated: bool) -> int:
+        """Return the mask of a named character class, with case folding and negation applied."""
         if name not in sets:
             raise BadPattern(f"unsupported character class: {name}")
         mask = sets[name]
@@ -316,9 +329,9 @@ class _RegexParser:
         character = self._next("missing closing ]")
         if character != "\\":
             return ord(character)
-        found = self._match(_CODE)
-        if found is not None:
-            code = int(found[1], 8) if found[1] else int(found[2] or found[3], 16)
+        match = self._match(_CODE)
+        if match is not None:
+            code = int(match[1], 8) if match[1] else int(match[2] or match[3], 16)
             if code > _CODE_MAX:
                 raise BadPattern("invalid escape sequence")
             return code
@@ -330,12 +343,12 @@ class _RegexParser:
         return ord(character)
 
     def _between(self, lowest: int, highest: int) -> int:
-        """The characters with codes from `lowest` to `highest`."""
+        """Return the mask of the characters with codes from `lowest` to `highest`."""
         masks = _FOLDED if self._fold else _PLAIN
         if lowest == highest:
             return masks.get(lowest, 0)
         mask = OTHERS if lowest <= len(ASCII) and highest == _CODE_MAX else 0
-        for code, each in masks.items():
+        for code, bits in masks.items():
             if lowest <= code <= highest:
-                mask |= each
+                mask |= bits
         return mask

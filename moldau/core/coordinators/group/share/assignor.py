@@ -12,8 +12,8 @@ ASSIGNOR_NAME = "simple"
 def assign(subscriptions: Mapping[str, frozenset[bytes]], partitions: Partitions) -> dict[str, Partitions]:
     """Return partitions by member id. `subscriptions` has each member's topic ids.
 
-    Topics with the same subscribers are laid out in one row, of which each member gets an equal stretch. A partition
-    on a border goes to both neighbours, so that equal partitions can keep all members equally busy.
+    The partitions of all topics with the same subscribers form one list, and each subscriber gets an equal slice. A
+    partition on the border of two slices goes to both members, so that all members can be equally busy.
     """
     rows: dict[tuple[str, ...], list[tuple[bytes, int]]] = {}
     member_ids = sorted(subscriptions)

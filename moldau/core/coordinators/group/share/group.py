@@ -1,6 +1,6 @@
 """The state of one share group: the latest value of each of its records in `__consumer_offsets`.
 
-A decision works on a draft, which collects a record for every change.
+A request is handled on a draft: a copy of the group that collects a record for every change.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from moldau.core.protocol.schema import declared_in
 from moldau.core.protocol.stored import share_groups as stored
 
 _KEYS, _VALUES = declared_in([stored], "coordinator-key"), declared_in([stored], "coordinator-value")
-# The field of ShareGroup for each key. Kafka only replays tombstones that come in these orders.
+# The field of ShareGroup for each key type. Kafka can only replay tombstones in the order listed here.
 _OF_MEMBER: dict[type[Any], str] = {
     stored.ShareGroupCurrentMemberAssignmentKey: "assignments",
     stored.ShareGroupTargetAssignmentMemberKey: "targets",
@@ -35,7 +35,10 @@ _NO_ASSIGNMENT = stored.ShareGroupCurrentMemberAssignmentValue(previous_member_e
 
 @dataclass(slots=True)
 class ShareGroup:
-    """The values are never changed in place. `records` is only used by a draft."""
+    """The state of one share group.
+
+    The stored values are replaced, never changed in place. Only a copy from `draft` collects `records`.
+    """
 
     group_id: str
     metadata: stored.ShareGroupMetadataValue = field(
@@ -58,7 +61,7 @@ class ShareGroup:
 
     @property
     def initialized(self) -> Partitions:
-        """The partitions that have state at their share coordinators. Only those are assigned."""
+        """The partitions that have state at their share coordinators, and so can be assigned."""
         return partitions_of(self.topics.initialized_topics)
 
     def subscribed_names(self) -> set[str]:
@@ -79,12 +82,13 @@ class ShareGroup:
     # Drafts
 
     def draft(self) -> ShareGroup:
-        """A copy that later records do not change."""
+        """Return an independent copy of the group, which collects a record for each change."""
         return replace(
             self, members=dict(self.members), targets=dict(self.targets), assignments=dict(self.assignments), records=[]
         )
 
     def put(self, value: object, *member_id: str) -> None:
+        """Store a value for the group, or for a member if an id is given, and collect its record."""
         self._write(_KEY_OF_VALUE[type(value)](self.group_id, *member_id), value)
 
     def remove_member(self, member_id: str) -> None:
@@ -92,7 +96,7 @@ class ShareGroup:
             self._write(key(self.group_id, member_id), None)
 
     def delete(self) -> None:
-        """The group must be empty."""
+        """Write the tombstones that delete the group, which must have no members."""
         for key in _OF_GROUP:
             self._write(key(self.group_id), None)
 
@@ -102,7 +106,10 @@ class ShareGroup:
 
 
 def parse(record: CoordinatorRecord) -> tuple[Any, Any] | None:
-    """The key and value of a share group's record; None for other types. Raises CorruptData."""
+    """Decode the key and value of a share group's record. Return None for other record types.
+
+    Raise CorruptData if the record is damaged.
+    """
     kind = leading_int16(record.key)
     if kind not in _KEYS:
         return None
@@ -111,7 +118,7 @@ def parse(record: CoordinatorRecord) -> tuple[Any, Any] | None:
 
 
 def partitions_of(topics: Iterable[Any]) -> Partitions:
-    """Combine any structs with a `topic_id` and `partitions`."""
+    """Return the partitions by topic id, from structs that have `topic_id` and `partitions`."""
     combined: dict[bytes, set[int]] = {}
     for topic in topics:
         combined.setdefault(topic.topic_id, set()).update(topic.partitions)

@@ -1,4 +1,7 @@
-"""Decides the heartbeats of a share group on its draft. Nothing is revoked: a member gets its target at once."""
+"""Applies heartbeats to a working copy (draft) of a share group.
+
+Share groups have no revocation phase: a member gets its target assignment at once.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ from moldau.core.protocol.stored import share_groups as stored
 
 
 class ShareHeartbeat(NamedTuple):
-    """Unchanged fields are None."""
+    """A ShareGroupHeartbeat request. Fields that have not changed are None."""
 
     group_id: str
     member_id: str
@@ -27,7 +30,7 @@ class ShareHeartbeat(NamedTuple):
 
 
 def check_member(group: ShareGroup, request: ShareHeartbeat, max_size: int) -> Refusal | None:
-    """Kafka's checks and messages."""
+    """Check the group's size and a heartbeat's member id and epoch. Return Kafka's error, if any."""
     member_id, epoch = request.member_id, request.epoch
     if member_id not in group.members:
         if epoch != LEAVING_EPOCH and len(group.members) >= max_size:
@@ -84,7 +87,7 @@ def update_target(draft: ShareGroup, image: MetadataImage, interval_ms: int, wal
 
 
 def reconcile(draft: ShareGroup, member_id: str, image: MetadataImage) -> bool:
-    """Give the member its target, and return whether that changes its partitions."""
+    """Give a member its target assignment, and return whether its partitions changed."""
     current, target = draft.assignment_of(member_id), draft.targets.get(member_id)
     subscribed = topic_ids(draft.members[member_id].subscribed_topic_names, image)
     topics = [
@@ -101,9 +104,11 @@ def reconcile(draft: ShareGroup, member_id: str, image: MetadataImage) -> bool:
 
 
 def _assigned(group: ShareGroup) -> Partitions:
+    """Return all partitions in the group's target assignment."""
     return partitions_of(topic for target in group.targets.values() for topic in target.topic_partitions)
 
 
 def _assignable(group: ShareGroup, image: MetadataImage) -> Partitions:
+    """Return the partitions of subscribed topics whose share state is initialized."""
     subscribed = topic_ids(group.subscribed_names(), image)
     return {topic_id: indexes for topic_id, indexes in group.initialized.items() if topic_id in subscribed}

@@ -1,4 +1,4 @@
-"""The share groups of one shard: decides their requests, runs their session timers and replays their records."""
+"""Manages the share groups of one shard: handles requests, runs timers and replays records."""
 
 from __future__ import annotations
 
@@ -23,11 +23,15 @@ from moldau.core.protocol.stored.share_groups import ShareGroupMetadataKey
 # Changes a group's draft, given the metadata as the group sees it. A Refusal discards the changes.
 GroupChange: TypeAlias = Callable[[ShareGroup, MetadataImage], Refusal | None]
 
-WAITING_INTERVAL_MS = 250  # of a member whose first partitions are about to be assigned
+WAITING_INTERVAL_MS = 250  # heartbeat interval of a member that waits for its first partitions
 
 
 class ShareHeartbeatResult(NamedTuple):
-    """`assignment` is None if the member already has it. `needs_state`: subscribed partitions must be initialized."""
+    """The result of a share group heartbeat.
+
+    `assignment` is None if the member already has it. `needs_state` says that some subscribed partitions must still be
+    initialized at the share coordinator.
+    """
 
     epoch: int
     interval_ms: int = 0
@@ -45,7 +49,7 @@ class ShareGroupManager:
         self._is_taken = is_taken
 
     def heartbeat(self, request: ShareHeartbeat, waiter: Pending[Any], now: ClockReading) -> CoordinatorResult:
-        """Replies with a `ShareHeartbeatResult` or a Refusal."""
+        """Handle ShareGroupHeartbeat, and reply with a `ShareHeartbeatResult` or a Refusal."""
         noun = "Group" if request.epoch == LEAVING_EPOCH else "Share group"  # Kafka's words
         draft = self._draft(request.group_id, noun, create=request.epoch == JOINING_EPOCH)
         if isinstance(draft, Refusal):
@@ -60,6 +64,7 @@ class ShareGroupManager:
         return CoordinatorResult(draft.records, [(waiter, result)], after_commit=result.assignment is not None)
 
     def _stay(self, draft: ShareGroup, request: ShareHeartbeat, now: ClockReading) -> ShareHeartbeatResult:
+        """Apply the heartbeat of a member that joins or stays, reset its session and build the result."""
         member_id, image = request.member_id, self._world.image_of(draft.group_id)
         settings = self._world.share_config.of_group(image, draft.group_id)
         has_missed_response = request.epoch != draft.assignment_of(member_id).member_epoch
@@ -81,7 +86,7 @@ class ShareGroupManager:
         return ShareHeartbeatResult(current.member_epoch, interval_ms, assignment, needs_state)
 
     def change(self, group_id: str, change: GroupChange, waiter: Pending[Any], *, create: bool) -> CoordinatorResult:
-        """Replies with a copy of the changed group, or a Refusal."""
+        """Apply `change` to a share group, and reply with a copy of the changed group or a Refusal."""
         draft = self._draft(group_id, "Group", create=create)
         if isinstance(draft, Refusal):
             return read_result(waiter, draft)
@@ -100,7 +105,7 @@ class ShareGroupManager:
             out.records += draft.records
 
     def replay(self, record: CoordinatorRecord) -> None:
-        """Apply a record, if it is a share group's. Raises CorruptData."""
+        """Apply a record if it belongs to a share group. Raise CorruptData if it is damaged."""
         parsed = parse(record)
         if parsed is None:
             return
@@ -111,7 +116,7 @@ class ShareGroupManager:
             self.by_id.setdefault(key.group_id, ShareGroup(key.group_id)).apply(key, value)
 
     def loaded(self, now: ClockReading) -> None:
-        """Loading is complete: restart all sessions."""
+        """Start the session timers of all members after loading."""
         for group_id, group in self.by_id.items():
             timeout_ms = self._world.share_config.of_group(self._world.image, group_id).share_session_timeout_ms
             for member_id in group.members:
@@ -123,6 +128,7 @@ class ShareGroupManager:
         self._timers.cancel((TimerKind.SESSION, draft.group_id, member_id))
 
     def _draft(self, group_id: str, noun: str, *, create: bool) -> ShareGroup | Refusal:
+        """Return a working copy of a share group, or an error. `create` allows a new group."""
         if group_id in self.by_id:
             return self.by_id[group_id].draft()
         if self._is_taken(group_id):

@@ -1,9 +1,9 @@
-"""A share group's record of which partitions have state at the share coordinators.
+"""Tracks which partitions of a share group have state at the share coordinators.
 
     (none) -> initializing -> initialized -> deleting -> (none)
 
-The group stores its intent before it asks the share coordinators, so that a crash leaves no state that it does not know
-about. The functions work on a draft.
+The group records its intent before it asks the share coordinators, so that a crash leaves no untracked state. The
+`mark_` functions change a working copy (draft) of the group.
 """
 
 from __future__ import annotations
@@ -29,10 +29,11 @@ DELETED_TOPICS_MAX = 100
 
 
 def missing(group: ShareGroup, image: MetadataImage, topics: Iterable[bytes] | None = None) -> StartOffsets:
-    """The partitions without state, by default of the subscribed topics.
+    """Return a start offset for each partition that has no share state yet.
 
-    A partition starts at 0 if it was added to one of the group's topics, or if its topic was created after a member
-    had subscribed. With `share.auto.offset.reset=latest`, the group would skip its first records.
+    `topics` defaults to the subscribed topics. A partition starts at 0 if it was added to one of the group's topics, or
+    if its topic was created after a member subscribed. Otherwise, `share.auto.offset.reset=latest` would skip its first
+    records. All other partitions get UNSET.
     """
     initialized = group.initialized
     known_names = {topic.topic_name for topic in group.topics.initialized_topics}
@@ -45,19 +46,22 @@ def missing(group: ShareGroup, image: MetadataImage, topics: Iterable[bytes] | N
 
 
 def added(group: ShareGroup, image: MetadataImage) -> set[TopicIdPartition]:
-    """The partitions that its topics have got since a member was last there. Their records are waiting."""
+    """Return the partitions that were added to the group's topics and have no share state yet."""
     names = {topic.topic_name for topic in group.topics.initialized_topics}
     return set(missing(group, image, topic_ids(names, image)))
 
 
 def known_topics(group: ShareGroup) -> set[bytes]:
-    """The topics that may have state."""
+    """Return the ids of the topics that may have state at the share coordinators."""
     initializing, initialized, deleting = _read(group)
     return deleting | {topic_id for topic_id, _ in initializing | initialized}
 
 
 def mark_awaited(draft: ShareGroup, image: MetadataImage, names: Iterable[str]) -> None:
-    """Have these topics start at 0, by listing them like deleted ones, with ids that are derived from their names."""
+    """Remember subscribed topics that do not exist yet, so that they are later read from offset 0.
+
+    They are listed as initialized, under placeholder ids that are derived from their names.
+    """
     topics = draft.topics.initialized_topics
     absent = set(names).difference(topic.topic_name for topic in topics)
     awaited = [
@@ -83,8 +87,8 @@ def mark_initialized(draft: ShareGroup, image: MetadataImage, partitions: Collec
 
 def mark_deleting(draft: ShareGroup, image: MetadataImage, topics: Collection[bytes]) -> None:
     initializing, initialized, deleting = _read(draft)
-    doomed = {partition for partition in initializing | initialized if partition[0] in topics}
-    _write(draft, image, initializing - doomed, initialized - doomed, deleting.union(topics))
+    removed = {partition for partition in initializing | initialized if partition[0] in topics}
+    _write(draft, image, initializing - removed, initialized - removed, deleting.union(topics))
 
 
 def mark_deleted(draft: ShareGroup, image: MetadataImage, topics: Collection[bytes]) -> None:
@@ -93,6 +97,7 @@ def mark_deleted(draft: ShareGroup, image: MetadataImage, topics: Collection[byt
 
 
 def _read(group: ShareGroup) -> tuple[set[TopicIdPartition], set[TopicIdPartition], set[bytes]]:
+    """Return a group's initializing partitions, initialized partitions and topics being deleted."""
     initializing, initialized = (
         {(topic.topic_id, index) for topic in topics for index in topic.partitions}
         for topics in (group.topics.initializing_topics, group.topics.initialized_topics)
@@ -107,7 +112,11 @@ def _write(
     initialized: set[TopicIdPartition],
     deleting: set[bytes],
 ) -> None:
-    """The share coordinators drop the state of deleted topics. Such a topic stays listed only for `missing`."""
+    """Store which partitions are initializing or initialized, and which topics are being deleted.
+
+    The share coordinators drop the state of a topic that no longer exists. Such a topic stays listed as initialized, so
+    that a new topic with the same name is read from offset 0.
+    """
     existing = image.topics_by_id
 
     def listed(partitions: set[TopicIdPartition]) -> list[TopicPartitionsInfo]:
@@ -117,13 +126,13 @@ def _write(
                 topics.setdefault(topic_id, []).append(index)
         return [TopicPartitionsInfo(topic_id, existing[topic_id].name, indexes) for topic_id, indexes in topics.items()]
 
-    doomed = [TopicInfo(topic_id, existing[topic_id].name) for topic_id in sorted(deleting) if topic_id in existing]
+    to_delete = [TopicInfo(topic_id, existing[topic_id].name) for topic_id in sorted(deleting) if topic_id in existing]
     topics = listed(initialized)
     names, ids = {topic.topic_name for topic in topics}, {topic_id for topic_id, _ in initialized}
     gone = [
         topic for topic in draft.topics.initialized_topics if topic.topic_id in ids and topic.topic_name not in names
     ]
     topics += gone[:DELETED_TOPICS_MAX]  # the latest come first
-    value = ShareGroupStatePartitionMetadataValue(listed(initializing), topics, doomed)
+    value = ShareGroupStatePartitionMetadataValue(listed(initializing), topics, to_delete)
     if value != draft.topics:
         draft.put(value)
