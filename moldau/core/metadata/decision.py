@@ -21,7 +21,7 @@ MutationQuotaCheck = Callable[[int], Refusal | None]
 
 
 def unlimited(_partitions: int) -> None:
-    """No mutation quota."""
+    """Allow any number of partition mutations. This is the quota check when no quota applies."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""Finalized features: the levels of a new cluster, UpdateFeatures, and the replay of their records. Pure.
+"""Manages the cluster's feature levels: their initial values, UpdateFeatures, and replay.
 
 Only supported features are finalized. An existing cluster keeps its levels until an operator changes them.
 """
@@ -65,14 +65,14 @@ DEFAULT_LEVELS = {
 
 
 def node_features(*, has_authorizer: bool) -> Mapping[str, FeatureRange]:
-    """The features that a node registers with. Without an authorizer it cannot keep tenants apart."""
+    """Return the features that a node registers with. Tenant support needs an authorizer."""
     return NODE_FEATURES if has_authorizer else SUPPORTED
 
 
 def decide_bootstrap(image: MetadataImage, levels: Mapping[str, int] = {}) -> Decision[None]:
-    """The feature records of a new cluster; none for an existing one.
+    """Return the feature records for a new cluster, or no records for an existing one.
 
-    `levels` overrides the defaults. Raises ConfigError for an unsupported level.
+    `levels` overrides the defaults. Raise ConfigError for an unsupported level.
     """
     if METADATA_VERSION in image.features:
         return Decision([], None)
@@ -114,11 +114,11 @@ def decide_update(
 ) -> Decision[Refusal | None]:
     """Change feature levels atomically, with Kafka's checks and messages. The last update of a feature wins.
 
-    Moldau's controllers count only if they are among `voters`, because the registration of a removed one stays.
+    Moldau controllers that are not among `voters` are ignored, because a removed controller stays registered.
     """
     ignored = {node_id} if voters is None else {node_id} | moldau_controllers(image).difference(voters)
     records: list[Any] = []
-    for update in {each.name: each for each in updates}.values():
+    for update in {change.name: change for change in updates}.values():
         name, level, _ = update
         problem = _update_problem(image, update, node_id, ignored)
         if problem is not None:
@@ -133,6 +133,7 @@ def decide_update(
 
 
 def _update_problem(image: MetadataImage, update: FeatureUpdate, node_id: int, ignored: Collection[int]) -> str | None:
+    """Return why a feature cannot be changed to the requested level, or None if it can."""
     name, level, change = update
     if change not in frozenset(UpgradeType):
         return "The controller does not support the given upgrade type."
@@ -148,50 +149,54 @@ def _update_problem(image: MetadataImage, update: FeatureUpdate, node_id: int, i
         )
     if not supported.lowest <= level <= supported.highest:
         return f"Local controller {node_id} only supports versions {supported.lowest}-{supported.highest}"
-    for who, ranges in _other_nodes(image, ignored):
+    for node, ranges in _other_nodes(image, ignored):
         lowest, highest = ranges.get(name, DISABLED_RANGE)
         if not lowest <= level <= highest:
             known = f"only supports versions {lowest}-{highest}" if highest else "does not support this feature."
-            return f"{who} {known}"
+            return f"{node} {known}"
     if name == KRAFT_VERSION:  # stored in the quorum's control records, not in the image
         return "Can't downgrade the version of this feature." if level < KRAFT_LEVEL else None
-    now = image.features.get(name, 0)
-    if level < now and change == UpgradeType.UPGRADE:
+    current = image.features.get(name, 0)
+    if level < current and change == UpgradeType.UPGRADE:
         return (
             "Can't downgrade the version of this feature without setting the upgrade type to either safe or "
             "unsafe downgrade."
         )
-    return "Can't downgrade to a newer version." if level > now and change != UpgradeType.UPGRADE else None
+    return "Can't downgrade to a newer version." if level > current and change != UpgradeType.UPGRADE else None
 
 
 def _other_nodes(
     image: MetadataImage, ignored_controllers: Collection[int]
 ) -> Iterator[tuple[str, Mapping[str, tuple[int, int]]]]:
-    """Every registered node, running or not, with its supported levels."""
+    """Yield the name and supported feature levels of each registered node, running or not."""
     for broker in image.brokers.values():
         yield f"Broker {broker.id}", broker.features
     for controller in registered_controllers(image):
         if controller.controller_id not in ignored_controllers:
             levels = {
-                each.name: (each.min_supported_version, each.max_supported_version) for each in controller.features
+                feature.name: (feature.min_supported_version, feature.max_supported_version)
+                for feature in controller.features
             }
             yield f"Controller {controller.controller_id}", levels
 
 
 def is_moldau_node(supported: Iterable[Any]) -> bool:
-    """Judge by a registration's features. Apache Kafka's nodes also support older levels of metadata.version."""
+    """Return whether a node runs Moldau, judging by the features in its registration.
+
+    Apache Kafka's nodes differ in that they also support older levels of metadata.version.
+    """
     return all(
         feature.min_supported_version >= METADATA_LEVEL for feature in supported if feature.name == METADATA_VERSION
     )
 
 
 def moldau_controllers(image: MetadataImage) -> set[int]:
-    """The ids of the registered controllers that run Moldau."""
+    """Return the ids of the registered controllers that run Moldau."""
     return {node.controller_id for node in registered_controllers(image) if is_moldau_node(node.features)}
 
 
 def controllers_with_tenants(image: MetadataImage) -> set[int]:
-    """The ids of the registered controllers that support tenants."""
+    """Return the ids of the registered controllers that support tenants."""
     return {
         controller.controller_id
         for controller in registered_controllers(image)
@@ -200,18 +205,18 @@ def controllers_with_tenants(image: MetadataImage) -> set[int]:
 
 
 def ends_tenants(record: object) -> bool:
-    """Whether this record is written when the last tenant is deleted."""
+    """Return whether this record disables the tenant feature, as deleting the last tenant does."""
     return isinstance(record, FeatureLevelRecord) and record.name == TENANT_VERSION and not record.feature_level
 
 
 def unsupported_features(levels: Mapping[str, int]) -> dict[str, int]:
-    """The features whose level this release does not support, each with the highest level that it does."""
+    """Return the highest supported level of each feature whose level in `levels` is unsupported."""
     ranges = {name: NODE_FEATURES.get(name, DISABLED_RANGE) for name in sorted(levels)}
     return {name: high for name, (low, high) in ranges.items() if not low <= levels[name] <= high}
 
 
 def downgrade_hint(image: MetadataImage) -> str:
-    """A message suffix that says how to downgrade unsupported features; empty if there are none."""
+    """Return a message suffix that says how to downgrade unsupported features, or an empty string."""
     wanted = [f"--feature {name}={level}" for name, level in unsupported_features(image.features).items()]
     if not wanted:
         return ""
@@ -219,7 +224,7 @@ def downgrade_hint(image: MetadataImage) -> str:
 
 
 def metadata_version_problem(image: MetadataImage) -> str | None:
-    """Why this release cannot use the cluster's metadata.version, or None."""
+    """Return why this release cannot use the cluster's metadata.version, or None if it can."""
     level = image.features.get(METADATA_VERSION, METADATA_LEVEL)
     if level == METADATA_LEVEL:
         return None
@@ -232,18 +237,18 @@ def metadata_version_problem(image: MetadataImage) -> str | None:
 
 
 def upgrade_bootstrap_records(bootstrap: Sequence[Any]) -> list[Any]:
-    """The bootstrap records with an older metadata.version raised to ours, which is safe: the log is still empty.
+    """Return the bootstrap records with their metadata.version raised to this release's level.
 
-    Raises CorruptData for a newer version.
+    That is safe because the log is still empty. Raise CorruptData if the records have a newer version.
     """
-    found: list[Any] = []
+    upgraded: list[Any] = []
     for record in bootstrap:
         if isinstance(record, FeatureLevelRecord) and record.name == METADATA_VERSION:
             if record.feature_level > METADATA_LEVEL:
                 raise CorruptData(f"metadata.version {record.feature_level} needs a newer release than this one")
             record = FeatureLevelRecord(name=METADATA_VERSION, feature_level=METADATA_LEVEL)
-        found.append(record)
-    return found
+        upgraded.append(record)
+    return upgraded
 
 
 def _replay(draft: MetadataDelta, record: FeatureLevelRecord) -> None:
@@ -254,6 +259,6 @@ REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {FeatureLevelRecord: 
 
 
 def dump(image: MetadataImage) -> Iterator[FeatureLevelRecord]:
-    """The snapshot records of the features. metadata.version comes first, because readers need it first."""
+    """Yield the feature records for a snapshot. Readers need metadata.version to come first."""
     for name in sorted(image.features, key=lambda name: (name != METADATA_VERSION, name)):
         yield FeatureLevelRecord(name=name, feature_level=image.features[name])

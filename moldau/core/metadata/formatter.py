@@ -6,9 +6,11 @@
                     __cluster_metadata-0/partition.metadata                            the topic's fixed id
                     __cluster_metadata-0/self-formatted                                if a starting node did it
 
-The metadata directory is `metadata.log.dir`, or the first of `log.dirs`. These are the files of Apache Kafka's
-`kafka-storage format --standalone` (Kafka adds partition.metadata at its first start, and has no self-formatted). Crash
-safety: meta.properties is written last, and a directory with only the other files is formatted again.
+The metadata directory is `metadata.log.dir`, or the first of `log.dirs`. The files match the output of Apache Kafka's
+`kafka-storage format --standalone`, except that Kafka adds partition.metadata at its first start and has no
+self-formatted file.
+
+For crash safety, meta.properties is written last. A directory that has only the other files is formatted again.
 """
 
 from __future__ import annotations
@@ -47,7 +49,7 @@ log = logging.getLogger("moldau.metadata")
 
 BOOTSTRAP_FILE = "bootstrap.checkpoint"
 JOIN_PENDING_FILE = "join.pending"  # `moldau serve --join` writes it before the directory is formatted
-JOINED_FILE = "join.json"  # its name once the node has joined
+JOINED_FILE = "join.json"  # the same file after the node has joined
 METADATA_DIRECTORY = partition_directory(CLUSTER_METADATA, 0)
 
 _START = SnapshotId(0, 0)
@@ -59,7 +61,7 @@ _IGNORED |= {JOIN_PENDING_FILE, f"{JOIN_PENDING_FILE}.tmp"}
 class StorageIdentity(NamedTuple):
     """The ids of a node's directories. The tuples are in the order of the log dirs.
 
-    An unusable directory has a zero id and a problem; the others have "" as their problem.
+    An unusable directory has a zero id, and an error message in `problems`. A usable one has an empty string there.
     """
 
     cluster_id: str
@@ -74,12 +76,14 @@ class LogDirFailure(StorageError):
 
 
 class StorageFormatter(NamedTuple):
-    """The inputs of formatting.
+    """The settings and tools for formatting a node's directories.
 
-    `endpoint`: this node's controller listener; None if it does not start a quorum of its own. `voters`: the initial
-    voters with their directory ids, the same on each of them. `first`: more bootstrap records, such as the first user.
-    `levels`: feature levels other than the defaults. `automatic`: a starting node formats, not an operator.
-    `forbidden`: why the metadata directory must not be formatted; empty if it may.
+    `endpoint` is this node's controller listener, or None if the node does not start its own quorum. `voters` lists the
+    initial voters with their directory ids, and must be the same on all of them. `first` holds additional bootstrap
+    records, such as the first user. `levels` overrides the default feature levels.
+
+    `automatic` says that a starting node is formatting, rather than an operator. `forbidden`, if not empty, is the
+    reason why the metadata directory must not be formatted.
     """
 
     files: Files
@@ -93,7 +97,7 @@ class StorageFormatter(NamedTuple):
     forbidden: str = ""
 
     def new_id(self, node_id: int, *, of_metadata: bool) -> bytes:
-        """A new directory id. That of an initial voter's metadata directory is predefined."""
+        """Return a random directory id, or the predefined id of an initial voter's metadata directory."""
         known = [key.directory_id for key, _, _ in self.voters if key.id == node_id and of_metadata]
         return known[0] if known else random_uuid(self.random(16))
 
@@ -101,31 +105,33 @@ class StorageFormatter(NamedTuple):
 def prepare_directories(
     formatter: StorageFormatter, directories: Sequence[str], node_id: int, cluster_id: str, metadata_directory: str = ""
 ) -> StorageIdentity:
-    """Check every log dir and format the new ones. An empty `cluster_id` means the stored one, or a random one.
+    """Check every log dir, format the new ones, and return their ids.
 
-    `metadata_directory` defaults to the first log dir, and need not be a log dir. Raises ConfigError if a directory
-    belongs to another node or cluster. Raises StorageError if the metadata directory or all log dirs are unusable, or
-    if there are partitions without metadata.
+    An empty `cluster_id` means the stored id, or a random one. `metadata_directory` defaults to the first log dir, and
+    need not be a log dir.
+
+    Raise ConfigError if a directory belongs to another node or cluster. Raise StorageError if the metadata directory or
+    all log dirs are unusable, or if there are partitions without metadata.
     """
     if cluster_id:
         _check_cluster_id(cluster_id)
     if len(set(directories)) < len(directories):
         raise ConfigError(f"log.dirs names a directory twice: {', '.join(directories)}")
     metadata_directory = metadata_directory or directories[0]
-    found: dict[str, MetaProperties | None] = {}
+    properties: dict[str, MetaProperties | None] = {}
     problems: dict[str, str] = {}
     for path in dict.fromkeys([metadata_directory, *directories]):
         try:
-            found[path] = _read_meta_properties(formatter.files, path)
+            properties[path] = _read_meta_properties(formatter.files, path)
         except LogDirFailure as error:
             if path == metadata_directory:
                 raise
             problems[path] = str(error)
-    _check_owners(found, node_id, cluster_id, metadata_directory)
-    _check_metadata(formatter.files, found, metadata_directory)
-    if found[metadata_directory] is None and formatter.forbidden:
+    _check_owners(properties, node_id, cluster_id, metadata_directory)
+    _check_metadata(formatter.files, properties, metadata_directory)
+    if properties[metadata_directory] is None and formatter.forbidden:
         raise StorageError(f"{metadata_directory} is empty: is its disk mounted? {formatter.forbidden}")
-    owner = next((meta.cluster_id for meta in found.values() if meta is not None), "")
+    owner = next((meta.cluster_id for meta in properties.values() if meta is not None), "")
     if not cluster_id and not owner and formatter.endpoint is None:
         raise ConfigError(
             f"{metadata_directory} is new, and this node belongs to a cluster of several: set moldau.cluster.id, the "
@@ -133,7 +139,7 @@ def prepare_directories(
         )
     chosen = cluster_id or owner or uuid_text(random_uuid(formatter.random(16)))
     ids: dict[str, bytes] = {}
-    for path, meta in found.items():
+    for path, meta in properties.items():
         if meta is None or meta.directory_id == ZERO_UUID:
             is_new = meta is None and path == metadata_directory
             meta = MetaProperties(chosen, node_id, formatter.new_id(node_id, of_metadata=is_new))
@@ -158,25 +164,31 @@ def prepare_directories(
     )
 
 
-def _check_owners(found: Mapping[str, MetaProperties | None], node_id: int, cluster_id: str, first: str) -> None:
-    """All directories must belong to this node and one cluster. If any is formatted, the metadata directory is."""
+def _check_owners(properties: Mapping[str, MetaProperties | None], node_id: int, cluster_id: str, first: str) -> None:
+    """Raise ConfigError unless all formatted directories belong to this node and to one cluster.
+
+    Raise StorageError if the metadata directory `first` is new although another directory is formatted.
+    """
     owner = ""
-    for path, meta in found.items():
+    for path, meta in properties.items():
         if meta is not None:
             _check_owner(path, meta, node_id, cluster_id or owner)
             owner = meta.cluster_id
-    if owner and found[first] is None:
+    if owner and properties[first] is None:
         raise StorageError(
             f"{first} is new, but it would have to hold the metadata of cluster {owner}: name another "
             "metadata.log.dir, or put it after the others in log.dirs"
         )
 
 
-def _check_metadata(files: Files, found: Mapping[str, MetaProperties | None], first: str) -> None:
-    """An empty metadata log would turn all existing partitions into strays, so it is allowed only without any."""
-    if found[first] is None or files.exists(f"{first}/{METADATA_DIRECTORY}"):
+def _check_metadata(files: Files, properties: Mapping[str, MetaProperties | None], first: str) -> None:
+    """Raise StorageError if directory `first` has no metadata log, although the node has data.
+
+    Starting with an empty metadata log would turn all existing partitions into strays.
+    """
+    if properties[first] is None or files.exists(f"{first}/{METADATA_DIRECTORY}"):
         return
-    names = {path: files.list(path) for path, meta in found.items() if meta is not None}
+    names = {path: files.list(path) for path, meta in properties.items() if meta is not None}
     for path, inside in names.items():
         if METADATA_DIRECTORY in inside:
             raise StorageError(
@@ -192,9 +204,9 @@ def _check_metadata(files: Files, found: Mapping[str, MetaProperties | None], fi
 
 
 def read_bootstrap(files: Files, directory: str) -> list[MetadataRecord]:
-    """The bootstrap records of a new cluster from bootstrap.checkpoint, or the defaults if it is missing.
+    """Read a new cluster's first records from bootstrap.checkpoint, or use defaults if it is missing.
 
-    Raises StorageError if the file is unreadable or from a newer release.
+    Raise StorageError if the file is unreadable or from a newer release.
     """
     path = f"{directory}/{BOOTSTRAP_FILE}"
     if not files.exists(path):
@@ -209,7 +221,10 @@ def read_bootstrap(files: Files, directory: str) -> list[MetadataRecord]:
 
 
 def _read_meta_properties(files: Files, path: str) -> MetaProperties | None:
-    """A directory's meta.properties; None if it is new. Raises LogDirFailure after a disk error."""
+    """Read a directory's meta.properties, or return None if the directory is new.
+
+    Raise LogDirFailure after a disk error.
+    """
     try:
         files.make_directory(path)
         names = [name for name in files.list(path) if name not in _IGNORED]
@@ -224,7 +239,7 @@ def _read_meta_properties(files: Files, path: str) -> MetaProperties | None:
 
 
 def _check_empty(files: Files, path: str, names: list[str]) -> None:
-    """Never format a directory that holds other files."""
+    """Raise StorageError if a directory holds anything but the remains of an interrupted format."""
     left = [name for name in names if name not in (BOOTSTRAP_FILE, f"{META_FILE}.tmp", f"{BOOTSTRAP_FILE}.tmp")]
     if left == [METADATA_DIRECTORY]:
         inside = files.list(f"{path}/{METADATA_DIRECTORY}")
@@ -262,6 +277,7 @@ def _format(formatter: StorageFormatter, path: str, meta: MetaProperties, *, wit
 
 
 def _write_metadata(formatter: StorageFormatter, path: str, me: ReplicaKey) -> None:
+    """Create the initial files of a metadata directory, with the voters and bootstrap records."""
     files, now_ms = formatter.files, formatter.clock.wall_ms()
     files.make_directory(f"{path}/{METADATA_DIRECTORY}")
     topic = encode_partition_metadata(METADATA_TOPIC_ID)

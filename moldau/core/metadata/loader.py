@@ -28,7 +28,7 @@ _REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {
 
 
 def replay(draft: MetadataDelta, record: MetadataRecord) -> None:
-    """Apply one record; nothing else changes a delta. Raises CorruptData for an invalid record."""
+    """Apply one record to a metadata delta. Raise CorruptData if the record is invalid."""
     handler = _REPLAY.get(type(record))
     if handler is None:
         raise CorruptData(f"metadata holds an unexpected {type(record).__name__}")
@@ -36,7 +36,7 @@ def replay(draft: MetadataDelta, record: MetadataRecord) -> None:
 
 
 def dump(image: MetadataImage) -> Iterator[MetadataRecord]:
-    """The snapshot records of an image, in replay order."""
+    """Yield the snapshot records of an image, in replay order."""
     for area in _AREAS:
         yield from area.dump(image)
 
@@ -52,7 +52,7 @@ class MetadataLoader:
         self.transaction = transaction  # the buffered records of the open transaction, if any
 
     def replay(self, records: Iterable[MetadataRecord], offset: int, epoch: int, timestamp_ms: int) -> None:
-        """Replay a batch whose last offset is `offset`. Raises CorruptData."""
+        """Replay a batch whose last offset is `offset`. Raise CorruptData for an invalid record."""
         for record in records:
             self._take(record)
         self._offset = offset
@@ -60,7 +60,10 @@ class MetadataLoader:
         self._timestamp_ms = max(self._timestamp_ms, timestamp_ms)
 
     def image(self) -> MetadataImage:
-        """The image as of the last batch, without an open transaction. The loader must not be used afterwards."""
+        """Return the image after the last batch, leaving out the records of an open transaction.
+
+        Do not use the loader afterwards.
+        """
         return self._draft.freeze(self._offset, self._epoch, self._timestamp_ms)
 
     @property
@@ -69,14 +72,15 @@ class MetadataLoader:
         return self.transaction is not None
 
     def _take(self, record: MetadataRecord) -> None:
+        """Apply a record, or buffer it until the open metadata transaction ends."""
         if isinstance(record, BeginTransactionRecord):
             self.transaction = []
         elif isinstance(record, AbortTransactionRecord):
             self.transaction = None
         elif isinstance(record, EndTransactionRecord):
             held, self.transaction = self.transaction or [], None
-            for one in held:
-                replay(self._draft, one)
+            for buffered in held:
+                replay(self._draft, buffered)
         elif self.transaction is not None:
             self.transaction.append(record)
         else:

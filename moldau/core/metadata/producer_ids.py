@@ -1,4 +1,4 @@
-"""Allocates blocks of producer ids, never the same one twice, and replays their record. Pure."""
+"""Allocates unique blocks of producer ids, and replays their records."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ BLOCK_SIZE = 1000
 
 
 def decide_block(image: MetadataImage, broker_id: int, broker_epoch: int) -> Decision[range | Refusal]:
-    """The next block for a broker. Rejected if the broker epoch is not registered, or no ids are left."""
+    """Allocate the next block of producer ids to a registered broker, or return an error."""
     broker = image.brokers.get(broker_id)
     if broker is None:
         return Decision([], Refusal(ErrorCode.BROKER_ID_NOT_REGISTERED, f"broker {broker_id} is not registered"))
@@ -38,6 +38,6 @@ REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {ProducerIdsRecord: _
 
 
 def dump(image: MetadataImage) -> Iterator[ProducerIdsRecord]:
-    """The snapshot record of the next producer id, if a block was ever allocated."""
+    """Yield the snapshot record of the next producer id, if a block was ever allocated."""
     if image.next_producer_id:
         yield ProducerIdsRecord(broker_id=-1, broker_epoch=-1, next_producer_id=image.next_producer_id)

@@ -1,7 +1,7 @@
-"""The metadata with which a quorum continues after it was recovered from one survivor. Pure.
+"""Builds the metadata with which a quorum continues after it was recovered from one surviving node.
 
-The survivor may lack the last committed changes. So no number that the old quorum may have handed out is used again,
-and no leader or ISR is trusted: every broker is fenced, and `log_comparison` elects the leaders.
+The survivor may lack the last committed changes. So producer ids, epochs and node ids jump past any value that the old
+quorum may have used. No leader or ISR is trusted: every broker is fenced, and `log_comparison` elects the leaders.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ NODE_ID_JUMP = 100
 
 
 def recovered_image(image: MetadataImage, voters: Iterable[int] = ()) -> MetadataImage:
-    """The image for the recovered quorum's first snapshot. `voters` are those of the old quorum."""
+    """Return the image for the recovered quorum's first snapshot. `voters` are the old voters."""
     topics = [
         topic._replace(partitions=tuple(map(_without_leader, topic.partitions)))
         for topic in image.topics_by_id.values()
@@ -41,7 +41,10 @@ def recovered_image(image: MetadataImage, voters: Iterable[int] = ()) -> Metadat
 
 
 def _with_reserved_node_ids(image: MetadataImage, voters: Iterable[int]) -> dict[str, str]:
-    """The cluster-wide configs, with which `serve --join` skips the ids of nodes that the survivor has not heard of."""
+    """Return the cluster-wide configs with a range of node ids reserved.
+
+    `serve --join` then skips ids that may belong to nodes which the surviving node does not know.
+    """
     defaults = image.config(ResourceType.BROKER, CLUSTER_DEFAULT)
     stored = defaults.get(MAX_ID, "")
     highest = max([*image.brokers, *voters, int(stored) if stored.isdecimal() else 0])
@@ -49,16 +52,20 @@ def _with_reserved_node_ids(image: MetadataImage, voters: Iterable[int]) -> dict
 
 
 def complete_replicas(partition: PartitionImage) -> tuple[int, ...]:
-    """The replicas that had every committed record, as far as the metadata says."""
+    """Return the replicas that have every committed record, according to the metadata."""
     return tuple(dict.fromkeys((*partition.isr, *partition.eligible))) or partition.last_known_eligible
 
 
 def awaits_first_leader(partition: PartitionImage) -> bool:
-    """Whether a partition has had no leader since a recovery. Its round leader epoch tells."""
+    """Return whether a partition has had no leader since the quorum was recovered.
+
+    Recovery marks this by setting the leader epoch to a multiple of EPOCH_STEP.
+    """
     return partition.leader == NO_LEADER and partition.leader_epoch > 0 and partition.leader_epoch % EPOCH_STEP == 0
 
 
 def _without_leader(partition: PartitionImage) -> PartitionImage:
+    """Return a partition's state after a quorum recovery: leaderless, and with much higher epochs."""
     leaderless = partition._replace(
         leader=NO_LEADER,
         leader_epoch=(partition.leader_epoch // EPOCH_STEP + 2) * EPOCH_STEP,  # at least one whole step
@@ -66,6 +73,6 @@ def _without_leader(partition: PartitionImage) -> PartitionImage:
     )
     if len(partition.replicas) == 1:
         return leaderless
-    # Also as the last known ELR, which outlasts a crash of these brokers and does not need the ELR feature.
+    # Store them as the last known ELR too. That survives a crash of these brokers and does not need the ELR feature.
     complete = complete_replicas(partition)
     return leaderless._replace(isr=(), eligible=tuple(sorted(complete)), last_known_eligible=complete)

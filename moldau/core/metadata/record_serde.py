@@ -1,4 +1,4 @@
-"""Serializes metadata records for metadata.version 30, which uses the highest version of each record. Pure."""
+"""Serializes metadata records for metadata.version 30, which uses each record's highest version."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ def encode(record: MetadataRecord) -> bytes:
 
 
 def decode(value: bytes) -> MetadataRecord:
-    """Raises CorruptData, also for an unknown record type: skipping it would serve and snapshot incomplete state."""
+    """Decode a metadata record. Raise CorruptData if it is damaged or of an unknown type.
+
+    Skipping an unknown record would leave incomplete state in responses and snapshots.
+    """
     record = frame.decode_metadata(value)
     if record is None:
         raise CorruptData("metadata holds a record of a type that this release does not know")

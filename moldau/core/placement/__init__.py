@@ -1,1 +1,1 @@
-"""Plans where replicas belong. Pure, and shared by the balancer and the command line."""
+"""Plans on which brokers replicas belong, for the balancer and the command line. It does no I/O."""

@@ -1,6 +1,6 @@
-"""The replicas of all partitions while a plan is made, with each broker's totals and the rules for every move.
+"""Holds the planner's working copy of all replicas, with totals per broker and the rules for moves.
 
-Partitions are numbered by their position in the input.
+A partition's `number` is its position in the input. A replica moves from a `giver` broker to a `taker` broker.
 """
 
 from __future__ import annotations
@@ -11,13 +11,15 @@ from collections.abc import Sequence
 from moldau.core.placement.model import Broker, BrokerState, Goal, Partition, PartitionMove, Tolerances
 
 DISK_FULL = 0.95
-# A disk is filled to less than the limit that relieves it, so that growing data does not reverse the move.
+# Moves fill a disk only to this far below the disk limit, so that growing data does not soon force a move back.
 DISK_HEADROOM = 0.05
 SAME_USAGE = 0.01
 COMBINED_REASON = "it evens out replicas and load, together with other moves"
 
 
 class Layout:
+    """The placement of all replicas while a plan is being made."""
+
     def __init__(self, brokers: Sequence[Broker], partitions: Sequence[Partition], tolerances: Tolerances) -> None:
         self.partitions = partitions
         self.tolerances = tolerances
@@ -48,7 +50,10 @@ class Layout:
     # Changes
 
     def replace(self, number: int, giver: int | None, taker: int | None, goal: Goal, reason: str) -> None:
-        """Move a replica. Without `giver` it is added, and without `taker` it is removed."""
+        """Move a replica of partition `number` from broker `giver` to broker `taker`.
+
+        Without `giver`, a replica is added. Without `taker`, a replica is removed.
+        """
         replicas = self.replicas[number]
         position = len(replicas) if giver is None else replicas.index(giver)
         replicas[position : position + 1] = () if taker is None else (taker,)
@@ -60,16 +65,19 @@ class Layout:
         first_giver, first_taker = self._first_changes.setdefault(number, (giver, taker))
         first_goal = self.reasons[number][0]
         if first_goal >= Goal.TOPIC_COUNT and (first_taker not in replicas or first_giver in replicas):
-            self.reasons[number] = (first_goal, COMBINED_REASON)  # the first one names a broker that is not involved
+            # The first reason names a broker that is no longer involved.
+            self.reasons[number] = (first_goal, COMBINED_REASON)
         self.changes += 1
 
     def prefer(self, number: int, leader: int, reason: str) -> None:
+        """Make a replica the preferred leader of partition `number`."""
         replicas = self.replicas[number]
         replicas.remove(leader)
         replicas.insert(0, leader)
         self.reasons.setdefault(number, (Goal.LEADERS, reason))
 
     def _count(self, number: int, broker_id: int, sign: int) -> None:
+        """Add a replica to a broker's totals, or subtract it if `sign` is -1."""
         partition = self.partitions[number]
         if sign > 0:
             self.held[broker_id].add(number)
@@ -83,6 +91,7 @@ class Layout:
             self._incoming[broker_id] += sign * partition.size
 
     def moves(self) -> list[PartitionMove]:
+        """Return a move for each partition whose replicas have changed, most urgent goal first."""
         moves = []
         for number, (goal, reason) in self.reasons.items():
             partition, after = self.partitions[number], tuple(self.replicas[number])
@@ -96,20 +105,21 @@ class Layout:
     # Rules
 
     def may_host(self, number: int, taker: int) -> bool:
+        """Return whether broker `taker` supports the partition and has no replica of it yet."""
         hosts = self.partitions[number].hosts
         return taker not in self.replicas[number] and (hosts is None or taker in hosts)
 
     def is_welcome(self, number: int, taker: int) -> bool:
-        """For a move that is not required."""
+        """Return whether broker `taker` may receive the partition in an optional move."""
         return taker not in self.partitions[number].avoided and self.may_host(number, taker)
 
     def keeps_racks(self, number: int, giver: int, rack: str) -> bool:
-        """Whether a move to this rack spreads the partition over racks no worse than before."""
-        racks, own = self.racks, self.racks[giver]
-        if rack == own:
+        """Return whether moving a replica from `giver` to `rack` does not reduce rack diversity."""
+        racks, giver_rack = self.racks, self.racks[giver]
+        if rack == giver_rack:
             return True
         used = [racks[replica] for replica in self.replicas[number]]
-        return used.count(rack) < used.count(own)
+        return used.count(rack) < used.count(giver_rack)
 
     def may_move(self, number: int, giver: int, taker: int) -> bool:
         return (
@@ -119,26 +129,31 @@ class Layout:
         )
 
     def peak_usage(self, broker_id: int, size: int = 0) -> float:
-        """The highest share of its disk that a broker uses during the moves, if it also gets `size` bytes."""
+        """Return a broker's highest disk usage during the moves, if it also receives `size` bytes.
+
+        The result is a fraction of the disk's size.
+        """
         broker = self.brokers[broker_id]
         used = broker.used_bytes + self._incoming[broker_id] + size * broker.disks
         return used / broker.disk_bytes if broker.disk_bytes else 0
 
     def final_used_bytes(self, broker_id: int) -> int:
+        """Return the bytes that a broker's disks will hold after the planned moves."""
         broker = self.brokers[broker_id]
         return broker.used_bytes - broker.releasing_bytes + self.bytes[broker_id] - self._initial_bytes[broker_id]
 
     def room_below(self, taker: int, usage: float) -> float:
-        """The size of the largest replica that it can take."""
+        """Return the largest replica size that a broker can take without exceeding the disk `usage`."""
         broker = self.brokers[taker]
         if not broker.disk_bytes:
             return float("inf")
         return (usage * broker.disk_bytes - broker.used_bytes - self._incoming[taker]) / broker.disks
 
     def room(self, giver: int, taker: int) -> float:
-        """The bytes that may move for balance.
+        """Return the largest replica size that may move from broker `giver` to `taker` for balance.
 
-        A full disk takes replicas from one that is no emptier: brokers on one machine all report the same usage.
+        A nearly full disk may still receive replicas from a disk that is at least as full. Otherwise nothing could move
+        between brokers on one machine, which all report the same usage.
         """
         limit = self.tolerances.disk
         ceiling = min(self._usage[giver] + SAME_USAGE, limit if self._usage[taker] <= limit else DISK_FULL)

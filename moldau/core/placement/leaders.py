@@ -1,4 +1,4 @@
-"""Evens out the preferred leaders by reordering replicas, which copies nothing: in each topic, and then in total."""
+"""Balances the preferred leaders over the brokers by reordering replicas, which copies no data."""
 
 from __future__ import annotations
 
@@ -9,7 +9,8 @@ from moldau.core.placement.model import BrokerState, Mobility
 
 
 def even_out_leaders(layout: Layout) -> None:
-    able = {id for id, broker in layout.brokers.items() if broker.state <= BrokerState.CORDONED}
+    """Reorder replicas until the brokers lead about equally many partitions, per topic and in total."""
+    running = {id for id, broker in layout.brokers.items() if broker.state <= BrokerState.CORDONED}
     totals: Counter[int] = Counter()
     by_topic: defaultdict[str, Counter[int]] = defaultdict(Counter)
     movable = []
@@ -17,9 +18,9 @@ def even_out_leaders(layout: Layout) -> None:
         totals[replicas[0]] += 1
         by_topic[partition.topic][replicas[0]] += 1
         is_movable = partition.mobility >= Mobility.COUNTS or number in layout.reasons
-        if is_movable and len(replicas) > 1 and able.issuperset(replicas):
+        if is_movable and len(replicas) > 1 and running.issuperset(replicas):
             movable.append((number, replicas, by_topic[partition.topic]))
-    movable.sort(key=lambda entry: entry[0] not in layout.reasons)  # those that change anyway come first
+    movable.sort(key=lambda entry: entry[0] not in layout.reasons)  # partitions that move anyway come first
     is_changed = True
     while is_changed:
         is_changed = False

@@ -1,8 +1,10 @@
-"""Evens out the brokers' bytes, then their traffic, then their numbers of replicas.
+"""Plans moves that balance three measures in turn: the brokers' bytes, traffic and replica counts.
 
-A measure is evened out once a broker is beyond the tolerance, and then to within half of it, so that noise causes no
-moves. Each step lowers the squared excess of its measure and raises that of no earlier one. So plans come to an end.
-The search is bounded: in a large cluster it may leave an imbalance that some combination of moves would fix.
+Balancing starts only when a broker is outside the tolerance, and continues to half the tolerance, so that noise causes
+no moves. Each step reduces the squared distance of its measure from the target range, and worsens no earlier measure.
+Planning therefore terminates.
+
+The search is bounded. In a large cluster it may leave an imbalance that some combination of moves would fix.
 """
 
 from __future__ import annotations
@@ -16,18 +18,22 @@ from moldau.core.base.quantities import size_text
 from moldau.core.placement.layout import Layout
 from moldau.core.placement.model import Goal, Mobility
 
-TRAFFIC_SECONDS = 10  # `min_bytes` in this time is the least traffic that matters
-# How many replicas are examined in vain: for each measure, for all pairs of brokers, and at least for one pair.
+TRAFFIC_SECONDS = 10  # differences below `min_bytes` in this many seconds are ignored
+# Limits on replicas that are examined without finding a move: per measure, per sweep over all pairs of brokers, and the
+# minimum that each pair gets.
 FAILURES_MAX, FAILURES_PER_SWEEP, FAILURES_PER_PAIR = 150_000, 200_000, 16
-SWAP_PARTNERS = 4  # that are tried for one replica
-MIN_WEIGHT = 0.05  # of the giver's mean replica: lighter ones would mostly upset the counts
-MIN_GAIN = 0.1  # of the weight that moves
+SWAP_PARTNERS = 4  # how many replicas are tried in a swap with one replica
+MIN_WEIGHT = 0.05  # fraction of the giver's mean replica weight; moving lighter ones mostly upsets the counts
+MIN_GAIN = 0.1  # the least improvement, as a fraction of the weight that moves
 
 Candidate = tuple[int, int, int]  # a partition's weight, negated size, and number
 
 
 class Measure(NamedTuple):
-    """`weights` are by partition and `totals` by broker. The aim is `low` to `high`."""
+    """A quantity to balance over the brokers, such as bytes or traffic.
+
+    `weights` holds its value per partition, and `totals` per broker. The target range for a broker is `low` to `high`.
+    """
 
     goal: Goal
     weights: Sequence[int]
@@ -36,19 +42,23 @@ class Measure(NamedTuple):
     mean: float
     low: float
     high: float
-    min_gap: float  # between two brokers, for a move
+    min_gap: float  # two brokers must differ by more than this for a move
     is_uneven: bool
 
     def change(self, giver: int, taker: int, weight: int) -> float:
-        """Of the squared excess."""
-        given, taken = self.totals[giver], self.totals[taker]
-        return self._excess(given - weight) + self._excess(taken + weight) - self._excess(given) - self._excess(taken)
+        """Return how the imbalance changes if `weight` moves between two brokers. Negative is better."""
+        source, target = self.totals[giver], self.totals[taker]
+        return (
+            self._excess(source - weight) + self._excess(target + weight) - self._excess(source) - self._excess(target)
+        )
 
     def _excess(self, total: int) -> float:
+        """Return the squared distance of a broker's total from the target range."""
         return (total - self.high) ** 2 if total > self.high else (self.low - total) ** 2 if total < self.low else 0
 
 
 def even_out_load(layout: Layout) -> None:
+    """Plan moves that balance the brokers' bytes, then their traffic, then their replica counts."""
     measures: list[Measure] = []
     for make in (_bytes, _traffic, _counts) if len(layout.active) > 1 else ():
         measure = make(layout)
@@ -69,6 +79,7 @@ def _traffic(layout: Layout) -> Measure:
 
 
 def _continuous(layout: Layout, goal: Goal, weights: list[int], totals: dict[int, int], least: float) -> Measure:
+    """Build the balancing target for bytes or traffic. `least` is the minimum tolerance."""
     mean = sum(totals[id] for id in layout.active) / len(layout.active)
     allowed = max(layout.tolerances.load * mean, least)
     is_uneven = any(abs(totals[id] - mean) > allowed for id in layout.active)
@@ -78,6 +89,7 @@ def _continuous(layout: Layout, goal: Goal, weights: list[int], totals: dict[int
 
 
 def _counts(layout: Layout) -> Measure:
+    """Build the balancing target for the number of replicas per broker."""
     totals = layout.counts
     mean = sum(totals[id] for id in layout.active) / len(layout.active)
     allowed = layout.tolerances.load * mean
@@ -92,7 +104,10 @@ def _counts(layout: Layout) -> Measure:
 
 
 class _Search:
-    """Sweeps over pairs of brokers. Where the counts of a topic forbid a move, two of its replicas are swapped."""
+    """Searches pairs of brokers for moves that balance one measure.
+
+    If a single move would unbalance a topic's replica counts, two replicas of that topic are swapped.
+    """
 
     def __init__(self, layout: Layout, measure: Measure, earlier: Sequence[Measure]) -> None:
         self._layout = layout
@@ -105,6 +120,7 @@ class _Search:
         self._of_topic: dict[tuple[int, str], list[Candidate]] = {}
 
     def run(self) -> None:
+        """Move replicas from heavily to lightly loaded brokers until no move helps."""
         layout, changes = self._layout, -1
         while layout.changes != changes:
             changes = layout.changes
@@ -115,16 +131,17 @@ class _Search:
                         self._give(giver, taker)
 
     def _need(self, giver: int, taker: int) -> float:
-        """The weight that should move between two brokers."""
+        """Return how much load should move from broker `giver` to broker `taker`."""
         measure = self._measure
-        given, taken = measure.totals[giver], measure.totals[taker]
-        if given - taken <= measure.min_gap:
+        source, target = measure.totals[giver], measure.totals[taker]
+        if source - target <= measure.min_gap:
             return 0
-        to_mean = min(given - measure.mean, measure.mean - taken)
-        most = to_mean if to_mean > measure.min_gap / 4 else (given - taken) / 2
-        return min(max(given - measure.high, measure.low - taken), most)
+        to_mean = min(source - measure.mean, measure.mean - target)
+        most = to_mean if to_mean > measure.min_gap / 4 else (source - target) / 2
+        return min(max(source - measure.high, measure.low - target), most)
 
     def _give(self, giver: int, taker: int) -> None:
+        """Move replicas from `giver` to `taker` until their loads are balanced or too many tries fail."""
         candidates = self._candidates_of(giver)
         lightest = max(1, MIN_WEIGHT * self._measure.totals[giver] / max(1, self._layout.counts[giver]))
         start = bisect_left(candidates, (lightest,))
@@ -143,6 +160,7 @@ class _Search:
             self._failures_left -= failures
 
     def _try(self, number: int, giver: int, taker: int) -> bool:
+        """Move a replica, or swap it with a lighter one, if that helps. Return whether it moved."""
         layout = self._layout
         if not layout.may_move(number, giver, taker):
             return False
@@ -160,7 +178,10 @@ class _Search:
         return False
 
     def _partners(self, number: int, giver: int, taker: int) -> Iterator[int]:
-        """The taker's lighter replicas of the same topic, around the weight that would be ideal for a swap."""
+        """Yield the replicas on broker `taker` that are the best candidates for a swap with `number`.
+
+        They belong to the same topic, are lighter, and are closest to the ideal weight.
+        """
         self._candidates_of(taker)
         partners = self._of_topic.get((taker, self._layout.partitions[number].topic), [])
         weight = self._measure.weights[number]
@@ -170,6 +191,7 @@ class _Search:
                 yield partner
 
     def _keeps_topic_counts(self, number: int, giver: int, taker: int) -> bool:
+        """Return whether a move keeps the topic's replicas evenly spread over the brokers."""
         layout = self._layout
         counts, tolerance = layout.topic_counts[layout.partitions[number].topic], layout.tolerances.replicas
         if counts[giver] > counts[taker]:
@@ -180,6 +202,8 @@ class _Search:
         return max(levels) - min(levels) <= tolerance
 
     def _helps(self, giver: int, taker: int, number: int, partner: int | None = None) -> bool:
+        """Return whether a move or swap improves this measure enough, and worsens no earlier measure."""
+
         def net(measure: Measure) -> int:
             return measure.weights[number] - (0 if partner is None else measure.weights[partner])
 
@@ -197,6 +221,7 @@ class _Search:
         return f"broker {giver} would have {heavy}, and broker {taker} {light}"
 
     def _move(self, number: int, giver: int, taker: int, reason: str) -> None:
+        """Add a move to the plan, and update both brokers' lists of movable replicas."""
         candidate, topic = self._candidate(number), self._layout.partitions[number].topic
         for candidates in (self._candidates_of(giver), self._of_topic[giver, topic]):
             del candidates[bisect_left(candidates, candidate)]
@@ -208,6 +233,7 @@ class _Search:
         return self._measure.weights[number], -self._layout.partitions[number].size, number
 
     def _candidates_of(self, broker_id: int) -> list[Candidate]:
+        """Return a broker's movable replicas, sorted by weight. The list is built on first use."""
         if broker_id not in self._candidates:
             partitions = self._layout.partitions
             movable = (

@@ -13,16 +13,17 @@ from moldau.core.base.options import MIB
 class BrokerState(IntEnum):
     ACTIVE = 0
     CORDONED = 1  # keeps its replicas, and gets no more
-    DOWN = 2  # the same, and its leaders and its disk are left alone
+    DOWN = 2  # like CORDONED, and its leaders and disk usage are not balanced
     LEAVING = 3  # loses all replicas
-    GONE = 4  # the same, for another reason
+    GONE = 4  # loses all replicas because it is not expected back
 
 
 class Broker(Struct, frozen=True, array_like=True):
-    """`disk_bytes` is 0 if the size of its disks is unknown. `used_bytes` includes the files of other programs.
+    """A broker as the planner sees it.
 
-    `releasing_bytes` of them belong to replicas that it has lost, and are about to be deleted. A replica must fit
-    on one of its `disks`, which are taken to be alike.
+    `disk_bytes` is 0 if the disk size is unknown. `used_bytes` includes the files of other programs. `releasing_bytes`
+    is the size of former replicas that are about to be deleted. A replica must fit on one of the broker's `disks`,
+    which are assumed to be equal.
     """
 
     id: int
@@ -35,7 +36,7 @@ class Broker(Struct, frozen=True, array_like=True):
 
 
 class Mobility(IntEnum):
-    """For which goals a partition may move. Each level includes the ones before it."""
+    """The goals for which a partition may move. Each level includes the lower levels."""
 
     NONE = 0  # it only counts as load
     REQUIRED = 1  # off a broker that is leaving or gone, and to its replication factor
@@ -44,9 +45,10 @@ class Mobility(IntEnum):
 
 
 class Partition(Struct, frozen=True, array_like=True):
-    """`factor` 0 keeps the number of replicas. `hosts` are the only brokers that support it, if not all do.
+    """A partition as the planner sees it.
 
-    It moves to a broker in `avoided` only if it must.
+    `factor` is the wanted replication factor, or 0 to keep it. `hosts`, if set, lists the only brokers that support the
+    partition. Brokers in `avoided` are used only for required moves.
     """
 
     topic: str
@@ -61,9 +63,11 @@ class Partition(Struct, frozen=True, array_like=True):
 
 
 class Tolerances(Struct, frozen=True):
-    """`load` is a broker's allowed distance from the mean, as a fraction of it, but at least `min_bytes`.
+    """How much imbalance the planner accepts.
 
-    For traffic, that minimum is spread over ten seconds. Without `evens_out`, only the goals up to DISK are pursued.
+    `load` is a broker's allowed distance from the mean, as a fraction of the mean. A distance of `min_bytes` is always
+    allowed; for traffic, that is `min_bytes` per ten seconds. Without `evens_out`, only the goals up to DISK are
+    pursued.
     """
 
     disk: float = 0.8
@@ -109,7 +113,10 @@ class PartitionMove(Struct, frozen=True, array_like=True):
 
 
 class Plan(Struct, frozen=True):
-    """`moves` are ordered by their goals. `impossible` has the required moves that no broker can take."""
+    """The planner's result.
+
+    `moves` are ordered by their goals. `impossible` explains the required moves that no broker can take.
+    """
 
     moves: list[PartitionMove] = []
     impossible: list[str] = []
@@ -121,9 +128,9 @@ class Plan(Struct, frozen=True):
 
 
 def disk_usage(spaces: Iterable[tuple[int, int]]) -> tuple[int, int, int]:
-    """A broker's total bytes, used bytes and disks, from the total and usable bytes of its log directories.
+    """Return a broker's total bytes, used bytes and number of disks.
 
-    Directories with the same figures are on one file system.
+    `spaces` holds (total bytes, usable bytes) per log directory. Directories with the same figures count as one disk.
     """
     known = {(total, usable) for total, usable in spaces if total > 0}
     return sum(total for total, _ in known), sum(total - usable for total, usable in known), max(1, len(known))

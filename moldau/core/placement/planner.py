@@ -1,6 +1,7 @@
-"""Plans the moves that make a cluster safe and even. The goals are those of `Goal`, and no goal undoes an earlier one.
+"""Plans the replica moves that make a cluster safe and balanced.
 
-Each goal copies as little as it can, and brokers that are cordoned or down get nothing.
+The goals run in the order of `Goal`, and no goal undoes an earlier one. Each goal copies as little data as it can.
+Brokers that are cordoned or down get no new replicas.
 """
 
 from __future__ import annotations
@@ -22,7 +23,10 @@ ROUNDS_MAX, REPEATED_PARTITIONS_MAX = 5, 10_000
 def plan(
     brokers: Sequence[Broker], partitions: Sequence[Partition], tolerances: Tolerances = DEFAULT_TOLERANCES
 ) -> Plan:
-    """The same input always gives the same plan. A replica on a broker that is not listed counts as gone."""
+    """Return the replica moves that make the cluster safe and balanced.
+
+    The same input always gives the same plan. A broker that has replicas but is not in `brokers` counts as gone.
+    """
     layout = Layout(brokers, partitions, tolerances)
     impossible = place_required(layout)
     spread_over_racks(layout)

@@ -1,4 +1,7 @@
-"""The goals that keep data safe: replication factors, brokers that leave or are gone, racks, and full disks."""
+"""Plans the moves that keep data safe.
+
+They restore replication factors, empty departing brokers, spread replicas over racks and relieve full disks.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,10 @@ from moldau.core.placement.model import BrokerState, Goal, Mobility
 
 
 def place_required(layout: Layout) -> list[str]:
-    """Give each partition its replication factor on brokers that stay. Returns why that is impossible for some."""
+    """Move replicas off departing brokers, and give each partition its replication factor.
+
+    Return messages about the partitions for which that is impossible.
+    """
     leaving = {id for id, broker in layout.brokers.items() if broker.state >= BrokerState.LEAVING}
     affected = [
         number
@@ -29,12 +35,17 @@ def place_required(layout: Layout) -> list[str]:
 
 
 def _problem(layout: Layout, cause: str, numbers: list[int]) -> str:
+    """Return one message for all partitions that cannot be placed for the same cause."""
     first, others = layout.partitions[numbers[0]], len(numbers) - 1
     more = f". The same applies to {count_text(others, 'other partition')}" if others else ""
     return f"{first.topic}-{first.index} {cause}{more}"
 
 
 def _place(layout: Layout, number: int, leaving: set[int]) -> str | None:
+    """Fix one partition's replication factor, and move it off the `leaving` brokers.
+
+    Return the reason if that is impossible.
+    """
     partition, replicas = layout.partitions[number], layout.replicas[number]
     factor = partition.factor or len(replicas)
     change = f"the replication factor changes from {len(replicas)} to {factor}"
@@ -43,10 +54,10 @@ def _place(layout: Layout, number: int, leaving: set[int]) -> str | None:
         surplus = max(reversed(replicas), key=lambda id: (id in leaving, racks[layout.racks[id]], counts[id]))
         layout.replace(number, surplus, None, Goal.FACTOR, change)
     for giver in [*(id for id in replicas if id in leaving), *[None] * (factor - len(replicas))]:
-        able = [id for id in layout.active if layout.may_host(number, id)]
-        taker = _best_taker(layout, number, _with_room(layout, able, partition.size), leaving)
+        hosts = [id for id in layout.active if layout.may_host(number, id)]
+        taker = _best_taker(layout, number, _with_room(layout, hosts, partition.size), leaving)
         if taker is None:
-            return _why_impossible(layout, number, factor, able)
+            return _why_impossible(layout, number, factor, hosts)
         if giver is None:
             layout.replace(number, None, taker, Goal.FACTOR, change)
         else:
@@ -56,11 +67,18 @@ def _place(layout: Layout, number: int, leaving: set[int]) -> str | None:
 
 
 def _with_room(layout: Layout, brokers: list[int], size: int) -> list[int]:
-    """For a required move. Even a nearly full disk takes a replica that needs little of what is left."""
+    """Return the brokers with enough disk space for a required move of `size` bytes.
+
+    Even a nearly full disk accepts a replica that needs at most a tenth of its free space.
+    """
     return [id for id in brokers if size <= layout.room_below(id, DISK_FULL) or size <= layout.room_below(id, 1) / 10]
 
 
 def _best_taker(layout: Layout, number: int, brokers: list[int], ignored: Iterable[int]) -> int | None:
+    """Choose the broker for a new replica: by rack diversity, then disk usage, then load.
+
+    The partition's replicas on the `ignored` brokers do not count towards their racks.
+    """
     partition, limit = layout.partitions[number], layout.tolerances.disk - DISK_HEADROOM
     racks = _rack_counts(layout, set(layout.replicas[number]).difference(ignored))
     counts, home = layout.topic_counts[partition.topic], layout.racks
@@ -95,7 +113,7 @@ def _rack_counts(layout: Layout, replicas: Iterable[int]) -> Counter[str]:
 
 
 def spread_over_racks(layout: Layout) -> None:
-    """Move a replica where its rack has two more of the partition than another rack."""
+    """Move replicas out of racks that hold at least two more replicas of a partition than another."""
     members: dict[str, list[int]] = {}
     for broker_id in layout.active:
         members.setdefault(layout.racks[broker_id], []).append(broker_id)
@@ -106,14 +124,14 @@ def spread_over_racks(layout: Layout) -> None:
         while partition.mobility >= Mobility.COUNTS and len({layout.racks[id] for id in replicas}) < len(replicas):
             racks = _rack_counts(layout, replicas)
             crowded, most = racks.most_common(1)[0]
-            able = [
+            hosts = [
                 id
                 for rack, ids in members.items()
                 if racks[rack] <= most - 2
                 for id in ids
                 if layout.may_host(number, id)
             ]
-            taker = _best_taker(layout, number, _with_room(layout, able, partition.size), ())
+            taker = _best_taker(layout, number, _with_room(layout, hosts, partition.size), ())
             if taker is None:
                 break
             counts = layout.topic_counts[partition.topic]
@@ -123,7 +141,7 @@ def spread_over_racks(layout: Layout) -> None:
 
 
 def relieve_disks(layout: Layout) -> list[str]:
-    """Move replicas off disks above the limit. Returns a warning for each disk that stays above it."""
+    """Move replicas off disks above the limit. Return a warning for each disk that stays above it."""
     limit, warnings = layout.tolerances.disk, []
     for giver, broker in sorted(layout.brokers.items()):
         allowed = limit * broker.disk_bytes
@@ -135,14 +153,14 @@ def relieve_disks(layout: Layout) -> list[str]:
             (part.size, number) for number, part in partitions if part.size and part.mobility >= Mobility.COUNTS
         )
         while candidates and (excess := layout.final_used_bytes(giver) - allowed) > 0:
-            # The smallest one that is enough, or else the largest.
+            # Take the smallest replica that removes the excess, or else the largest replica.
             size, number = candidates.pop(min(bisect_left(candidates, (excess,)), len(candidates) - 1))
-            able = [
+            hosts = [
                 id
                 for id in layout.active
                 if size <= layout.room_below(id, limit - DISK_HEADROOM) and layout.may_move(number, giver, id)
             ]
-            if (taker := _best_taker(layout, number, able, (giver,))) is not None:
+            if (taker := _best_taker(layout, number, hosts, (giver,))) is not None:
                 layout.replace(number, giver, taker, Goal.DISK, reason)
         if layout.final_used_bytes(giver) > allowed:
             warnings.append(f"{reason}, and not enough of its replicas can move to a broker with room")

@@ -1,4 +1,7 @@
-"""What the balancer reports. The active controller sends it as JSON, so readers skip fields that they do not know."""
+"""Defines the balancer's status report.
+
+The active controller sends it as JSON, so readers can skip fields that they do not know.
+"""
 
 from __future__ import annotations
 
@@ -10,9 +13,10 @@ BalancerState = Literal["off", "planning", "paused", "moving", "idle"]
 
 
 class BrokerLoad(Struct, frozen=True):
-    """`traffic` is the produced bytes per second of its replicas. Figures are None until the broker has sent them.
+    """A broker's state and load. The measured figures are None until the broker has reported them.
 
-    `heal_in_ms`: for a broker that is down, the time until it counts as gone.
+    `traffic` is the produce rate of its replicas, in bytes per second. `heal_in_ms` is the time until a broker that is
+    down counts as gone.
     """
 
     id: int
@@ -29,9 +33,10 @@ class BrokerLoad(Struct, frozen=True):
 
 
 class MoveStatus(Struct, frozen=True):
-    """`goal` is the lower-case name of a `Goal`, or "operator". `bytes` are to be copied in all; 0 if unknown.
+    """A partition's planned or latest move.
 
-    `started_ms` is wall-clock time. Only the latest move of each partition is kept.
+    `goal` is the lower-case name of a `Goal`, or "operator". `bytes` is the total to copy, or 0 if unknown.
+    `started_ms` is wall-clock time.
     """
 
     topic: str
@@ -47,16 +52,17 @@ class MoveStatus(Struct, frozen=True):
 
     @property
     def known_bytes(self) -> int | None:
-        """None if the size is unknown: the metadata does not record it for an operator's move."""
+        """The bytes to copy, or None for an operator's move whose size was not recorded."""
         is_unknown = not self.bytes and self.goal == "operator" and not set(self.after) <= set(self.before)
         return None if is_unknown else self.bytes
 
 
 class BalancerStatus(Struct, frozen=True):
-    """`summary` explains `state`. `problems` need an operator; `notes` say why the balancer holds back.
+    """The balancer's state, and its running, planned and past moves.
 
-    While it is off or paused, `planned` is what it would do. `planned` and `past` (newest first) are shortened.
-    `seconds_left` estimates the running and planned moves at the throttled rate.
+    `summary` explains `state`. `problems` need an operator, and `notes` say why the balancer is waiting. While the
+    balancer is off or paused, `planned` shows what it would do. `planned` and `past` (newest first) are truncated.
+    `seconds_left` estimates the time for the running and planned moves at the throttled rate.
     """
 
     enabled: bool

@@ -1,4 +1,4 @@
-"""Evens out the number of replicas that the brokers have of each topic."""
+"""Plans moves that spread each topic's replicas evenly over the brokers."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ UNWELCOME_MAX = 8
 
 
 def even_out_topics(layout: Layout) -> None:
-    """Large topics come first, so that small ones can make up for their rounding."""
+    """Spread each topic's replicas evenly over the active brokers.
+
+    Large topics come first, so that small topics can compensate for the remaining differences.
+    """
     tolerance, active = layout.tolerances.replicas, layout.active
     uneven = []
     for topic, counts in layout.topic_counts.items():
@@ -29,7 +32,7 @@ def even_out_topics(layout: Layout) -> None:
 
 
 class _Pass:
-    """Gives from the broker with the most replicas to the one with the fewest, until each giver is even or stuck."""
+    """One pass that moves a topic's replicas from the brokers with the most to those with the fewest."""
 
     def __init__(self, layout: Layout, topic: str) -> None:
         self._layout = layout
@@ -43,13 +46,14 @@ class _Pass:
                 self._movable.setdefault(broker_id, []).append((partition.size, number))
         for candidates in self._movable.values():
             candidates.sort()
-        # By giver and rack. Candidates that cannot go there are removed, so that each is examined once. A taker that
-        # has many of them already gets a list of its own; one for every taker would need too much memory.
+        # Candidate lists by giver and target rack. Candidates that cannot go to that rack are removed, so that each is
+        # examined once. A taker that rejects many candidates gets its own list. A list for every taker would need too
+        # much memory.
         self._to_rack: dict[tuple[int, str], list[Candidate]] = {}
         self._to_taker: dict[tuple[int, int], list[Candidate]] = {}
 
     def run(self) -> bool:
-        """Returns whether a replica has moved."""
+        """Move the topic's replicas to brokers that have fewer of them. Return whether any moved."""
         layout, takers = self._layout, self._takers
         changes, tolerance = layout.changes, layout.tolerances.replicas
         givers = [rank for rank in takers if rank[-1] in self._movable]
@@ -73,7 +77,11 @@ class _Pass:
         return self._counts[broker_id], self._layout.bytes[broker_id], self._layout.counts[broker_id], broker_id
 
     def _give(self, giver: int, taker: int) -> bool:
-        """Move the smallest replica, or a larger one where bytes would otherwise have to follow."""
+        """Move one replica of the topic from broker `giver` to `taker`, and return whether one moved.
+
+        The smallest replica is preferred. If `giver` also holds far more bytes, a larger replica is chosen, which saves
+        a later move for disk balance.
+        """
         layout, rack = self._layout, self._layout.racks[taker]
         candidates = self._to_taker.get((giver, taker), self._to_rack.get((giver, rack)))
         if candidates is None:

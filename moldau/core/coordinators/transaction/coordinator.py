@@ -45,7 +45,7 @@ class TransactionShardLog(ShardLog, Protocol):
 
 
 class TransactionCoordinator:
-    """All transactional ids whose partitions of `__transaction_state` this broker leads."""
+    """Coordinates the transactional ids whose partitions of `__transaction_state` this broker leads."""
 
     def __init__(
         self,
@@ -55,7 +55,10 @@ class TransactionCoordinator:
         next_id: Callable[[], Pending[int | Refusal]],
         write: WriteMarker,
     ) -> None:
-        """`next_id` allocates producer ids, `write` writes markers, `call_soon` schedules a call on the event loop."""
+        """Create a coordinator that leads no partitions yet.
+
+        `next_id` allocates producer ids, `write` writes markers, and `call_soon` schedules a call on the event loop.
+        """
         self.config = config
         self.partitions = config.topic_partitions
         self._next_id = next_id
@@ -78,18 +81,21 @@ class TransactionCoordinator:
     # Events from the broker
 
     def on_partition_led(self, index: int, log: TransactionShardLog) -> None:
-        """This broker leads partition `index` of `__transaction_state`, whose log is `log`."""
+        """Start coordinating the transactions in partition `index` of `__transaction_state`."""
         self._logs[index] = log
         self._runtime.lead(index, log)
 
     def on_partition_lost(self, index: int) -> None:
-        """This broker does not lead partition `index` any more."""
+        """Stop coordinating the transactions in partition `index` of `__transaction_state`."""
         self._runtime.lose(index)
         self._logs.pop(index, None)
         self._markers.forget(lambda name: self.partition_for(name) == index)
 
     def on_image(self, image: MetadataImage) -> None:
-        """Take over new committed metadata. Also called with the first image, before any partition is led."""
+        """Read the partition count of `__transaction_state` from newly committed metadata.
+
+        This is also called with the first image, before the broker leads any partition.
+        """
         topic = image.topics_by_name.get(TRANSACTIONS_TOPIC)
         self.partitions = self.config.topic_partitions if topic is None else len(topic.partitions)
 
@@ -99,24 +105,24 @@ class TransactionCoordinator:
         self._markers.tick(now_ms)
 
     def purge(self, prefixes: tuple[str, ...]) -> bool:
-        """Take one step towards deleting the ids with these prefixes. Whether there were any."""
-        found = False
+        """Delete some of the transactional ids with these prefixes, and return whether there were any."""
+        has_matches = False
         for index in self._runtime.indexes():
             shard = self._runtime.look(index)
             names = [name for name in shard.transactions if name.startswith(prefixes)] if shard else []
             if names:
-                found = True
+                has_matches = True
                 self._runtime.run(index, partial(_purge, names))
-        return found
+        return has_matches
 
     # Requests
 
     def partition_for(self, name: str) -> int:
-        """The partition of `__transaction_state` that a transactional id belongs to."""
+        """Return the partition of `__transaction_state` that a transactional id belongs to."""
         return partition_of_hash(java_hash(name), self.partitions)
 
     def init(self, name: str, caller: ProducerIdAndEpoch, timeout_ms: int) -> CoordinatorReply[ProducerIdAndEpoch]:
-        """InitProducerId: returns the producer id and epoch to use."""
+        """Handle InitProducerId, and return the producer id and epoch to use."""
         if not name:
             return ErrorCode.INVALID_REQUEST
         if not 0 < timeout_ms <= self.config.timeout_max_ms:
@@ -130,9 +136,9 @@ class TransactionCoordinator:
     def add(
         self, name: str, caller: ProducerIdAndEpoch, partitions: frozenset[TopicPartition], version: int
     ) -> CoordinatorReply[ErrorCode]:
-        """Add partitions to the transaction, starting one if none is open; NONE on success.
+        """Add partitions to a transaction, starting one if none is open.
 
-        Waits briefly if the markers of the previous transaction are still being written.
+        The request waits briefly if the markers of the previous transaction are still being written.
         """
         if not name:
             return ErrorCode.INVALID_REQUEST
@@ -147,13 +153,13 @@ class TransactionCoordinator:
 
         def finished(error: ErrorCode) -> None:
             self._pending_adds[name] -= 1
-            behind: list[Callable[[], None]] = []
+            queued_ends: list[Callable[[], None]] = []
             if not self._pending_adds[name]:
                 del self._pending_adds[name]
-                behind = self._ends_after_adds.pop(name, behind)
+                queued_ends = self._ends_after_adds.pop(name, queued_ends)
             result.complete(error)
-            for go_on in behind:
-                go_on()
+            for resume in queued_ends:
+                resume()
 
         self._pending_adds[name] += 1
         answer.then(finished)
@@ -162,16 +168,17 @@ class TransactionCoordinator:
     def verify(
         self, name: str, caller: ProducerIdAndEpoch, partitions: frozenset[TopicPartition]
     ) -> CoordinatorReply[dict[TopicPartition, ErrorCode]]:
-        """For each partition, NONE if it is in the open transaction, else an error."""
+        """Return NONE for each partition that is in the open transaction, and an error for the others."""
         return self._ask(name, lambda shard, waiter, _now: shard.verify(name, caller, partitions, waiter))
 
     def end(
         self, name: str, caller: ProducerIdAndEpoch, *, commit: bool, version: int
     ) -> CoordinatorReply[ProducerIdAndEpoch]:
-        """EndTxn: returns the producer id and epoch to use next.
+        """Commit or abort a transaction, and return the producer id and epoch to use next.
 
-        Like `add`, it waits for the markers of the previous transaction. A client may abort while its first `add` is
-        still waiting. The abort is meant for that new transaction, so it must not overtake the `add`.
+        The request waits for the markers of the previous transaction, and for unfinished `add` calls. A client may
+        abort while its first `add` is still waiting. That abort is meant for the new transaction, so it must not
+        overtake the `add`.
         """
         if not name:
             return ErrorCode.INVALID_REQUEST
@@ -190,24 +197,24 @@ class TransactionCoordinator:
         return self._after_markers(name, lambda: self._with_id(ask))
 
     def is_open(self, name: str, caller: ProducerIdAndEpoch, partition: TopicPartition) -> bool:
-        """Whether the partition is in the open transaction right now, so that no marker has been written yet."""
-        known = self._runtime.look(self.partition_for(name))
-        found = None if known is None else known.transactions.get(name)
+        """Return whether the partition is in the caller's ongoing transaction, and so has no marker yet."""
+        shard = self._runtime.look(self.partition_for(name))
+        transaction = None if shard is None else shard.transactions.get(name)
         return (
-            found is not None
-            and found.state is TransactionState.ONGOING
-            and caller == (found.producer_id, found.epoch)
-            and partition in found.partitions
+            transaction is not None
+            and transaction.state is TransactionState.ONGOING
+            and caller == (transaction.producer_id, transaction.epoch)
+            and partition in transaction.partitions
         )
 
     def describe(self, name: str) -> CoordinatorReply[TransactionMetadata]:
-        """The metadata of a transactional id, or TRANSACTIONAL_ID_NOT_FOUND."""
+        """Return the metadata of a transactional id, or TRANSACTIONAL_ID_NOT_FOUND."""
         if not name:
             return ErrorCode.INVALID_REQUEST
         return self._ask(name, lambda shard, waiter, _now: shard.describe(name, waiter))
 
     def list_all(self) -> CoordinatorReply[dict[str, TransactionMetadata]]:
-        """The transactional ids of this broker."""
+        """Return the metadata of all transactional ids that this broker coordinates."""
         answers: list[Any] = [
             self._runtime.ask(index, lambda shard, waiter, _now: shard.list_all(waiter))
             for index in self._runtime.indexes()
@@ -215,18 +222,18 @@ class TransactionCoordinator:
         return map_pending(gather_pending(answers), _joined)
 
     def ids(self) -> Iterator[str]:
-        """The transactional ids in the loaded shards."""
+        """Iterate over the transactional ids in the loaded shards."""
         return chain.from_iterable(shard.transactions for shard in self._runtime.loaded())
 
     def would_create(self, name: str) -> bool:
-        """Whether this broker coordinates the transactional id, and does not have it."""
+        """Return whether this broker coordinates the transactional id and does not know it yet."""
         shard = self._runtime.look(self.partition_for(name))
         return shard is not None and name not in shard.transactions
 
     def counts(self) -> dict[str, int]:
-        """The number of ids in each state, including uncommitted changes. For metrics."""
-        found = Counter(known.state for shard in self._runtime.loaded() for known in shard.transactions.values())
-        return {state.shown: found[state] for state in STORED_STATES}
+        """Return the number of transactional ids in each state, including uncommitted changes."""
+        counts = Counter(known.state for shard in self._runtime.loaded() for known in shard.transactions.values())
+        return {state.shown: counts[state] for state in STORED_STATES}
 
     @property
     def pending_marker_count(self) -> int:
@@ -236,10 +243,11 @@ class TransactionCoordinator:
     def _ask(
         self, name: str, decide: Callable[[TransactionShard, Pending[T | ErrorCode], ClockReading], CoordinatorResult]
     ) -> CoordinatorReply[T]:
+        """Run `decide` on the shard that owns the transactional id, and return its reply."""
         return self._runtime.ask(self.partition_for(name), decide)
 
     def _after_markers(self, name: str, ask: Callable[[], CoordinatorReply[T]]) -> CoordinatorReply[T]:
-        """Call `ask`, and call it again once the markers that block it are written.
+        """Run the request `ask`. If unwritten transaction markers block it, retry once they are written.
 
         After `MARKERS_WAIT_MS` the result is CONCURRENT_TRANSACTIONS, which clients retry.
         """
@@ -266,7 +274,7 @@ class TransactionCoordinator:
         return result
 
     def _with_id(self, ask: Callable[[int], CoordinatorReply[Any]]) -> CoordinatorReply[Any]:
-        """Call `ask`, and call it again with a new producer id if it needs one."""
+        """Run the request `ask`. If it needs a new producer id, allocate one and run it again."""
         first = ask(NO_ID)
         if not isinstance(first, Pending) and first is not RetryWith.FRESH_ID:
             return first
@@ -300,14 +308,17 @@ class TransactionCoordinator:
     # Markers
 
     def _prepared(self, prepared: PreparedTransaction) -> None:
+        """Send the markers of a prepared transaction, if this broker is still its coordinator."""
         if self.partition_for(prepared.transactional_id) in self._logs:  # else the new leader sends them
             self._markers.send(prepared)
 
     def _epoch_of(self, name: str) -> int:
+        """Return the coordinator epoch for a transactional id, or NO_EPOCH on another coordinator."""
         log = self._logs.get(self.partition_for(name))
         return NO_EPOCH if log is None else log.leader_epoch
 
     def _ended(self, prepared: PreparedTransaction) -> bool:
+        """Complete a transaction whose markers are all written. Return False if that must be retried."""
         index = self.partition_for(prepared.transactional_id)
         log = self._logs.get(index)
         if log is not None and log.stalled:
@@ -322,10 +333,11 @@ def _purge(names: list[str], shard: TransactionShard, now: ClockReading) -> Coor
 
 
 def _joined(answers: list[dict[str, TransactionMetadata] | ErrorCode]) -> dict[str, TransactionMetadata] | ErrorCode:
-    found: dict[str, TransactionMetadata] = {}
+    """Merge the transactions of all shards, or return the first error."""
+    transactions: dict[str, TransactionMetadata] = {}
     for answer in answers:
         if not isinstance(answer, ErrorCode):
-            found |= answer
+            transactions |= answer
         elif answer is not ErrorCode.NOT_COORDINATOR:  # moved to another broker, which lists it
             return answer
-    return found
+    return transactions

@@ -51,7 +51,7 @@ class _PendingMarkers:
 
 
 class TxnMarkerSender:
-    """The outstanding markers, by transactional id.
+    """Writes the markers of prepared transactions, and retries failed writes.
 
     `done` is called when all markers of a transaction are written. If it returns False, it is called again at the next
     tick.
@@ -74,7 +74,10 @@ class TxnMarkerSender:
         return len(self._ends)
 
     def send(self, prepared: PreparedTransaction) -> None:
-        """Write a transaction's markers, unless that is in progress: a reloaded shard announces it again."""
+        """Start writing a transaction's markers.
+
+        Do nothing if they are already being written, which happens when a shard is reloaded.
+        """
         before = self._ends.get(prepared.transactional_id)
         if before is not None and before.prepared == prepared:
             return
@@ -82,8 +85,8 @@ class TxnMarkerSender:
         if before is not None:
             end.waiters = before.waiters
         self._ends[prepared.transactional_id] = end
-        for where in sorted(prepared.partitions):
-            self._try(end, where)
+        for partition in sorted(prepared.partitions):
+            self._try(end, partition)
         if not prepared.partitions:
             self._finish(end)
 
@@ -93,7 +96,7 @@ class TxnMarkerSender:
             _wake(self._ends.pop(name).waiters, ended=False)
 
     def wait(self, name: str, waiter: MarkerWaiter) -> bool:
-        """Notify `waiter` when the markers of `name` are written; False if none are outstanding."""
+        """Notify `waiter` when a transaction's markers are written. Return False if none are pending."""
         end = self._ends.get(name)
         if end is None:
             return False
@@ -110,15 +113,17 @@ class TxnMarkerSender:
             if not end.unwritten:
                 self._finish(end)
             failed, end.failed = end.failed, []
-            for where in failed:
-                self._try(end, where)
+            for partition in failed:
+                self._try(end, partition)
 
     def _try(self, end: _PendingMarkers, where: TopicPartition) -> None:
+        """Write a transaction's marker to one partition."""
         name, producer_id, epoch, commit, _, version = end.prepared
         marker = TxnMarker(producer_id, epoch, commit, self._epoch_of(name), version)
         self._write(where, marker).then(partial(self._written, end, where))
 
     def _written(self, end: _PendingMarkers, where: TopicPartition, error: ErrorCode) -> None:
+        """Handle the result of one marker write, and complete the transaction after its last marker."""
         name = end.prepared.transactional_id
         if self._ends.get(name) is not end:
             return

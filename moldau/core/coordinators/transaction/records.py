@@ -24,12 +24,13 @@ _VALUE_PREFIX = _INT16.pack(VALUE_VERSION)
 
 
 def record(transactional_id: str, transaction: TransactionMetadata | None) -> CoordinatorRecord:
-    """The record for an id's metadata; a tombstone for None."""
+    """Return the record for a transactional id, or its tombstone if `transaction` is None."""
     key = _KEY_PREFIX + codec.encoder(TransactionLogKey, 0)(TransactionLogKey(transactional_id))
     return CoordinatorRecord(key, None if transaction is None else _value(transaction))
 
 
 def _value(transaction: TransactionMetadata) -> bytes:
+    """Encode a transaction's metadata as a record value."""
     topics: dict[str, list[int]] = {}
     for topic, partition in sorted(transaction.partitions):
         topics.setdefault(topic, []).append(partition)
@@ -51,7 +52,10 @@ def _value(transaction: TransactionMetadata) -> bytes:
 
 
 def parse_key(key: bytes) -> str | None:
-    """The transactional id; None for a key of another type. Raises CorruptData."""
+    """Return the transactional id in a record key, or None for a key of another type.
+
+    Raise CorruptData if the key is damaged.
+    """
     if leading_int16(key) != KEY_TYPE:
         return None
     transactional_id: str = codec.decoder(TransactionLogKey, 0)(key, 2, len(key))[0].transactional_id
@@ -59,7 +63,7 @@ def parse_key(key: bytes) -> str | None:
 
 
 def parse_value(value: bytes) -> TransactionMetadata:
-    """Decode a value. Raises CorruptData."""
+    """Decode a transaction's metadata from a record value. Raise CorruptData if it is damaged."""
     message = decode_value(TransactionLogValue, value, VALUE_VERSION)
     if message.transaction_status not in TransactionState.__members__.values():
         raise CorruptData(f"unknown transaction state {message.transaction_status}")

@@ -42,7 +42,7 @@ RECORD_BYTES_MAX = 1_048_588
 # When to ask again for the producer id that an abort needs.
 FRESH_ID_RETRY_MS = 1000
 
-_EXPIRY = ""  # the timer that looks for ids that expired: no transactional id is empty
+_EXPIRY = ""  # the key of the id expiry timer; no transactional id is empty
 
 
 class RetryWith(Enum):
@@ -63,10 +63,10 @@ class PreparedTransaction(NamedTuple):
 
 
 class TransactionShard:
-    """Transaction metadata by transactional id.
+    """Holds the transactions of one partition of `__transaction_state`, by transactional id.
 
-    `abort_with_fresh_id` is called for a timed-out transaction whose abort needs a new producer id; it then calls
-    `abort`. `id_expires_ms`: how long an unused id is kept.
+    `abort_with_fresh_id` is called if aborting a timed-out transaction needs a new producer id. It must allocate one
+    and call `abort`. `id_expires_ms` is how long an unused transactional id is kept.
     """
 
     __slots__ = (
@@ -91,11 +91,11 @@ class TransactionShard:
         self._on_prepared = on_prepared
         self._abort_with_fresh_id = abort_with_fresh_id
         self._id_expires_ms = id_expires_ms
-        self._check_ms = check_ms  # how often to look for such ids
+        self._check_ms = check_ms  # how often to look for expired ids
         self._unchecked_ids: list[str] = []  # the ids left in the current expiry check
         self._timers: CoordinatorTimers[str] = CoordinatorTimers()
-        # The metadata that is about to be appended and replayed, since its record omits some fields. It holds one
-        # entry, which the next one replaces if the log rejected it.
+        # The metadata that is about to be appended. Replay takes it from here, because its record omits some fields.
+        # There is at most one entry: if the log rejects the record, the next change replaces it.
         self._decided: dict[str, TransactionMetadata] = {}
 
     # Requests
@@ -103,7 +103,7 @@ class TransactionShard:
     def init(
         self, name: str, caller: ProducerIdAndEpoch, timeout_ms: int, fresh_id: int, waiter: Waiter, now: ClockReading
     ) -> CoordinatorResult:
-        """Handle InitProducerId. Replies with a `ProducerIdAndEpoch`, an ErrorCode or `FRESH_ID`."""
+        """Handle InitProducerId, and reply with a `ProducerIdAndEpoch`, an ErrorCode or `FRESH_ID`."""
         out = CoordinatorResult(only_records=True)
         old = self.transactions.get(name)
         if fresh_id == NO_ID and state_machine.needs_id(old, caller):
@@ -128,7 +128,7 @@ class TransactionShard:
         waiter: Waiter,
         now: ClockReading,
     ) -> CoordinatorResult:
-        """Add partitions to the transaction. Replies with an ErrorCode."""
+        """Add partitions to a transaction, and reply with an ErrorCode."""
         out = CoordinatorResult(after_commit=True, only_records=True)
         old = self.transactions.get(name)
         outcome = state_machine.add(old, caller, partitions, version, now.wall_ms)
@@ -147,7 +147,7 @@ class TransactionShard:
     def verify(
         self, name: str, caller: ProducerIdAndEpoch, partitions: frozenset[TopicPartition], waiter: Waiter
     ) -> CoordinatorResult:
-        """Check whether partitions are in the transaction. Replies with an ErrorCode for each."""
+        """Check whether partitions are in the transaction, and reply with an ErrorCode for each."""
         return read_result(waiter, state_machine.verify(self.transactions.get(name), caller, partitions))
 
     def end(
@@ -159,9 +159,9 @@ class TransactionShard:
         waiter: Waiter,
         now: ClockReading,
     ) -> CoordinatorResult:
-        """Handle EndTxn; `outcome` is (commit, transaction version).
+        """Handle EndTxn, and reply with the next `ProducerIdAndEpoch`, an ErrorCode or `FRESH_ID`.
 
-        Replies with the next `ProducerIdAndEpoch`, an ErrorCode or `FRESH_ID`.
+        `outcome` is the pair (whether to commit, transaction version).
         """
         out = CoordinatorResult(after_commit=True, only_records=True)
         commit, version = outcome
@@ -179,7 +179,7 @@ class TransactionShard:
         return out
 
     def completed(self, prepared: PreparedTransaction, now: ClockReading) -> CoordinatorResult:
-        """All markers of `prepared` are written."""
+        """Move a prepared transaction to its COMPLETE state, after all its markers are written."""
         out = CoordinatorResult()
         old = self.transactions.get(prepared.transactional_id)
         if old is not None and old.state in PREPARED and _prepared(prepared.transactional_id, old) == prepared:
@@ -187,17 +187,18 @@ class TransactionShard:
         return out
 
     def describe(self, name: str, waiter: Waiter) -> CoordinatorResult:
-        """Replies with a `TransactionMetadata`, or TRANSACTIONAL_ID_NOT_FOUND."""
+        """Reply with the id's `TransactionMetadata`, or with TRANSACTIONAL_ID_NOT_FOUND."""
         return read_result(waiter, self.transactions.get(name, ErrorCode.TRANSACTIONAL_ID_NOT_FOUND))
 
     def list_all(self, waiter: Waiter) -> CoordinatorResult:
-        """Replies with all transactions by id."""
+        """Reply with all transactions, by transactional id."""
         return read_result(waiter, dict(self.transactions))
 
     def _store(self, name: str, new: TransactionMetadata, out: CoordinatorResult) -> bool:
-        """Add the record for `new`; False if an ongoing transaction has too many partitions for one record.
+        """Add the record for a transaction's new metadata to `out`.
 
-        Other states are not limited: a PREPARE record may be a few bytes longer than the last one, and must be stored.
+        Return False if an ongoing transaction has too many partitions for one record. Other states have no size limit,
+        because a PREPARE record must be stored even if it is a few bytes longer.
         """
         entry = record(name, new)
         if new.state is TransactionState.ONGOING and len(entry.value or b"") > RECORD_BYTES_MAX:
@@ -210,16 +211,17 @@ class TransactionShard:
         return True
 
     def _announce(self, prepared: PreparedTransaction, out: CoordinatorResult) -> None:
+        """Arrange for a prepared transaction's markers to be sent once `out` is committed."""
         out.then.append(partial(self._on_prepared, prepared))
 
     # Time
 
     def next_deadline_ms(self) -> int | None:
-        """When the next timer is due, on the monotonic clock."""
+        """Return the monotonic time at which the next timer is due."""
         return self._timers.next_deadline_ms()
 
     def expire(self, now: ClockReading) -> CoordinatorResult | None:
-        """Run one due timer; None if none is due."""
+        """Run one due timer, which aborts a transaction or expires unused ids. Return None if none is due."""
         name = self._timers.pop_due(now.monotonic_ms)
         if name is None:
             return None
@@ -247,7 +249,10 @@ class TransactionShard:
         return out
 
     def purge(self, names: list[str], now: ClockReading) -> CoordinatorResult:
-        """Delete these ids. An open transaction times out at once, and a later call deletes its id."""
+        """Delete the given transactional ids.
+
+        An open transaction is timed out first, and a later call deletes its id.
+        """
         out = CoordinatorResult()
         for name in names[:IDS_CHECKED_AT_ONCE]:
             state = self.transactions[name].state
@@ -286,7 +291,7 @@ class TransactionShard:
         return len(contents.pairs)
 
     def replay(self, record: CoordinatorRecord) -> None:
-        """Apply one record. Raises CorruptData."""
+        """Apply one record to the shard. Raise CorruptData if the record is damaged."""
         name = parse_key(record.key)
         if name is None:
             return
@@ -297,7 +302,7 @@ class TransactionShard:
         self.transactions[name] = parse_value(record.value) if decided is None else decided
 
     def loaded(self, now: ClockReading) -> CoordinatorResult:
-        """Loading is complete: announce prepared transactions again, and start the timeouts of ongoing ones."""
+        """Resume after loading: resend the markers of prepared transactions, and start the timers."""
         out = CoordinatorResult(after_commit=True)
         self._timers.set(_EXPIRY, now.monotonic_ms + self._check_ms)
         for name, known in self.transactions.items():
@@ -310,7 +315,7 @@ class TransactionShard:
         return out
 
     def unload(self) -> list[Waiter]:
-        """No request waits in this shard: every reply is sent with its record."""
+        """Return an empty list, because requests never wait inside this shard."""
         return []
 
 

@@ -4,13 +4,13 @@
     add     adds partitions; the first one starts the transaction
     end     goes to PREPARE_*, which sends the markers; `completed` follows when all are written
 
-TV1 keeps the producer id and epoch across transactions. TV2 (KIP-890) bumps the epoch at each end, so that delayed
-writes cannot reach the next transaction; an EndTxn with the previous epoch is a retry. When a producer id runs out of
-epochs, the end of a transaction switches to a new id.
+Transaction version 1 (TV1) keeps the producer id and epoch across transactions. TV2 (KIP-890) bumps the epoch at the
+end of each transaction, so that delayed writes cannot reach the next one. There, an EndTxn with the previous epoch is a
+retry. When a producer id runs out of epochs, the end of a transaction switches to a new id.
 
-While markers are being written, every request gets CONCURRENT_TRANSACTIONS before its id and epoch are checked: the
-producer may already use those of the next transaction, and clients retry only this error. A TV1 EndTxn, which changes
-neither, is checked first.
+While markers are being written, a request gets CONCURRENT_TRANSACTIONS before its producer id and epoch are checked.
+The producer may already use the next transaction's id and epoch, and clients retry only this error. A TV1 EndTxn
+changes neither, so its id and epoch are checked first.
 """
 
 from __future__ import annotations
@@ -73,14 +73,17 @@ class EndTxnResult(NamedTuple):
 
 
 def checked_transition(old: TransactionMetadata, new: TransactionMetadata) -> TransactionMetadata:
-    """Validate the transition from `old` to `new`, and return `new`. Raises InvariantBroken."""
+    """Return `new` with its previous producer id set. Raise InvariantBroken for an invalid transition."""
     if new.state not in TRANSITIONS[old.state]:
         raise InvariantBroken(f"a transaction cannot go from {old.state.name} to {new.state.name}")
     return replace(new, previous_producer_id=old.producer_id)
 
 
 def needs_id(old: TransactionMetadata | None, caller: ProducerIdAndEpoch) -> bool:
-    """Whether `init`, or the `fence` that it causes, takes a fresh producer id."""
+    """Return whether InitProducerId must allocate a new producer id.
+
+    That is the case if the transactional id is new, or if its producer id has run out of epochs.
+    """
     if old is None:
         return True
     if old.state in PREPARED or old.epoch < LAST_EPOCH:
@@ -91,7 +94,10 @@ def needs_id(old: TransactionMetadata | None, caller: ProducerIdAndEpoch) -> boo
 
 
 def _is_known(old: TransactionMetadata, caller: ProducerIdAndEpoch) -> bool:
-    """Whether the caller names no producer id, the current one, or the one before, whose epochs are used up."""
+    """Return whether the caller's producer id is acceptable for InitProducerId.
+
+    It may be unset, the current id, or the previous id if that one ran out of epochs.
+    """
     if caller.producer_id in (NO_ID, old.producer_id):
         return True
     return caller.producer_id == old.previous_producer_id and caller.epoch >= LAST_EPOCH
@@ -100,7 +106,10 @@ def _is_known(old: TransactionMetadata, caller: ProducerIdAndEpoch) -> bool:
 def init(
     old: TransactionMetadata | None, caller: ProducerIdAndEpoch, timeout_ms: int, fresh_id: int, now_ms: int
 ) -> TransactionMetadata | ErrorCode:
-    """InitProducerId: a new producer, or one that recovers from an error with its id and epoch (`caller`)."""
+    """Return a transactional id's metadata after InitProducerId, or an error.
+
+    `caller` is unset for a new producer. A producer that recovers from an error sends its id and epoch.
+    """
     if old is None:
         return TransactionMetadata(producer_id=fresh_id, epoch=0, timeout_ms=timeout_ms, update_ms=now_ms)
     if old.state in PREPARED:
@@ -109,24 +118,24 @@ def init(
         return ErrorCode.PRODUCER_FENCED
     if old.state is _S.ONGOING:
         return ErrorCode.CONCURRENT_TRANSACTIONS  # it has to be fenced and aborted first
-    rested = replace(
+    reset = replace(
         old, state=_S.EMPTY, partitions=frozenset(), start_ms=NO_TIME, timeout_ms=timeout_ms, update_ms=now_ms
     )
     if needs_id(old, caller):
-        return checked_transition(old, replace(rested, producer_id=fresh_id, epoch=0, last_epoch=caller.epoch))
+        return checked_transition(old, replace(reset, producer_id=fresh_id, epoch=0, last_epoch=caller.epoch))
     if caller.epoch == NO_EPOCH:
-        return checked_transition(old, replace(rested, epoch=old.epoch + 1, last_epoch=NO_EPOCH))
+        return checked_transition(old, replace(reset, epoch=old.epoch + 1, last_epoch=NO_EPOCH))
     if caller.epoch == old.epoch:
-        return checked_transition(old, replace(rested, epoch=old.epoch + 1, last_epoch=old.epoch))
+        return checked_transition(old, replace(reset, epoch=old.epoch + 1, last_epoch=old.epoch))
     if caller.epoch == old.last_epoch:
-        return rested  # a retry after a lost response
+        return reset  # a retry after a lost response
     return ErrorCode.PRODUCER_FENCED
 
 
 def fence(old: TransactionMetadata, now_ms: int, fresh_id: int = NO_ID) -> TransactionMetadata:
     """Abort the ongoing transaction and bump the epoch, so that its producer has to call `init` again.
 
-    In the last epoch it takes a fresh producer id, like any other end.
+    If the producer id has run out of epochs, `fresh_id` replaces it.
     """
     fenced = checked_transition(old, replace(old, state=_S.PREPARE_EPOCH_FENCE))
     return _prepared(fenced, _S.PREPARE_ABORT, TV2, fresh_id, now_ms)
@@ -139,7 +148,10 @@ def add(
     version: int,
     now_ms: int,
 ) -> TransactionMetadata | ErrorCode:
-    """Add partitions. Returns `old` itself if the transaction already has all of them."""
+    """Return the metadata with partitions added to the transaction, or an error.
+
+    Return `old` itself if the transaction already has all of them.
+    """
     if old is not None and old.state in PREPARED:
         return ErrorCode.CONCURRENT_TRANSACTIONS
     refusal = _refusal(old, caller)
@@ -157,15 +169,16 @@ def add(
 def verify(
     old: TransactionMetadata | None, caller: ProducerIdAndEpoch, partitions: frozenset[TopicPartition]
 ) -> dict[TopicPartition, ErrorCode]:
-    """For each partition, NONE if it is in the transaction, else an error."""
+    """Return NONE for each partition that is in the open transaction, and an error for the others."""
     error = _refusal(old, caller)
     if old is None or error is not ErrorCode.NONE:
         return dict.fromkeys(partitions, error)
-    there = old.partitions if old.state is _S.ONGOING else frozenset[TopicPartition]()
-    return {each: ErrorCode.NONE if each in there else ErrorCode.TRANSACTION_ABORTABLE for each in partitions}
+    added = old.partitions if old.state is _S.ONGOING else frozenset[TopicPartition]()
+    return {key: ErrorCode.NONE if key in added else ErrorCode.TRANSACTION_ABORTABLE for key in partitions}
 
 
 def _refusal(old: TransactionMetadata | None, caller: ProducerIdAndEpoch) -> ErrorCode:
+    """Check the caller's producer id and epoch, and that the transaction is not being ended."""
     if old is None or caller.producer_id != old.producer_id:
         return ErrorCode.INVALID_PRODUCER_ID_MAPPING
     if caller.epoch != old.epoch:
@@ -174,16 +187,16 @@ def _refusal(old: TransactionMetadata | None, caller: ProducerIdAndEpoch) -> Err
 
 
 def end_needs_id(old: TransactionMetadata | None, caller: ProducerIdAndEpoch, version: int) -> bool:
-    """Whether `end` takes a fresh producer id: the epoch cannot be raised any more."""
+    """Return whether EndTxn needs a new producer id, because the current one has run out of epochs."""
     if version < TV2 or old is None or old.epoch < LAST_EPOCH or old.state in PREPARED:
         return False
     return caller == (old.producer_id, old.epoch) or _is_beyond_last_epoch(old, caller)
 
 
 def _is_beyond_last_epoch(old: TransactionMetadata, caller: ProducerIdAndEpoch) -> bool:
-    """Whether the caller was fenced in its last epoch without a switch to a new producer id.
+    """Return whether the caller was fenced in its last epoch without getting a new producer id.
 
-    Only data of earlier releases and of Apache Kafka has such transactions. No producer may use the fencing epoch.
+    Only earlier releases and Apache Kafka write this state. No producer may use the epoch that fenced the caller.
     """
     return old.state in IDLE_STATES and old.epoch > LAST_EPOCH and caller == (old.producer_id, LAST_EPOCH)
 
@@ -197,24 +210,24 @@ def end(
     fresh_id: int,
     now_ms: int,
 ) -> EndTxnResult | ErrorCode:
-    """EndTxn, under transaction protocol `version`."""
+    """Apply EndTxn under transaction protocol `version`, and return the new metadata or an error."""
     if old is None:
         return ErrorCode.INVALID_PRODUCER_ID_MAPPING
     state = old.state
     if state in PREPARED and version >= TV2:
         return ErrorCode.CONCURRENT_TRANSACTIONS
-    again = version >= TV2 and _is_retry(old, caller)
-    if caller.producer_id != old.producer_id and not again:
+    is_retry = version >= TV2 and _is_retry(old, caller)
+    if caller.producer_id != old.producer_id and not is_retry:
         return ErrorCode.INVALID_PRODUCER_ID_MAPPING
-    if caller.epoch != old.epoch and not again:
+    if caller.epoch != old.epoch and not is_retry:
         return ErrorCode.PRODUCER_FENCED
     if state in PREPARED:
         return ErrorCode.CONCURRENT_TRANSACTIONS
-    if again or (version < TV2 and state is not _S.ONGOING):
+    if is_retry or (version < TV2 and state is not _S.ONGOING):
         done = _S.COMPLETE_COMMIT if commit else _S.COMPLETE_ABORT
         if state is not done:
             return ErrorCode.INVALID_TXN_STATE
-        if again and _is_beyond_last_epoch(old, caller):
+        if is_retry and _is_beyond_last_epoch(old, caller):
             new = replace(old, producer_id=fresh_id, previous_producer_id=old.producer_id, epoch=0, update_ms=now_ms)
             return EndTxnResult(new, ProducerIdAndEpoch(fresh_id, 0))
         return EndTxnResult(None, ProducerIdAndEpoch(old.producer_id, old.epoch))
@@ -227,7 +240,7 @@ def end(
 
 
 def _is_retry(old: TransactionMetadata, caller: ProducerIdAndEpoch) -> bool:
-    """Whether this is a retry of a completed EndTxn: the caller has the id and epoch from before it."""
+    """Return whether the caller repeats a completed EndTxn, with its previous producer id and epoch."""
     if old.state not in (_S.COMPLETE_COMMIT, _S.COMPLETE_ABORT):
         return False
     if caller == (old.producer_id, old.epoch - 1):
@@ -238,7 +251,10 @@ def _is_retry(old: TransactionMetadata, caller: ProducerIdAndEpoch) -> bool:
 def _prepared(
     old: TransactionMetadata, state: TransactionState, version: int, fresh_id: int, now_ms: int
 ) -> TransactionMetadata:
-    """Go to a PREPARE state. KIP-890 bumps the epoch, and sets the next producer id if the epochs are used up."""
+    """Return the metadata in the given PREPARE state.
+
+    With KIP-890, also bump the epoch, and set the next producer id if the epochs are used up.
+    """
     start_ms = now_ms if old.start_ms == NO_TIME else old.start_ms
     new = replace(old, state=state, start_ms=start_ms, update_ms=now_ms, version=version)
     if version >= TV2:
@@ -249,7 +265,7 @@ def _prepared(
 
 
 def completed(old: TransactionMetadata, now_ms: int) -> TransactionMetadata:
-    """The metadata after all markers are written."""
+    """Return the metadata of a prepared transaction after all its markers are written."""
     new = replace(old, state=COMPLETED_BY[old.state], partitions=frozenset(), update_ms=now_ms)
     if old.next_producer_id != NO_ID:
         new = replace(new, producer_id=old.next_producer_id, next_producer_id=NO_ID, epoch=0)

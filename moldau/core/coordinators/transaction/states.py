@@ -6,7 +6,7 @@ from enum import IntEnum
 
 
 class TransactionState(IntEnum):
-    """The values are stored."""
+    """The state of a transactional id. The numbers are stored in the log."""
 
     EMPTY = 0
     ONGOING = 1
@@ -25,7 +25,7 @@ class TransactionState(IntEnum):
 
 _S = TransactionState
 
-# From each state to those that may follow.
+# The states that may follow each state.
 TRANSITIONS: dict[TransactionState, frozenset[TransactionState]] = {
     _S.EMPTY: frozenset({_S.EMPTY, _S.ONGOING, _S.PREPARE_ABORT, _S.DEAD}),
     _S.ONGOING: frozenset({_S.ONGOING, _S.PREPARE_COMMIT, _S.PREPARE_ABORT, _S.PREPARE_EPOCH_FENCE}),

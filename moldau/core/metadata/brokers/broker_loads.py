@@ -1,4 +1,4 @@
-"""The latest load that each broker has reported in a heartbeat. Only the active controller has them."""
+"""Keeps the load that each broker last reported to the active controller in a heartbeat."""
 
 from __future__ import annotations
 
@@ -20,12 +20,18 @@ class BrokerLoads:
         self._reports.clear()
 
     def of(self, broker: BrokerImage) -> BrokerLoadReport | None:
-        """None until its current process has sent one. Those of Apache Kafka and of earlier releases never do."""
+        """Return the broker's latest load report, or None if its current process has sent none.
+
+        Brokers of Apache Kafka and of earlier releases never send reports.
+        """
         epoch, report = self._reports.get(broker.id, (-1, None))
         return report if epoch == broker.epoch else None
 
     def nearly_full(self, brokers: Mapping[int, BrokerImage], limit: float) -> set[int]:
-        """The brokers whose disks are above the limit; none unless another one has clearly more room."""
+        """Return the brokers whose disk usage is above `limit`.
+
+        The result is empty if no other broker has clearly more room.
+        """
         reports = {id: self.of(broker) for id, broker in brokers.items()}
         usage = {
             id: report.used_bytes / report.disk_bytes for id, report in reports.items() if report and report.disk_bytes

@@ -1,7 +1,7 @@
-"""Replay of broker records, and the registration of a broker whose controller is the only voter. Pure.
+"""Replays broker records, and registers the broker of a node that is the only quorum voter.
 
-A broker epoch is the offset of the registration record, so it rises with every start. All other brokers register with a
-BrokerRegistration request.
+All other brokers register with a BrokerRegistration request. A broker epoch is the offset of the registration record,
+so it rises with every start.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ _FENCED = 1
 
 
 class LocalRegistration(NamedTuple):
-    """What a broker process registers with."""
+    """The data with which a broker registers at the controller in its own process."""
 
     broker_id: int
     incarnation_id: bytes
@@ -59,7 +59,10 @@ class LocalRegistration(NamedTuple):
 
 
 def decide_registration(registration: LocalRegistration, offset: int) -> Decision[int]:
-    """Register and unfence the broker. The result is its epoch: `offset`, which the first record will get."""
+    """Return the records that register and unfence a broker.
+
+    `offset` is where the first record will be written. It becomes the broker epoch, which is the decision's answer.
+    """
     register = RegisterBrokerRecord(
         broker_id=registration.broker_id,
         incarnation_id=registration.incarnation_id,
@@ -82,12 +85,14 @@ def decide_registration(registration: LocalRegistration, offset: int) -> Decisio
 def decide_startup_leaders(
     image: MetadataImage, broker_id: int, settings: TopicConfigLookup = default_settings
 ) -> Iterator[Decision[None]]:
-    """The partition changes after this broker's start, in chunks.
+    """Yield, in chunks, the leader and ISR changes that are needed after this broker has started.
 
-    Its logs may have become shorter, so other in-sync replicas lead where there are any. It leads its remaining
-    partitions in a new leader epoch, and also leaderless ones for which it is in the ISR, eligible or the last known
-    leader (KIP-966). Those with other replicas first wait for a comparison of the logs, and those in an offline
-    directory get no leader.
+    The broker may have lost the end of its logs, so another in-sync replica leads wherever one exists. The broker leads
+    its remaining partitions in a new leader epoch. It also takes a leaderless partition if it is in the ISR, eligible,
+    or the last known leader (KIP-966).
+
+    A partition with other replicas may first wait for a comparison of the logs. A partition in an offline directory
+    gets no leader.
     """
     return in_chunks(_startup_changes(image, broker_id, settings))
 
@@ -95,9 +100,10 @@ def decide_startup_leaders(
 def _startup_changes(
     image: MetadataImage, broker_id: int, settings: TopicConfigLookup
 ) -> Iterator[PartitionChangeRecord]:
+    """Yield a record for each partition whose leader or ISR must change because this broker started."""
     broker = image.brokers.get(broker_id)
     online = broker.directories if broker is not None else ()
-    others = {each.id for each in image.live_brokers()} - {broker_id}
+    others = {peer.id for peer in image.live_brokers()} - {broker_id}
     for topic in image.topics_by_id.values():
         for index, partition in enumerate(topic.partitions):
             record: PartitionChangeRecord | None = None
@@ -117,6 +123,7 @@ def _startup_changes(
 
 
 def _elect_self(topic_id: bytes, index: int, partition: PartitionImage, broker_id: int) -> PartitionChangeRecord | None:
+    """Return the record that makes this broker the partition's leader, or None if it may not lead."""
     if partition.leader not in (broker_id, NO_LEADER):
         return None
     record = PartitionChangeRecord(partition_id=index, topic_id=topic_id, leader=broker_id)
@@ -194,6 +201,7 @@ REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {
 
 
 def dump(image: MetadataImage) -> Iterator[RegisterBrokerRecord]:
+    """Yield the records that recreate the registered brokers in a snapshot."""
     for broker in image.brokers.values():
         yield RegisterBrokerRecord(
             broker_id=broker.id,

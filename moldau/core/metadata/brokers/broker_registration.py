@@ -1,13 +1,13 @@
-"""BrokerRegistration and ControllerRegistration: validation, and the partition changes after a restart. Pure.
+"""Validates and records the registrations of brokers and controllers, without doing I/O.
 
 A restarted broker may have lost the tail of its logs. It first gives up leadership and ISR membership wherever another
-replica is in sync. It gets the remaining partitions back, in a new leader epoch, when it is unfenced. It stays eligible
-(KIP-966) after a clean shutdown, or if the topic is `synced` and the replica's directory still exists: such a replica
-has synced every record that it acknowledged.
+replica is in sync. It gets the remaining partitions back, in a new leader epoch, when it is unfenced. It stays an
+eligible leader (KIP-966) after a clean shutdown. It also stays eligible if the topic is `synced` and the replica's
+directory still exists, because such a replica has synced every record that it acknowledged.
 
-A second process with the same broker id is rejected while the first has a valid session, unless it has one of the
-first's log directories: those are locked, so the first has exited. This exception does not apply to a late request from
-a process that was already replaced.
+A second process with the same broker id is rejected while the first has a valid session. The exception is a process
+that has one of the same log directories: directories are locked, so the first process must have exited. This exception
+does not apply to a late request from a process that was already replaced.
 """
 
 from __future__ import annotations
@@ -71,9 +71,10 @@ class ControllerTakeover(NamedTuple):
 def registration_problem(
     image: MetadataImage, request: BrokerRegistrationRequest, *, heard: bool, replaced: bool = False
 ) -> Refusal | None:
-    """Why a broker cannot register, or None.
+    """Return the error that prevents a broker from registering, or None.
 
-    `heard`: the registered process has a valid session. `replaced`: the requesting process was already replaced.
+    `heard` says that the currently registered process has a valid session. `replaced` says that a newer process has
+    already replaced the requesting one.
     """
     if request.cluster_id != image.cluster_id:
         text = f"Expected cluster ID {image.cluster_id}, but got cluster ID {request.cluster_id}"
@@ -84,20 +85,20 @@ def registration_problem(
     another = known is not None and known.incarnation_id != request.incarnation_id
     if another and heard and (replaced or not _has_directory_of(request, known)):
         text = (
-            f"Another broker is registered with the id {request.broker_id}. If it was just stopped, this one is "
-            "registered once that one's session has expired."
+            f"Another broker is registered with the id {request.broker_id}. If it was just stopped, registration "
+            "will succeed once its session has expired."
         )
         return Refusal(ErrorCode.DUPLICATE_BROKER_REGISTRATION, text)
     if request.is_migrating_zk_broker:
         text = "Controller does not support registering ZK brokers."
         return Refusal(ErrorCode.BROKER_ID_NOT_REGISTERED, text)
-    protocols = (each.security_protocol for each in request.listeners)
+    protocols = (listener.security_protocol for listener in request.listeners)
     return _directories_problem(image, request) or _protocols_problem(protocols) or _features_problem(image, request)
 
 
 def _protocols_problem(protocols: Iterable[int]) -> Refusal | None:
-    """Apache Kafka's controllers cannot replay a registration with a protocol that they do not know."""
-    unknown = [each for each in protocols if each not in SECURITY_PROTOCOLS]
+    """Reject unknown security protocols, which Apache Kafka's controllers could not replay."""
+    unknown = [protocol for protocol in protocols if protocol not in SECURITY_PROTOCOLS]
     return Refusal(ErrorCode.INVALID_REGISTRATION, f"Unknown security protocol {unknown[0]}") if unknown else None
 
 
@@ -106,11 +107,12 @@ def _has_directory_of(request: BrokerRegistrationRequest, known: BrokerImage | N
 
 
 def _directories_problem(image: MetadataImage, request: BrokerRegistrationRequest) -> Refusal | None:
+    """Return an error if a broker's log directory ids are missing, reserved or not unique."""
     named = request.log_dirs
     problem = None
     if not named:
         problem = "No directories specified in request"
-    elif any(int.from_bytes(each, "big") < RESERVED_DIRECTORIES for each in named):
+    elif any(int.from_bytes(directory, "big") < RESERVED_DIRECTORIES for directory in named):
         problem = "Reserved directory ID in request"
     elif len(set(named)) < len(named):
         problem = "Duplicate directory ID in request"
@@ -121,8 +123,10 @@ def _directories_problem(image: MetadataImage, request: BrokerRegistrationReques
 
 
 def _features_problem(image: MetadataImage, request: BrokerRegistrationRequest) -> Refusal | None:
-    """A broker must support every finalized feature level."""
-    ranges = {each.name: (each.min_supported_version, each.max_supported_version) for each in request.features}
+    """Return an error if a registering broker lacks a feature that the cluster uses."""
+    ranges = {
+        feature.name: (feature.min_supported_version, feature.max_supported_version) for feature in request.features
+    }
     if METADATA_VERSION not in ranges:
         return Refusal(ErrorCode.INVALID_REGISTRATION, f"Request features do not contain '{METADATA_VERSION}'")
     if image.tenants and TENANT_VERSION not in ranges:
@@ -149,9 +153,9 @@ def restart_partition_changes(
     settings: TopicConfigLookup,
     takeover: ControllerTakeover | None = None,
 ) -> Iterator[MetadataRecord]:
-    """The partition changes for a restarted broker.
+    """Yield the partition changes that take leadership and ISR membership from a restarted broker.
 
-    Its registration record comes last, so that the broker retries if the controller fails in between.
+    The caller writes the registration record after them, so that the broker retries if the controller fails in between.
     """
     known = image.brokers.get(request.broker_id)
     if known is None or known.incarnation_id == request.incarnation_id:
@@ -178,7 +182,10 @@ def restart_partition_changes(
 
 
 def _still_has_log(before: BrokerImage, partition: PartitionImage, directories: Collection[bytes]) -> bool:
-    """Whether a broker that now has `directories` still has what it synced. Apache Kafka's brokers do not sync."""
+    """Return whether a restarted broker still has the synced log of a partition in `directories`.
+
+    This is never true for Apache Kafka's brokers, which do not sync.
+    """
     directory = directory_of(partition, before.id)
     unknown = directory in (UNASSIGNED_DIRECTORY, MIGRATING_DIRECTORY)
     needed = set(before.directories) if unknown else {directory}
@@ -188,42 +195,44 @@ def _still_has_log(before: BrokerImage, partition: PartitionImage, directories: 
 def _in_sync_before_outage(
     image: MetadataImage, topic: TopicImage, index: int, last: BrokerImage, takeover: ControllerTakeover
 ) -> list[int]:
-    """The replicas that were in sync with `last` when all of them went down together, and still have their logs.
+    """Return the ISR members that went down together with broker `last` and still have their logs.
 
-    The controller removes them from the ISR one by one. With min.insync.replicas=1 only the last one stays eligible,
-    since it could have committed alone. It has not if none of the old processes has been running since.
+    After a full outage, the controller removes replicas from the ISR one by one. With min.insync.replicas=1, only the
+    last replica stays eligible, because it could have committed records alone. But if none of the old processes has
+    sent a heartbeat to this controller, nothing was committed, and all their logs are complete.
     """
-    found, heard = takeover
-    old_topic = found.topics_by_id.get(topic.id)
+    old_image, heard = takeover
+    old_topic = old_image.topics_by_id.get(topic.id)
     if old_topic is None or index >= len(old_topic.partitions):
         return []
     old, now = old_topic.partitions[index], topic.partitions[index]
-    members = [found.brokers[id] for id in old.isr if id in found.brokers]
-    if (last.id, last.epoch) not in [(each.id, each.epoch) for each in members]:
+    members = [old_image.brokers[id] for id in old.isr if id in old_image.brokers]
+    if (last.id, last.epoch) not in [(broker.id, broker.epoch) for broker in members]:
         return []
-    if any((each.id, each.epoch) in heard for each in members):
+    if any((broker.id, broker.epoch) in heard for broker in members):
         return []
     return [
-        each.id
-        for each in members
-        if each.id in image.brokers
-        and directory_of(now, each.id) == directory_of(old, each.id)
-        and _still_has_log(each, old, image.brokers[each.id].directories)
+        broker.id
+        for broker in members
+        if broker.id in image.brokers
+        and directory_of(now, broker.id) == directory_of(old, broker.id)
+        and _still_has_log(broker, old, image.brokers[broker.id].directories)
     ]
 
 
 def registration_record(image: MetadataImage, request: BrokerRegistrationRequest, offset: int) -> RegisterBrokerRecord:
-    """The registration record to be written at `offset`, which becomes the epoch of a new process."""
+    """Return a broker's registration record. Its `offset` becomes the epoch of a new process."""
     record = RegisterBrokerRecord(
         broker_id=request.broker_id,
         incarnation_id=request.incarnation_id,
         broker_epoch=offset,
         end_points=[
-            BrokerEndpoint(each.name, each.host, each.port, each.security_protocol) for each in request.listeners
+            BrokerEndpoint(listener.name, listener.host, listener.port, listener.security_protocol)
+            for listener in request.listeners
         ],
         features=[
-            BrokerFeature(each.name, each.min_supported_version, each.max_supported_version)
-            for each in request.features
+            BrokerFeature(feature.name, feature.min_supported_version, feature.max_supported_version)
+            for feature in request.features
         ],
         rack=request.rack,
         log_dirs=list(request.log_dirs),
@@ -241,10 +250,10 @@ def decide_controller_registration(
     image: MetadataImage, request: ControllerRegistrationRequest
 ) -> Decision[Refusal | None]:
     """Register a controller's endpoints and supported features."""
-    problem = _protocols_problem(each.security_protocol for each in request.listeners)
+    problem = _protocols_problem(listener.security_protocol for listener in request.listeners)
     if problem is not None:
         return Decision([], problem)
-    if image.tenants and all(each.name != TENANT_VERSION for each in request.features):
+    if image.tenants and all(feature.name != TENANT_VERSION for feature in request.features):
         return Decision([], Refusal(ErrorCode.UNSUPPORTED_VERSION, NEEDS_TENANTS))
     if not is_moldau_node(request.features) and (problem := kafka_node_problem(image)):
         return Decision([], problem)
@@ -252,11 +261,12 @@ def decide_controller_registration(
         controller_id=request.controller_id,
         incarnation_id=request.incarnation_id,
         end_points=[
-            ControllerEndpoint(each.name, each.host, each.port, each.security_protocol) for each in request.listeners
+            ControllerEndpoint(listener.name, listener.host, listener.port, listener.security_protocol)
+            for listener in request.listeners
         ],
         features=[
-            ControllerFeature(each.name, each.min_supported_version, each.max_supported_version)
-            for each in request.features
+            ControllerFeature(feature.name, feature.min_supported_version, feature.max_supported_version)
+            for feature in request.features
         ],
     )
     return Decision([record], None)

@@ -1,4 +1,4 @@
-"""The controller's state machine for a broker, driven by heartbeats. Pure.
+"""The controller's state machine for a broker, which the broker's heartbeats drive.
 
 FENCED becomes UNFENCED once the broker has caught up and wants to serve. CONTROLLED_SHUTDOWN lasts until the broker
 leads nothing and every live broker knows that; in SHUTDOWN_NOW its process may exit.
@@ -36,8 +36,8 @@ class BrokerControlState(Enum):
 class MetadataOffsets(NamedTuple):
     """The metadata offsets that decide when a controlled shutdown is complete.
 
-    `lowest_offset`: the lowest among live brokers, None if there is none. `last_offset`: of the latest metadata record;
-    only control records can follow it.
+    `lowest_offset` is the lowest offset that a live broker has reached, or None without live brokers. `last_offset` is
+    the offset of the latest metadata record, which only control records can follow.
     """
 
     lowest_offset: int | None
@@ -56,7 +56,7 @@ def epoch_problem(image: MetadataImage, broker_id: int, epoch: int) -> Refusal |
 
 
 def state_of(broker: BrokerImage) -> BrokerControlState:
-    """The broker's state according to its registration."""
+    """Return the broker's state according to its registration."""
     if broker.fenced:
         return BrokerControlState.FENCED
     return BrokerControlState.CONTROLLED_SHUTDOWN if broker.in_controlled_shutdown else BrokerControlState.UNFENCED
@@ -65,6 +65,7 @@ def state_of(broker: BrokerImage) -> BrokerControlState:
 def next_state(
     image: MetadataImage, request: BrokerHeartbeatRequest, session: BrokerSession, standing: MetadataOffsets
 ) -> BrokerControlState:
+    """Return the state that a broker should move to after this heartbeat."""
     broker = image.brokers[request.broker_id]
     state = state_of(broker)
     if state is BrokerControlState.FENCED:
@@ -101,7 +102,7 @@ class BrokerTransition(NamedTuple):
 
 
 def transition(broker: BrokerImage, state: BrokerControlState, settings: TopicConfigLookup) -> BrokerTransition:
-    """The transition from the broker's current state to a different one."""
+    """Return the records that move a broker from its current state to a different `state`."""
 
     def given_up(image: MetadataImage) -> Iterator[MetadataRecord]:
         return leader_changes.remove_from_isrs(image, broker.id, settings)
@@ -123,7 +124,7 @@ def transition(broker: BrokerImage, state: BrokerControlState, settings: TopicCo
 def directory_records(
     image: MetadataImage, request: BrokerHeartbeatRequest, settings: TopicConfigLookup
 ) -> Iterator[MetadataRecord]:
-    """The records for the offline and cordoned log directories that a heartbeat reports."""
+    """Yield the records for the offline and cordoned log directories that a heartbeat reports."""
     broker = image.brokers[request.broker_id]
     failed = set(request.offline_log_dirs) & set(broker.directories)
     if failed:

@@ -1,13 +1,14 @@
-"""What the controller remembers of brokers that are gone. Pure.
+"""Records which brokers have left the cluster, so that they do not return by accident.
 
-All of it is stored as dynamic configs, which Apache Kafka and earlier releases keep without using them.
+The data is stored as dynamic configs, which Apache Kafka and earlier releases keep without using them.
 
     MAX_ID        cluster-wide   the highest id that was unregistered; `serve --join` chooses a higher one
     DEPARTED      cluster-wide   set by `moldau cluster leave` before it unregisters; a registration removes the id
     DIRECTORIES   per broker     the log directories of a node that was removed
 
-A removed node's registration is rejected until it asks to rejoin (`server/cluster/departure.py`). Even one that seemed
-to run may have died before it noticed. Directories identify it, because another node may have its id by then.
+A removed node's registration is rejected until it asks to rejoin (`server/cluster/departure.py`). This applies to every
+removed node, because a running node may have died before it learned of its removal. The node is identified by its log
+directories, because another node may have its id by then.
 """
 
 from __future__ import annotations
@@ -35,20 +36,23 @@ DEPARTURE_CONFIGS = (
 
 
 def drain_problem(image: MetadataImage, broker_id: int) -> Refusal | None:
-    """The error if a broker still has replicas. It names no topic, because the client may not be allowed to see it."""
+    """Return an error if a broker still has replicas.
+
+    The message names no topics, because the client may not be allowed to see them.
+    """
     count = sum(broker_id in part.replicas for topic in image.topics_by_id.values() for part in topic.partitions)
     return Refusal(ErrorCode.POLICY_VIOLATION, f"Broker {broker_id} still has {count} replicas.") if count else None
 
 
 def unregistration_records(image: MetadataImage, broker: BrokerImage) -> list[ConfigRecord]:
-    """The config changes that go with an UnregisterBrokerRecord."""
+    """Return the config changes to write together with an UnregisterBrokerRecord."""
     id = str(broker.id)
     configs = image.config(ResourceType.BROKER, id)
     records = [_record(id, name, ()) for name in DEPARTURE_CONFIGS if name in configs]
     highest = image.config(ResourceType.BROKER, CLUSTER_DEFAULT).get(MAX_ID, "")
     if not highest.isdecimal() or int(highest) < broker.id:
         records.append(_record(CLUSTER_DEFAULT, MAX_ID, [id]))
-    if id in (marked := _items(image, CLUSTER_DEFAULT, MAINTENANCE)):  # or the balancer would stay paused
+    if id in (marked := _items(image, CLUSTER_DEFAULT, MAINTENANCE)):  # otherwise the balancer would stay paused
         records.append(_record(CLUSTER_DEFAULT, MAINTENANCE, [other for other in marked if other != id]))
     if id in _items(image, CLUSTER_DEFAULT, DEPARTED):
         records.append(_record(id, DIRECTORIES, [*_items(image, id, DIRECTORIES), *map(uuid_text, broker.directories)]))
@@ -56,7 +60,7 @@ def unregistration_records(image: MetadataImage, broker: BrokerImage) -> list[Co
 
 
 def return_problem(image: MetadataImage, request: BrokerRegistrationRequest) -> Refusal | None:
-    """The error for a node that was removed while it was down, unless it asks to rejoin."""
+    """Return an error if a node that was removed registers again without asking to rejoin."""
     departed = _items(image, str(request.broker_id), DIRECTORIES)
     if request.rejoins or all(uuid_text(directory) not in departed for directory in request.log_dirs):
         return None
@@ -64,7 +68,7 @@ def return_problem(image: MetadataImage, request: BrokerRegistrationRequest) -> 
 
 
 def registration_records(image: MetadataImage, request: BrokerRegistrationRequest) -> list[ConfigRecord]:
-    """The config changes that go with an accepted registration: the node no longer counts as departed.
+    """Return the config changes that remove a registering broker from the list of departed nodes.
 
     A new machine with the id of a departed node does not inherit that node's dynamic configs.
     """
@@ -72,17 +76,18 @@ def registration_records(image: MetadataImage, request: BrokerRegistrationReques
     records = []
     if _succeeds_departed_node(image, request):
         records += [_record(id, name, ()) for name in image.config(ResourceType.BROKER, id) if name != DIRECTORIES]
-    for resource, name, own in (
+    for resource, name, removed in (
         (CLUSTER_DEFAULT, DEPARTED, {id}),
         (id, DIRECTORIES, {*map(uuid_text, request.log_dirs)}),
     ):
         items = _items(image, resource, name)
-        if not own.isdisjoint(items):
-            records.append(_record(resource, name, [item for item in items if item not in own]))
+        if not removed.isdisjoint(items):
+            records.append(_record(resource, name, [item for item in items if item not in removed]))
     return records
 
 
 def _succeeds_departed_node(image: MetadataImage, request: BrokerRegistrationRequest) -> bool:
+    """Return whether a new machine is registering with the id of a node that has left."""
     id = str(request.broker_id)
     if request.broker_id in image.brokers or id not in _items(image, CLUSTER_DEFAULT, DEPARTED):
         return False
@@ -91,10 +96,11 @@ def _succeeds_departed_node(image: MetadataImage, request: BrokerRegistrationReq
 
 
 def _items(image: MetadataImage, resource: str, name: str) -> list[str]:
+    """Return the items of a comma-separated dynamic broker config."""
     return image.config(ResourceType.BROKER, resource).get(name, "").replace(",", " ").split()
 
 
 def _record(resource: str, name: str, items: Iterable[str]) -> ConfigRecord:
-    """No items delete the config."""
+    """Return the record that sets a broker config to a list, or deletes it if the list is empty."""
     value = ",".join(items) or None
     return ConfigRecord(resource_type=ResourceType.BROKER, resource_name=resource, name=name, value=value)

@@ -1,4 +1,4 @@
-"""AssignReplicasToDirs: brokers report the log directories of their replicas. Pure."""
+"""Handles AssignReplicasToDirs, with which brokers report the log directories of their replicas."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ from moldau.core.protocol.messages.assign_replicas_to_dirs import (
 def decide_directories(
     image: MetadataImage, request: AssignReplicasToDirsRequest, settings: TopicConfigLookup
 ) -> Decision[list[DirectoryData]]:
-    """Record the directories, with one result per replica. A replica in an offline directory leaves the ISR."""
+    """Record the log directories of a broker's replicas, with one result per replica.
+
+    A replica in an offline directory leaves the ISR.
+    """
     broker = image.brokers[request.broker_id]
     records: list[MetadataRecord] = []
     answers: list[DirectoryData] = []
@@ -32,8 +35,8 @@ def decide_directories(
         for asked in directory.topics:
             topic = image.topics_by_id.get(asked.topic_id)
             parts = [
-                PartitionData(each.partition_index, _problem(topic, each.partition_index, broker.id))
-                for each in asked.partitions
+                PartitionData(partition.partition_index, _problem(topic, partition.partition_index, broker.id))
+                for partition in asked.partitions
             ]
             topics.append(TopicData(asked.topic_id, parts))
             if topic is not None:
@@ -59,6 +62,7 @@ def _records(
     directory: bytes,
     settings: TopicConfigLookup,
 ) -> list[MetadataRecord]:
+    """Return the records that assign a broker's replicas of one topic to a log directory."""
     rules = election_rules(image, topic, settings)
     lost = directory not in broker.directories
     candidates = LeaderCandidates(image, without=broker.id) if lost else LeaderCandidates(image)

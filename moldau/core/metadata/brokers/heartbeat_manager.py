@@ -1,4 +1,4 @@
-"""The active controller's broker sessions, kept in memory only. Pure: the time is an argument.
+"""Tracks broker sessions on the active controller, in memory only. Callers pass in the time.
 
 A new controller gives every unfenced broker a full session. Time in which this process was paused does not count,
 because heartbeats from that time may still be unread.
@@ -24,8 +24,10 @@ class BrokerEpoch(NamedTuple):
 
 @dataclass(slots=True)
 class BrokerSession:
-    """`leaving_since`: the metadata offset when its controlled shutdown began. `doubted`: probed since its last
-    heartbeat.
+    """The active controller's knowledge of one broker process, from its heartbeats.
+
+    `doubted` is true if the broker was probed since its last heartbeat. `leaving_since` is the metadata offset at which
+    its controlled shutdown began.
     """
 
     heard_ms: int
@@ -41,7 +43,7 @@ class BrokerHeartbeatManager:
         self._looked_ms = 0
 
     def start_all(self, image: MetadataImage, now_ms: int) -> None:
-        """This controller became active: start a session for every unfenced broker."""
+        """Start a new session for every unfenced broker, when this controller becomes active."""
         self._looked_ms = now_ms
         self._sessions = {}
         self.start_missing(image, now_ms)
@@ -62,7 +64,7 @@ class BrokerHeartbeatManager:
         return session
 
     def end(self, broker: BrokerEpoch) -> None:
-        """The broker is gone, or was fenced."""
+        """End the session of a broker that has exited or was fenced."""
         self._sessions.pop(broker, None)
 
     def valid(self, broker: BrokerEpoch, now_ms: int) -> bool:
@@ -70,7 +72,11 @@ class BrokerHeartbeatManager:
         return session is not None and now_ms - session.heard_ms <= self.timeout_ms
 
     def expired(self, now_ms: int) -> list[BrokerEpoch]:
-        """The brokers with expired sessions, oldest heartbeat first. Call it several times a second."""
+        """Return the brokers with expired sessions, oldest heartbeat first.
+
+        Call this several times a second. A long gap between calls counts as a pause of this process, and extends all
+        sessions.
+        """
         late_ms = now_ms - self._looked_ms
         self._looked_ms = now_ms
         if late_ms > PAUSE_THRESHOLD_MS:
@@ -80,19 +86,24 @@ class BrokerHeartbeatManager:
         return sorted(over, key=lambda broker: self._sessions[broker].heard_ms)
 
     def silent(self, since_ms: int) -> list[BrokerEpoch]:
-        """The brokers without a heartbeat since `since_ms`. Each is returned only once until its next heartbeat."""
-        found = [broker for broker, each in self._sessions.items() if each.heard_ms < since_ms and not each.doubted]
-        for broker in found:
+        """Return the brokers without a heartbeat since `since_ms`.
+
+        A broker is returned only once until its next heartbeat.
+        """
+        brokers = [
+            broker for broker, session in self._sessions.items() if session.heard_ms < since_ms and not session.doubted
+        ]
+        for broker in brokers:
             self._sessions[broker].doubted = True
-        return found
+        return brokers
 
     def doubted(self, broker: BrokerEpoch) -> bool:
-        """Whether `silent` returned the broker, and it has sent no heartbeat since."""
+        """Return whether the broker was reported as silent and has sent no heartbeat since."""
         session = self._sessions.get(broker)
         return session is not None and session.doubted
 
     def lowest_offset(self, image: MetadataImage) -> int | None:
-        """The lowest metadata offset among live brokers; None if there is none."""
+        """Return the lowest metadata offset that a live broker has reached, or None if none is live."""
         offsets = [
             session.metadata_offset
             for (broker_id, epoch), session in self._sessions.items()

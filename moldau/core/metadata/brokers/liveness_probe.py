@@ -4,7 +4,8 @@ A broker is probed when its heartbeats stop or a new controller takes over. Only
 process has exited, and fences it at once. After a timeout or a lost connection the session timeout applies. A broker
 that does not respond is hung: it loses its leaderships but is not fenced.
 
-If an address refuses connections while its broker is alive, it leads to another machine, and is not probed again.
+If an address refuses connections although its broker is alive, the address must point to another machine. It is not
+probed again.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ class LivenessProbe:
         self._own_host_is_local = _is_loopback(own_host)
         self._ended = ended
         self._refused: dict[BrokerEpoch, NodeAddress] = {}
-        self._heard_once: dict[BrokerEpoch, NodeAddress] = {}  # those that sent one heartbeat after the refusal
+        self._heard_once: dict[BrokerEpoch, NodeAddress] = {}  # brokers that sent one heartbeat after the refusal
         self._unreliable_addresses: set[NodeAddress] = set()
 
     def check_address(self, broker: BrokerImage) -> None:
@@ -62,7 +63,7 @@ class LivenessProbe:
         self._links.send(address, ApiVersionsRequest("moldau", "1"), heard, timeout_ms, "evidence")
 
     def _address(self, broker: BrokerImage) -> NodeAddress | None:
-        """The broker's address, if it is usable from this node."""
+        """Return the address at which to probe a broker, or None if it is not usable from this node."""
         endpoint = broker.endpoints.get(self._listener) or next(iter(broker.endpoints.values()), None)
         if endpoint is None:
             return None
@@ -71,6 +72,7 @@ class LivenessProbe:
         return None if elsewhere or address in self._unreliable_addresses else address
 
     def _ask(self, broker: BrokerEpoch, address: NodeAddress, tries: int) -> None:
+        """Probe a broker's address with an ApiVersions request, up to `tries` times."""
         heard = partial(self._on_probe_result, broker, address, tries - 1)
         self._links.send(address, ApiVersionsRequest("moldau", "1"), heard, PROBE_TIMEOUT_MS, "evidence")
 
@@ -83,10 +85,10 @@ class LivenessProbe:
             self._ask(broker, address, tries_left)
 
     def heartbeat_proves_alive(self, broker: BrokerEpoch) -> bool:
-        """Whether this heartbeat of a fenced broker proves that it is alive.
+        """Return whether a fenced broker's heartbeat proves that the broker is alive.
 
-        The first one after a refused connection may have been in flight when the process exited. A second one shows
-        that the probe was wrong.
+        The first heartbeat after a refused connection may have been in flight when the process exited. A second
+        heartbeat shows that the probe was wrong.
         """
         address = self._refused.pop(broker, None)
         if address is not None:

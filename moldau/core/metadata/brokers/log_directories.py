@@ -1,4 +1,4 @@
-"""Log directories in the metadata: replica assignment, offline and cordoned directories. Pure.
+"""Tracks which log directory holds each replica, and which directories are offline or cordoned.
 
 A partition record has the directory id of each replica (KIP-858). A broker's registration lists its online directories.
 """
@@ -20,7 +20,7 @@ from moldau.core.protocol.stored.metadata import BrokerRegistrationChangeRecord,
 
 
 def directory_of(partition: PartitionImage, broker_id: int) -> bytes:
-    """The directory id of a broker's replica; UNASSIGNED_DIRECTORY if unknown."""
+    """Return the directory id of a broker's replica, or UNASSIGNED_DIRECTORY if it is unknown."""
     for replica, directory in zip(partition.replicas, partition.directories, strict=False):
         if replica == broker_id:
             return directory
@@ -28,21 +28,21 @@ def directory_of(partition: PartitionImage, broker_id: int) -> bytes:
 
 
 def default_directory(image: MetadataImage, broker_id: int) -> bytes:
-    """The directory of a new replica. A broker with several directories chooses one later."""
+    """Return the directory id for a new replica. A broker with several directories chooses later."""
     broker = image.brokers.get(broker_id)
     return broker.directories[0] if broker is not None and len(broker.directories) == 1 else UNASSIGNED_DIRECTORY
 
 
 def is_directory_online(directories: Collection[bytes], directory: bytes) -> bool:
-    """Whether `directory` is online on a broker that registered `directories`.
+    """Return whether `directory` is online on a broker that registered `directories`.
 
-    A broker that registered none predates directory ids.
+    A broker that registered no directories is too old to have directory ids, so all of its directories count as online.
     """
     return not directories or directory in (UNASSIGNED_DIRECTORY, MIGRATING_DIRECTORY) or directory in directories
 
 
 def leaderless_in_offline_dirs(image: MetadataImage, broker_id: int) -> list[str]:
-    """The partitions ("topic-index") that have no leader and whose directory on this broker is offline."""
+    """Return the names of the leaderless partitions whose directory on this broker is offline."""
     broker = image.brokers.get(broker_id)
     if broker is None:
         return []  # it was unregistered, and registers again
@@ -58,7 +58,7 @@ def leaderless_in_offline_dirs(image: MetadataImage, broker_id: int) -> list[str
 
 
 def offline_replicas(image: MetadataImage, partition: PartitionImage) -> list[int]:
-    """The replicas whose broker is fenced or unregistered, or whose directory is offline."""
+    """Return the replicas whose broker is fenced or unregistered, or whose directory is offline."""
     if partition.leader != NO_LEADER and len(partition.replicas) == 1:
         return []
     lost: list[int] = []
@@ -76,7 +76,10 @@ def offline_replicas(image: MetadataImage, partition: PartitionImage) -> list[in
 def decide_assignment(
     image: MetadataImage, broker_id: int, wanted: Mapping[tuple[bytes, int], bytes]
 ) -> Iterator[Decision[None]]:
-    """Record where a broker keeps its replicas (AssignReplicasToDirs), in chunks. Keys are (topic id, partition)."""
+    """Yield, in chunks, the records that assign a broker's replicas to log directories.
+
+    `wanted` maps (topic id, partition) to a directory id.
+    """
     records: list[Any] = []
     for (topic_id, index), directory in wanted.items():
         topic = image.topics_by_id.get(topic_id)
@@ -101,7 +104,7 @@ def decide_cordon(image: MetadataImage, broker_id: int, cordoned: Collection[byt
 
 
 def decide_online(image: MetadataImage, broker_id: int, online: Collection[bytes]) -> Iterator[Decision[None]]:
-    """Record a broker's online directories, and remove it as leader of the partitions in the others.
+    """Record a broker's online directories, and end its leadership of partitions in offline ones.
 
     The last in-sync replica stays in the ISR, so that it leads again once its directory is back.
     """

@@ -1,4 +1,4 @@
-"""AlterConfigs and IncrementalAlterConfigs. Pure.
+"""Validates AlterConfigs and IncrementalAlterConfigs requests, and turns them into records.
 
 Each resource changes atomically, and a rejected one does not affect the others. The checks and their order are Kafka's.
 The caller checks which broker configs are dynamic, because only the target broker knows that.
@@ -71,11 +71,13 @@ BATCH_BYTES_MAX = 8 * MIB
 
 
 def request_problems(alterations: Sequence[ConfigAlteration]) -> list[AlterConfigResult]:
-    """The errors that can be found without looking at the metadata, one result per resource."""
-    counts = Counter(each[:2] for each in alterations)
+    """Check the alterations without looking at the metadata. Return an error or None for each."""
+    counts = Counter(alteration[:2] for alteration in alterations)
     return [
-        invalid_request("Each resource must appear at most once.") if counts[each[:2]] > 1 else _resource_problem(each)
-        for each in alterations
+        invalid_request("Each resource must appear at most once.")
+        if counts[wanted[:2]] > 1
+        else _resource_problem(wanted)
+        for wanted in alterations
     ]
 
 
@@ -99,7 +101,10 @@ def decide_alterations(
     policy: TenantTopicPolicy | None = None,
     dead_letters: DeadLetterPolicy | None = None,
 ) -> Decision[list[AlterConfigResult]]:
-    """Alter distinct resources, with one result each. `brokers` has the broker options by key."""
+    """Return the records that alter the configs of distinct resources, and one result per resource.
+
+    `brokers` holds the broker options by key.
+    """
     policy = policy or TenantTopicPolicy(image)
     dead_letters = dead_letters or DeadLetterPolicy(image, default_settings)
     decision = combine([_alter(image, wanted, brokers, group_limits, policy, dead_letters) for wanted in alterations])
@@ -113,7 +118,10 @@ def decide_alterations(
 def apply_alteration(
     settings: Mapping[str, str], alteration: ConfigAlteration, lists: Mapping[str, Option]
 ) -> dict[str, str] | Refusal:
-    """The configs after the change. `lists` has the options; those of type LIST allow APPEND and SUBTRACT."""
+    """Return a resource's configs after an alteration, or an error.
+
+    `lists` holds the options by key. Only options of type LIST allow APPEND and SUBTRACT.
+    """
     result = {} if alteration.whole else dict(settings)
     for name, op, value in alteration.changes:
         if op == AlterConfigOp.DELETE:
@@ -133,6 +141,7 @@ def apply_alteration(
 
 
 def _changed(parts: list[str], op: AlterConfigOp, named: list[str]) -> list[str]:
+    """Append the `named` items to a list config, or subtract them, and return the list."""
     for part in named:
         if op == AlterConfigOp.APPEND and part not in parts:
             parts.append(part)
@@ -149,6 +158,7 @@ def _alter(
     policy: TenantTopicPolicy,
     dead_letters: DeadLetterPolicy,
 ) -> list[MetadataRecord] | Refusal:
+    """Validate the config changes of one resource, and return their records or an error."""
     kind, name = alteration.resource_type, alteration.name
     before = image.config(kind, name)
     lists = {ResourceType.TOPIC: topic_options(), ResourceType.BROKER: brokers}.get(ResourceType(kind), {})
@@ -180,7 +190,10 @@ def _problem(image: MetadataImage, kind: int, name: str, settings: Mapping[str, 
 
 
 def _broker_problem(name: str) -> AlterConfigResult:
-    """Apache Kafka's controllers crash at every start on a record whose broker name is not a 32-bit integer."""
+    """Return an error if a resource name is not a valid broker id.
+
+    Apache Kafka's controllers crash at every start on a record whose broker name is not a 32-bit integer.
+    """
     if not re.fullmatch(r"[+-]?[0-9]{1,100}", name) or not -INT_MAX - 1 <= int(name) <= INT_MAX:
         return invalid_request("Unable to parse broker name as a base 10 number.")
     return invalid_request("Invalid negative broker ID.") if int(name) < 0 else None
@@ -189,7 +202,7 @@ def _broker_problem(name: str) -> AlterConfigResult:
 def _topic_change_problem(
     image: MetadataImage, name: str, after: Mapping[str, str], policy: TenantTopicPolicy
 ) -> str | None:
-    """Return why an existing topic cannot get these valid configs, or None."""
+    """Return why an existing topic cannot change to the configs `after`, or None if it can."""
     before = image.config(ResourceType.TOPIC, name)
     if is_conditional(before) != is_conditional(after):
         return CONDITION_FIXED

@@ -1,4 +1,4 @@
-"""Validation of topic configs, and the replay of ConfigRecord. Pure."""
+"""Validates topic configs, and builds and replays ConfigRecords."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ def topic_options() -> Mapping[str, Option]:
 
 
 def too_long(text: str | None) -> bool:
-    """Whether a name or value is too long for Kafka to read it back from the metadata log."""
+    """Return whether a name or value is too long for Kafka to read it back from the metadata log."""
     return text is not None and len(text) > SHORT_MAX // 4 and len(text.encode()) > SHORT_MAX
 
 
 def topic_config_problem(settings: Mapping[str, str]) -> str | None:
-    """Why these topic configs are invalid, with Kafka's messages, or None."""
+    """Validate topic configs, and return Kafka's message for the first error, or None."""
     for key, value in settings.items():
         if key not in topic_options():
             return f"Unknown topic config name: {key}"
@@ -50,12 +50,12 @@ def topic_config_problem(settings: Mapping[str, str]) -> str | None:
 
 
 def is_conditional(settings: Mapping[str, str]) -> bool:
-    """Whether these topic configs enable conditional append."""
+    """Return whether these topic configs enable conditional append."""
     return settings.get(CONDITION, "").strip() == KEY_VERSION
 
 
 def ineffective_configs(settings: Mapping[str, str]) -> list[str]:
-    """The keys among these topic configs that are accepted but have no effect."""
+    """Return the keys among these topic configs that are accepted but have no effect."""
     options = topic_options()
     return [key for key, text in settings.items() if key in options and options[key].has_no_effect(text)]
 
@@ -69,6 +69,7 @@ def change_records(
 
 
 def _replay(draft: MetadataDelta, record: ConfigRecord) -> None:
+    """Apply a ConfigRecord to the metadata, including its effect on tenants and tiered topics."""
     if shadow_topic_configs.is_shadow_record(record):
         shadow_topic_configs.replay(draft, record)
         return
@@ -95,6 +96,7 @@ REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {ConfigRecord: _repla
 
 
 def dump(image: MetadataImage) -> Iterator[ConfigRecord]:
+    """Yield the records that recreate all dynamic configs in a snapshot."""
     for (resource_type, name), settings in image.configs.items():
         for key, value in settings.items():
             yield ConfigRecord(resource_type=resource_type, resource_name=name, name=key, value=value)

@@ -1,4 +1,4 @@
-"""The effective configs of this broker and of topics, and their DescribeConfigs entries. Read-only.
+"""Computes the effective configs of this broker and of topics, and their DescribeConfigs entries.
 
 Precedence: topic config, dynamic broker config, dynamic cluster default, static broker config, built-in default.
 """
@@ -23,7 +23,7 @@ CACHE_MAX = 1000
 
 NOT_ACTED_ON = "Accepted, checked and shown, but not acted on in this release."
 
-# For a broker key, all keys that set the same thing in some unit, highest precedence first.
+# Maps a broker key to all keys that set the same value, possibly in another unit. The highest precedence comes first.
 SYNONYM_KEYS: Mapping[str, tuple[str, ...]] = {
     key: tuple(key for key, _ in names)
     for names in TOPIC_CONFIG_SYNONYMS.values()
@@ -80,13 +80,13 @@ class ConfigEntry(NamedTuple):
     sensitive: bool = False
 
     def hidden(self) -> ConfigEntry:
-        """The same entry without its values, for a secret."""
+        """Return a copy of the entry that is marked as sensitive and shows no values."""
         synonyms = [synonym._replace(value=None) for synonym in self.synonyms]
         return self._replace(value=None, synonyms=synonyms, sensitive=True)
 
 
 def option_entry(option: Option, value: str | None, synonyms: list[ConfigSynonym]) -> ConfigEntry:
-    """Describe an option. Its source is that of the first synonym, and its text says if it has no effect."""
+    """Build the DescribeConfigs entry of an option. The first synonym determines its source."""
     source = synonyms[0].source if synonyms else ConfigSource.DEFAULT
     text = option.doc if option.acted_on else f"{option.doc} {NOT_ACTED_ON}"
     return ConfigEntry(option.key, value, source, False, ConfigType[option.kind], synonyms, text)
@@ -99,7 +99,7 @@ def _broker_entry(option: Option, value: str | None, synonyms: list[ConfigSynony
 
 
 def display_value(option: Option, text: str) -> str:
-    """A value as Kafka displays it: parsed and formatted again, if it is valid."""
+    """Return a config value in the normalized form that Kafka displays. An invalid value is unchanged."""
     try:
         return option.text(option.parse(text))
     except ConfigError:
@@ -109,8 +109,8 @@ def display_value(option: Option, text: str) -> str:
 class ConfigView:
     """Resolves configs for one broker.
 
-    `options`: all broker options by key. `given`: the validated static configs. `plain`: keys without an option whose
-    values are not secret.
+    `options` holds all broker options by key, and `given` the validated static configs. `plain` lists keys that have no
+    option but whose values may be shown.
     """
 
     def __init__(
@@ -128,25 +128,26 @@ class ConfigView:
     # -- effective configs
 
     def settings(self, image: MetadataImage) -> Mapping[str, str]:
-        """This broker's effective configs; the same object until a dynamic config changes.
+        """Return this broker's effective configs. The same object is returned until a config changes.
 
         Dynamic configs that are unknown, read-only or invalid are ignored.
         """
         cluster = image.config(ResourceType.BROKER, CLUSTER_DEFAULT)
-        own = image.config(ResourceType.BROKER, self._node_id)
-        if self._settings[0] is cluster and self._settings[1] is own:
+        per_broker = image.config(ResourceType.BROKER, self._node_id)
+        if self._settings[0] is cluster and self._settings[1] is per_broker:
             return self._settings[2]
-        found = dict(self.given)
-        for dynamic in (cluster, own):
+        effective = dict(self.given)
+        for dynamic in (cluster, per_broker):
             for key, text in dynamic.items():
                 if self._is_applicable(key, text):
                     for spelling in SYNONYM_KEYS.get(key, ()):
-                        found.pop(spelling, None)
-                    found[key] = text
-        self._settings = (cluster, own, found if cluster or own else self.given)
+                        effective.pop(spelling, None)
+                    effective[key] = text
+        self._settings = (cluster, per_broker, effective if cluster or per_broker else self.given)
         return self._settings[2]
 
     def _is_applicable(self, key: str, text: str) -> bool:
+        """Return whether a stored dynamic broker config is known, updatable and valid."""
         option = self.options.get(key)
         if option is None or option.update == READ_ONLY:
             return False
@@ -158,7 +159,7 @@ class ConfigView:
         return True
 
     def topic_defaults(self, image: MetadataImage) -> LogConfig:
-        """The config of a topic without overrides."""
+        """Return the config of a topic that has no overrides."""
         settings = self.settings(image)
         if self._defaults[0] is not settings:
             config = parse(LogConfig, topic_defaults(settings))
@@ -166,20 +167,20 @@ class ConfigView:
         return self._defaults[1]
 
     def log_config(self, image: MetadataImage, topic: str) -> LogConfig:
-        """A topic's effective config. Topics with equal overrides share one object, until it changes.
+        """Return a topic's effective config. Topics with equal overrides share one cached object.
 
         Stored configs that are unknown or invalid in this release are ignored.
         """
-        own = image.config(ResourceType.TOPIC, topic)
+        overrides = image.config(ResourceType.TOPIC, topic)
         defaults = self.topic_defaults(image)
-        if not own:
+        if not overrides:
             return defaults
-        settings = frozenset(own.items())
+        settings = frozenset(overrides.items())
         cached = self._cache.get(settings)
         if cached is not None and cached[0] is defaults:
             return cached[1]
         config = defaults
-        for key, text in own.items():
+        for key, text in overrides.items():
             if key not in topic_options():
                 continue
             try:
@@ -194,7 +195,7 @@ class ConfigView:
     # -- DescribeConfigs
 
     def topic_rows(self, image: MetadataImage, own: Mapping[str, str]) -> list[ConfigEntry]:
-        """All configs of a topic with the overrides `own`, sorted by name."""
+        """Return the DescribeConfigs entries of a topic with the overrides `own`, sorted by name."""
         settings = self.settings(image)
         if self._default_rows[0] is not settings:
             self._default_rows = (settings, list(self._default_topic_rows(image)))
@@ -217,7 +218,7 @@ class ConfigView:
             yield option, option_entry(option, value, chosen)
 
     def broker_rows(self, image: MetadataImage) -> list[ConfigEntry]:
-        """All configs of this broker, sorted by name. Unknown keys are listed without their values."""
+        """Return this broker's DescribeConfigs entries, sorted by name. Unknown keys show no values."""
         settings = self.settings(image)
         rows: list[ConfigEntry] = []
         for key, option in self.options.items():
@@ -231,12 +232,12 @@ class ConfigView:
             (CLUSTER_DEFAULT, ConfigSource.DYNAMIC_DEFAULT),
         ):
             known = {row.name for row in rows}
-            strangers = image.config(ResourceType.BROKER, name).items()
-            rows += [self._unknown_entry(key, text, source) for key, text in strangers if key not in known]
+            dynamic = image.config(ResourceType.BROKER, name).items()
+            rows += [self._unknown_entry(key, text, source) for key, text in dynamic if key not in known]
         return sorted(rows, key=lambda row: row.name)
 
     def cluster_rows(self, image: MetadataImage) -> list[ConfigEntry]:
-        """The cluster-wide dynamic defaults that are set, sorted by name."""
+        """Return the DescribeConfigs entries of the cluster-wide dynamic defaults, sorted by name."""
         rows: list[ConfigEntry] = []
         for key, value in sorted(image.config(ResourceType.BROKER, CLUSTER_DEFAULT).items()):
             option = self.options.get(key)
@@ -247,7 +248,7 @@ class ConfigView:
         return rows
 
     def _unknown_entry(self, key: str, text: str, source: ConfigSource) -> ConfigEntry:
-        """An unknown key may hold a secret, so its value is hidden, as in Kafka."""
+        """Describe a config that has no option. As in Kafka, hide its value if it could be a secret."""
         plain = key in self._plain
         value = text if plain else None
         kind = ConfigType.STRING if plain else ConfigType.UNKNOWN
@@ -256,20 +257,21 @@ class ConfigView:
         )
 
     def _synonyms(self, image: MetadataImage, key: str) -> list[ConfigSynonym]:
-        """All values of a broker key as they were given, highest precedence first.
+        """Return the values of a broker key and its synonyms from all sources, highest precedence first.
 
         As in Kafka, the list starts at the first source that has this exact key; synonyms before it are omitted.
         """
         names = SYNONYM_KEYS.get(key, (key,))
-        found = list(self._sources(image, names))
-        start = next((at for at, synonym in enumerate(found) if synonym.name == key), len(found))
-        return found[start:]
+        synonyms = list(self._sources(image, names))
+        start = next((at for at, synonym in enumerate(synonyms) if synonym.name == key), len(synonyms))
+        return synonyms[start:]
 
     def _sources(self, image: MetadataImage, names: tuple[str, ...]) -> Iterator[ConfigSynonym]:
-        own = image.config(ResourceType.BROKER, self._node_id)
+        """Yield the dynamic, static and default values of these broker keys, highest precedence first."""
+        per_broker = image.config(ResourceType.BROKER, self._node_id)
         cluster = image.config(ResourceType.BROKER, CLUSTER_DEFAULT)
         for texts, source in (
-            (own, ConfigSource.DYNAMIC_BROKER),
+            (per_broker, ConfigSource.DYNAMIC_BROKER),
             (cluster, ConfigSource.DYNAMIC_DEFAULT),
             (self.given, ConfigSource.STATIC),
         ):

@@ -1,8 +1,8 @@
-"""The rules for the dead letters of share groups (KIP-1191): which topics take them, and in which clusters. Pure.
+"""Validates the dead-letter settings of share groups (KIP-1191).
 
 Apache Kafka 4.3 does not know these settings. Its brokers would skip failed records, and its controllers would drop the
-settings from snapshots. So none can be set while it has nodes here, and those cannot join while a group has a topic.
-Moldau's own group settings cannot be set in such a cluster either.
+settings from snapshots. So the settings are rejected while the cluster has Kafka nodes, and Kafka nodes cannot join
+while any group has a dead-letter topic. Group settings that only Moldau has are also rejected in such a mixed cluster.
 """
 
 from __future__ import annotations
@@ -53,12 +53,15 @@ class DeadLetterConfig:
 
 
 def dead_letter_config(settings: Mapping[str, str]) -> DeadLetterConfig:
-    """Pick it from a broker's effective settings."""
+    """Extract the dead-letter config from a broker's effective settings."""
     return parse(DeadLetterConfig, {key: settings[key] for key in table(DeadLetterConfig) if key in settings})
 
 
 class DeadLetterPolicy(NamedTuple):
-    """`topics` gives a topic's effective config. `voters` are the ids of the other voting controllers."""
+    """Checks dead-letter settings against the cluster's metadata.
+
+    `topics` returns a topic's effective config. `voters` holds the ids of the other voting controllers.
+    """
 
     image: MetadataImage
     topics: Callable[[MetadataImage, str], LogConfig]
@@ -66,7 +69,10 @@ class DeadLetterPolicy(NamedTuple):
     voters: Collection[int] = ()
 
     def change_problem(self, kind: int, resource: str, settings: Mapping[str, str]) -> Refusal | None:
-        """Check a resource's new settings. Those that stay or are removed are always accepted."""
+        """Return an error if a new or changed dead-letter setting of a resource is not allowed.
+
+        Unchanged and removed settings are always accepted.
+        """
         before = self.image.config(kind, resource)
         changed = {key: text.strip() for key, text in settings.items() if text != before.get(key)}
         problem = mixed_cluster_problem(self.image, changed, self.voters)
@@ -76,10 +82,13 @@ class DeadLetterPolicy(NamedTuple):
         return None if problem is None else Refusal(ErrorCode.INVALID_CONFIG, problem)
 
     def target_problem(self, group_id: str, name: str, prefix: str = "") -> str | None:
-        """Why a group cannot write dead letters to the topic that its tenant knows as `name`, or None.
+        """Return why a group cannot use a topic for its dead letters, or None if it can.
 
-        `prefix` is required only of a new setting: the kept topic of a deleted tenant starts with the tenant's name.
-        Messages have the stored name. A tenant's responses are mapped to its own.
+        `name` is the topic's name within the group's tenant. The messages use the full name, which is translated in
+        responses to a tenant.
+
+        `prefix` is the required start of the name. Pass it only for a new setting, because a topic that outlives its
+        tenant starts with the tenant's name instead.
         """
         tenant = owner_of(self.image.tenants, group_id)
         stored = name if tenant is None else tenant.prefix + name
@@ -90,7 +99,7 @@ class DeadLetterPolicy(NamedTuple):
         if not name.startswith(prefix):
             return f"the name must start with '{prefix}' ({NAME_PREFIX})"
         if owner_of(self.image.tenants, stored) is not tenant or (tenant and tenant.stored_topic(name) != stored):
-            return f"the topic {stored} has another owner than the group. Choose another name"
+            return f"the topic {stored} belongs to another owner. Choose a topic of the group's owner"
         if stored not in self.image.topics_by_name:
             missing = f"the topic {stored} does not exist. Run: moldau topic create {stored} -X {ENABLE}=true"
             return None if self.config.creates_topics else missing
@@ -103,7 +112,10 @@ class DeadLetterPolicy(NamedTuple):
 
 
 def records_for_kept_groups(image: MetadataImage, tenant: Tenant) -> list[ConfigRecord]:
-    """Give the groups of a tenant that is deleted with its data kept the full names of their dead-letter topics."""
+    """Return the records that add a tenant's prefix to its groups' dead-letter topic names.
+
+    They are needed when the tenant is deleted but its topics and groups are kept.
+    """
     return [
         ConfigRecord(ResourceType.GROUP, group_id, TOPIC, tenant.prefix + name)
         for (kind, group_id), settings in image.configs.items()
@@ -114,7 +126,10 @@ def records_for_kept_groups(image: MetadataImage, tenant: Tenant) -> list[Config
 
 
 def mixed_cluster_problem(image: MetadataImage, keys: Iterable[str], voters: Collection[int] = ()) -> str | None:
-    """Why these settings cannot be set in this cluster, or None. Stopped nodes count, because they can return."""
+    """Return an error message if a key needs Moldau on every node, but some nodes may run Kafka.
+
+    Stopped nodes count too, because they can return.
+    """
     key = next((key for key in keys if key.startswith((DEAD_LETTER_PREFIX, *MOLDAU_GROUP_PREFIXES))), None)
     if key is None:
         return None
@@ -129,7 +144,7 @@ def mixed_cluster_problem(image: MetadataImage, keys: Iterable[str], voters: Col
 
 
 def kafka_node_problem(image: MetadataImage) -> Refusal | None:
-    """Why a node of Apache Kafka cannot join the cluster, or None."""
+    """Return the error for a joining Apache Kafka node if any group has a dead-letter topic."""
     groups = [
         repr(name)
         for (kind, name), settings in image.configs.items()

@@ -1,8 +1,8 @@
-"""Which topics may be tiered, and which of their folders in the bucket are to be deleted. Pure.
+"""Validates the configs of tiered topics, and tracks which folders in the bucket must be deleted.
 
-Objects are deleted only on the evidence of a deletion, never because the metadata lacks their topic: it may be a
-backup's. Replaying the deletion of a tiered topic, or the end of its tiering, adds its folder to DELETIONS.
-The active controller removes it when the objects are gone.
+Objects are deleted only after a recorded deletion. A topic that is merely missing from the metadata is not enough,
+because the metadata may come from a backup. Deleting a tiered topic or disabling its tiering adds its folder to
+DELETIONS. The active controller removes that entry when the objects are gone.
 """
 
 from __future__ import annotations
@@ -34,36 +34,38 @@ def is_tiered(settings: Mapping[str, str]) -> bool:
 
 
 def tiered_topics(image: MetadataImage) -> list[str]:
-    return [name for (kind, name), own in image.configs.items() if kind == ResourceType.TOPIC and is_tiered(own)]
+    return [
+        name for (kind, name), configs in image.configs.items() if kind == ResourceType.TOPIC and is_tiered(configs)
+    ]
 
 
 def topic_folder(name: str, topic_id: bytes, settings: Mapping[str, str]) -> str:
-    """TOPIC/ID. A restored topic continues in the folder of the original."""
+    """Return a topic's folder in the bucket, `NAME/ID`. A restored topic keeps its original folder."""
     return f"{name}/{settings.get(RESTORE_ID, '').strip() or uuid_text(topic_id)}"
 
 
 def origin(settings: Mapping[str, str]) -> dict[str, str]:
-    """The configs that a restore has set. They are not the user's, so AlterConfigs need not repeat them."""
+    """Return the configs that were set by restoring the topic. AlterConfigs keeps them implicitly."""
     return {key: settings[key] for key in (RESTORE_ID, RESTORE_EPOCH) if key in settings}
 
 
 def creation_problem(
     image: MetadataImage, name: str, settings: Mapping[str, str], defaults: LogConfig | None
 ) -> str | None:
-    """Why a topic cannot be created with these valid settings, or None."""
+    """Return why a topic cannot be created with these tiered storage settings, or None if it can."""
     if not is_tiered(settings):
         return f"{RESTORE_ID} needs {ENABLE}=true" if origin(settings) else None
     if RESTORE_ID in settings and topic_folder(name, b"", settings) in image.config(*DELETIONS):
         return (
-            "That topic was deleted, and its objects are deleted again until moldau.remote.storage.purge.ms has "
-            "passed. Put them back and restore it after that. "
+            "That topic was deleted, and its objects keep being purged until moldau.remote.storage.purge.ms has "
+            "passed. After that, put the objects back and restore the topic. "
             f"For an empty topic, leave out {RESTORE_ID} and {RESTORE_EPOCH}."
         )
     return cluster_problem(image) or _topic_problem(name, parse(LogConfig, settings, defaults))
 
 
 def change_problem(image: MetadataImage, name: str, after: Mapping[str, str], defaults: LogConfig | None) -> str | None:
-    """Why an existing topic cannot get these valid settings, or None."""
+    """Return why tiered storage forbids changing a topic's configs to `after`, or None."""
     before = image.config(ResourceType.TOPIC, name)
     if origin(before) != origin(after):
         return f"{RESTORE_ID} and {RESTORE_EPOCH} are set when a topic is restored, and cannot be changed."
@@ -86,7 +88,10 @@ def change_problem(image: MetadataImage, name: str, after: Mapping[str, str], de
 
 
 def cluster_problem(image: MetadataImage) -> str | None:
-    """Why the cluster cannot have tiered topics, or None. Stopped brokers count, because they can return."""
+    """Return why the cluster cannot have tiered topics, or None if it can.
+
+    Stopped brokers count too, because they can return.
+    """
     lacking = [broker for _, broker in sorted(image.brokers.items()) if REMOTE_STORAGE_VERSION not in broker.features]
     if foreign := [str(broker.id) for broker in lacking if not is_moldau_broker(broker)]:
         return (
@@ -105,6 +110,7 @@ def cluster_problem(image: MetadataImage) -> str | None:
 
 
 def _topic_problem(name: str, config: LogConfig) -> str | None:
+    """Return why a topic with this name and config cannot be tiered, or None if it can."""
     if name in INTERNAL_TOPICS:
         return "An internal topic cannot be tiered, because its coordinator reads it at every start."
     if "compact" in config.cleanup_policy:
@@ -128,7 +134,10 @@ def _topic_problem(name: str, config: LogConfig) -> str | None:
 
 
 def broker_problem(image: MetadataImage, features: Collection[str]) -> Refusal | None:
-    """Why a node with these features cannot run in the cluster: it would take the local part for the whole log."""
+    """Return an error if the cluster has tiered topics and a broker lacks tiered storage.
+
+    Such a broker would mistake the local segments for the whole log.
+    """
     topics = [] if REMOTE_STORAGE_VERSION in features else sorted(tiered_topics(image))
     if not topics:
         return None
@@ -140,7 +149,7 @@ def broker_problem(image: MetadataImage, features: Collection[str]) -> Refusal |
 
 
 def note_deletion(draft: MetadataDelta, name: str, topic_id: bytes, settings: Mapping[str, str]) -> None:
-    """Replay: the objects of a topic with these settings are no longer needed."""
+    """Mark a tiered topic's folder in the bucket for deletion. Do nothing for other topics."""
     if is_tiered(settings):
         draft.configs[DELETIONS] = {**(draft.configs.get(DELETIONS) or {}), topic_folder(name, topic_id, settings): ""}
 

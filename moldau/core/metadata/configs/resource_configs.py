@@ -1,4 +1,4 @@
-"""Configs of groups and client metrics subscriptions: Kafka 4.3's options and their validation. Pure.
+"""Declares and validates the configs of groups and client metrics subscriptions, as in Kafka 4.3.
 
 The `streams.` group configs and the subscriptions have no effect. They are only stored, validated and described.
 """
@@ -35,6 +35,7 @@ def _offset_reset(text: str) -> str | None:
 
 
 def _number(key: str, default: int, doc: str, at_least: int = 1) -> int:
+    """Declare an integer group config. The `streams.` configs are marked as having no effect."""
     served = not key.startswith("streams.")
     number: int = int32_option(key, default, at_least=at_least, acted_on=served, doc=doc)
     return number
@@ -131,7 +132,7 @@ class GroupSettings:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClientMetricsSettings:
-    """What can be set on a client metrics subscription (KIP-714)."""
+    """The configs of a client metrics subscription (KIP-714)."""
 
     interval_ms: int = int32_option("interval.ms", 300_000, acted_on=False, doc="How often clients send their metrics.")
     match: tuple[str, ...] = option(
@@ -166,7 +167,7 @@ def client_metrics_options() -> Mapping[str, Option]:
 
 
 def group_problem(name: str, settings: Mapping[str, str], limits: Mapping[str, int] = NO_LIMITS) -> Refusal | None:
-    """Why these group configs are invalid, with Kafka's messages, or None.
+    """Validate a group's configs, and return Kafka's error or None.
 
     `limits` overrides Kafka's defaults of the bounds, such as `group.consumer.min.session.timeout.ms`.
     """
@@ -194,7 +195,7 @@ def group_problem(name: str, settings: Mapping[str, str], limits: Mapping[str, i
 
 
 def client_metrics_problem(name: str, settings: Mapping[str, str]) -> Refusal | None:
-    """Why these subscription configs are invalid, with Kafka's messages, or None."""
+    """Validate a client metrics subscription's configs, and return Kafka's error or None."""
     if not name:
         return Refusal(ErrorCode.INVALID_REQUEST, "Subscription name can't be empty")
     for key in settings:
@@ -214,6 +215,7 @@ def client_metrics_problem(name: str, settings: Mapping[str, str]) -> Refusal | 
 
 
 def _is_match(pattern: str) -> bool:
+    """Return whether `pattern` is a valid client selector of the form NAME=REGEX."""
     name, equals, expression = pattern.partition("=")
     if not equals or "=" in expression or name.strip() not in _MATCHED:
         return False

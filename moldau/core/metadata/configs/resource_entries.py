@@ -1,4 +1,4 @@
-"""DescribeConfigs entries of groups, client metrics subscriptions and loggers. Pure."""
+"""Builds the DescribeConfigs entries of groups, client metrics subscriptions and loggers."""
 
 from __future__ import annotations
 
@@ -26,18 +26,21 @@ _UNNAMED_BY_BROKERS = (
 
 
 def group_entries(own: Mapping[str, str], brokers: Iterable[ConfigEntry] = ()) -> list[ConfigEntry]:
-    """All configs of a group with the overrides `own`, sorted by name. The defaults come from `brokers`."""
-    theirs = {row.name: row.synonyms for row in brokers}
+    """Return the DescribeConfigs entries of a group with the overrides `own`, sorted by name.
+
+    The defaults come from `brokers`, the entries of the broker's configs.
+    """
+    broker_values = {row.name: row.synonyms for row in brokers}
     rows: list[ConfigEntry] = []
     for key, option in sorted(group_options().items()):
         name = key if key.startswith(_UNNAMED_BY_BROKERS) else f"group.{key}"
-        defaults = theirs.get(name) or [ConfigSynonym(name, option.text(option.default), ConfigSource.DEFAULT)]
+        defaults = broker_values.get(name) or [ConfigSynonym(name, option.text(option.default), ConfigSource.DEFAULT)]
         rows.append(_entry(option, own, ConfigSource.GROUP, defaults))
     return rows
 
 
 def client_metrics_entries(own: Mapping[str, str]) -> list[ConfigEntry]:
-    """All configs of a client metrics subscription with the overrides `own`, sorted by name."""
+    """Return the DescribeConfigs entries of a metrics subscription with the overrides `own`."""
     return [
         _entry(option, own, ConfigSource.CLIENT_METRICS, []) for _, option in sorted(client_metrics_options().items())
     ]

@@ -1,4 +1,4 @@
-"""Shadow copies of Moldau's own topic configs, in a form that Apache Kafka's nodes preserve. Pure.
+"""Keeps shadow copies of Moldau-only topic configs, in a form that Apache Kafka's nodes preserve.
 
 Apache Kafka skips unknown topic configs, so its snapshots lack them. A Moldau node that starts from such a snapshot
 would accept unconditional appends to an event store. Kafka does keep every broker config, and ignores those of a broker
@@ -23,45 +23,50 @@ KIND = "spare"  # in the keys of `image.kept`
 
 
 def shadow_records(image: MetadataImage, records: Sequence[MetadataRecord]) -> Iterator[ConfigRecord]:
-    """The shadow records to append after `records`."""
-    made: dict[str, bytes] = {}
+    """Yield the records that update the backup copies of the Moldau-only topic configs in `records`."""
+    new_topics: dict[str, bytes] = {}
     for record in records:
         if isinstance(record, TopicRecord):
-            made[record.name] = record.topic_id
+            new_topics[record.name] = record.topic_id
         elif isinstance(record, RemoveTopicRecord) and record.topic_id in image.topics_by_id:
             settings = image.config(ResourceType.TOPIC, image.topics_by_id[record.topic_id].name)
             yield from (_shadow_record(_name(record.topic_id, key), None) for key in moldau_configs(settings))
         elif isinstance(record, ConfigRecord) and _is_own(record):
-            id = made.get(record.resource_name) or image.topics_by_name[record.resource_name].id
+            id = new_topics.get(record.resource_name) or image.topics_by_name[record.resource_name].id
             yield _shadow_record(_name(id, record.name), record.value)
 
 
 def repair_records(image: MetadataImage) -> list[ConfigRecord]:
-    """Records that fix the copies: an earlier release wrote none, and Apache Kafka removes none."""
+    """Return the records that bring the backup copies of Moldau-only topic configs up to date.
+
+    Copies can be missing because an earlier release wrote none, or stale because Apache Kafka never removes them.
+    """
     wanted = {
         _name(image.topics_by_name[name].id, key): settings[key]
         for (kind, name), settings in image.configs.items()
         if kind == ResourceType.TOPIC and name in image.topics_by_name
         for key in moldau_configs(settings)
     }
-    there = {record.name: record.value for key, record in image.kept.items() if key[0] == KIND}
+    stored = {record.name: record.value for key, record in image.kept.items() if key[0] == KIND}
     return [
-        _shadow_record(name, wanted.get(name)) for name in sorted(wanted | there) if wanted.get(name) != there.get(name)
+        _shadow_record(name, wanted.get(name))
+        for name in sorted(wanted | stored)
+        if wanted.get(name) != stored.get(name)
     ]
 
 
 def _is_own(record: ConfigRecord) -> bool:
-    """Whether this is a topic config that Apache Kafka does not know."""
+    """Return whether the record is for a topic config that Apache Kafka does not know."""
     return record.resource_type == ResourceType.TOPIC and record.name.startswith(MOLDAU_PREFIXES)
 
 
 def is_shadow_record(record: ConfigRecord) -> bool:
-    """Whether this is a shadow copy rather than a broker config."""
+    """Return whether the record is the backup copy of a topic config, stored as a broker config."""
     return record.resource_type == ResourceType.BROKER and record.resource_name == SHADOW_BROKER_ID
 
 
 def replay(draft: MetadataDelta, record: ConfigRecord) -> None:
-    """Keep the copy for snapshots, and set the config on its topic if it is missing."""
+    """Replay the backup copy of a topic config, and restore the config if the topic lacks it."""
     if record.value is None:
         draft.kept.discard((KIND, record.name))
         return

@@ -70,7 +70,8 @@ class ClusterControlManager:
         self._rebalance_due_ms = self._unclean_due_ms = 0
         self._restart_ends_ms = 0  # until then leaders are rebalanced as soon as their replicas are in sync
         self._image_at_takeover = MetadataImage()  # the image when this controller became active
-        # Epochs that sent a heartbeat since then; per broker, only the one in `_image_at_takeover` and the newest.
+        # The broker epochs that have sent a heartbeat since the takeover. For each broker, only its epoch at the
+        # takeover and its newest epoch are kept.
         self._heard: set[BrokerEpoch] = set()
         self.liveness_probe: LivenessProbe | None = None  # set if there are other nodes
         self.own_id = -1  # this node, which is known to be alive
@@ -83,6 +84,7 @@ class ClusterControlManager:
         writer.on_rollback = self._restore_sessions
 
     def _lead(self) -> None:
+        """Reset the broker sessions and election timers when this controller becomes active."""
         now_ms = self._clock.monotonic_ms()
         self._sessions.start_all(self._writer.latest, now_ms)
         self._image_at_takeover, self._heard = self._writer.latest, set()
@@ -107,7 +109,7 @@ class ClusterControlManager:
         return peer if peer and peer.epoch == broker.epoch and not peer.fenced and peer.id != self.own_id else None
 
     def _log_rejection(self, request: BrokerRegistrationRequest, refusal: Refusal) -> None:
-        """Once for each process and cause, because a broker retries several times a second."""
+        """Log a rejected registration once per process and cause, because brokers retry constantly."""
         if (rejection := (request.broker_id, request.incarnation_id, refusal)) not in self._rejections:
             self._rejections.append(rejection)
             log.warning("broker %d is not registered: %s", request.broker_id, refusal.message or refusal.code.name)
@@ -120,8 +122,8 @@ class ClusterControlManager:
         image = self._writer.latest
         known = image.brokers.get(request.broker_id)
         before = None if known is None else BrokerEpoch(known.id, known.epoch)
-        own = request.broker_id == self.own_id and known is not None and not known.fenced
-        heard = before is not None and (own or self._sessions.valid(before, self._clock.monotonic_ms()))
+        is_local = request.broker_id == self.own_id and known is not None and not known.fenced
+        heard = before is not None and (is_local or self._sessions.valid(before, self._clock.monotonic_ms()))
         refused = None if self._writer.active else NOT_ACTIVE
         refused = refused or broker_registration.registration_problem(
             image, request, heard=heard, replaced=request.incarnation_id in self._replaced
@@ -152,7 +154,7 @@ class ClusterControlManager:
             registered(refused)
         else:
             if before in self._in_transition and known is not None and known.incarnation_id != request.incarnation_id:
-                self._ended.add(before)  # otherwise the two would keep undoing each other's partition changes
+                self._ended.add(before)  # otherwise its transition would keep undoing the changes below
             takeover = broker_registration.ControllerTakeover(self._image_at_takeover, self._heard)
             self._in_slices(
                 lambda latest: broker_registration.restart_partition_changes(latest, request, self._settings, takeover),
@@ -183,7 +185,7 @@ class ClusterControlManager:
         state = broker_state.next_state(writer.latest, request, session, standing)
         if fenced and state is BrokerControlState.UNFENCED:
             self._notice_full_restart()
-        if not request.want_fence:  # a restarted broker also sends those for its previous epoch
+        if not request.want_fence:  # a restarted broker sends want_fence for its previous epoch
             self._heard.add(broker)
         response = BrokerHeartbeatResponse(
             is_caught_up=request.current_metadata_offset >= request.broker_epoch,
@@ -205,9 +207,12 @@ class ClusterControlManager:
         return answer
 
     def _notice_full_restart(self) -> None:
-        """After a full restart the first broker may get every leadership, so rebalance in seconds, not minutes."""
+        """Rebalance leaders within seconds if the whole cluster has just restarted.
+
+        The first broker to return may otherwise lead every partition for minutes.
+        """
         image = self._writer.latest
-        serving = any(BrokerEpoch(each.id, each.epoch) in self._heard for each in image.live_brokers())
+        serving = any(BrokerEpoch(broker.id, broker.epoch) in self._heard for broker in image.live_brokers())
         if not serving and leader_changes.is_imbalanced(image):
             now_ms = self._clock.monotonic_ms()
             self._restart_ends_ms = now_ms + 1000 * self._config.rebalance_interval_s
@@ -252,6 +257,7 @@ class ClusterControlManager:
         return self._writer.accept(decision).map(decided)
 
     def _problem(self, broker_id: int, epoch: int) -> Refusal | None:
+        """Return an error if this controller is not active, or if the broker's epoch is stale."""
         return broker_state.epoch_problem(self._writer.latest, broker_id, epoch) if self._writer.active else NOT_ACTIVE
 
     def _respond(self, refused: Refusal | None, response: R) -> Pending[R]:
@@ -292,11 +298,14 @@ class ClusterControlManager:
             self._unclean_due_ms = now_ms + self._config.unclean_interval_ms if done else now_ms
 
     def rebalance_leaders_soon(self) -> None:
-        """Preferred leaders have changed."""
+        """Schedule a preferred leader election within seconds, because preferred leaders have changed."""
         self._rebalance_due_ms = min(self._rebalance_due_ms, self._clock.monotonic_ms() + RESTART_REBALANCE_MS)
 
     def _elect_by_log_ends(self, partitions: Collection[PartitionKey]) -> None:
-        """Hold the elections that waited for log ends. If the append fails, the next heartbeats repeat them."""
+        """Elect leaders for partitions that were waiting to compare their replicas' log end offsets.
+
+        If the append fails, the next heartbeats repeat the elections.
+        """
         if partitions:
             now_ms = self._clock.monotonic_ms()
             elections = self.log_comparisons.elections(self._writer.latest, partitions, self._settings, now_ms)
@@ -340,13 +349,13 @@ class ClusterControlManager:
         self, broker: BrokerEpoch, state: BrokerControlState, then: Callable[[Refusal | None], None]
     ) -> None:
         """Move a broker to `state`, unless it is in that state or another transition is running."""
-        found = self._writer.latest.brokers[broker.broker_id]
-        before = broker_state.state_of(found)
+        registration = self._writer.latest.brokers[broker.broker_id]
+        before = broker_state.state_of(registration)
         if before is state or broker in self._in_transition:
             then(None)
             return
         log.info("broker %d: %s, was %s", broker.broker_id, state.value, before.value)
-        first, partitions, last = broker_state.transition(found, state, self._settings)
+        first, partitions, last = broker_state.transition(registration, state, self._settings)
 
         def still(image: MetadataImage) -> Iterator[MetadataRecord]:
             goes_on = broker not in self._ended and broker_state.epoch_problem(image, *broker) is None
@@ -383,7 +392,7 @@ class ClusterControlManager:
             self.defer(lambda: self._in_slices(wanted, then))
 
     def _elect(self, elections: Iterator[MetadataRecord]) -> bool:
-        """Append up to ELECTIONS_MAX elections; False if more may remain."""
+        """Append up to ELECTIONS_MAX election records. Return False if more may remain."""
         records = list(islice(elections, ELECTIONS_MAX))
         refused = self._writer.append(records) if records else None
         return refused is not None or len(records) < ELECTIONS_MAX

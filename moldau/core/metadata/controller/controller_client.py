@@ -1,6 +1,7 @@
-"""This broker's requests to an active controller on another node, with the results of the local operations.
+"""Sends this broker's requests to the active controller when that runs on another node.
 
-The channel may resend a request that was already executed, so each must be safe to repeat.
+The results have the same types as the local controller's. The channel may resend a request that was already executed,
+so every request must be safe to repeat.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ REQUEST_TIMEOUT_MS = 30_000
 
 
 def create_topics_request(wanted: Sequence[NewTopic]) -> CreateTopicsRequest:
-    """A CreateTopics request without manual assignments."""
+    """Build a CreateTopics request without manual replica assignments."""
     topics = [
         CreatableTopic(
             topic.name,
@@ -48,7 +49,7 @@ def create_topics_request(wanted: Sequence[NewTopic]) -> CreateTopicsRequest:
 
 def create_topics(channel: ControllerChannel, wanted: Sequence[NewTopic]) -> Pending[TopicCreationResults | Refusal]:
     def answers(response: Any) -> TopicCreationResults:
-        return {each.name: _creation_result(each) for each in response.topics}
+        return {topic.name: _creation_result(topic) for topic in response.topics}
 
     return _send(channel, create_topics_request(wanted), answers)
 
@@ -56,7 +57,7 @@ def create_topics(channel: ControllerChannel, wanted: Sequence[NewTopic]) -> Pen
 def _creation_result(result: CreatableTopicResult) -> CreatedTopic | Refusal:
     if result.error_code:
         return Refusal(ErrorCode(result.error_code), result.error_message)
-    settings = {each.name: each.value or "" for each in result.configs or ()}
+    settings = {config.name: config.value or "" for config in result.configs or ()}
     return CreatedTopic(result.topic_id, result.num_partitions, result.replication_factor, settings)
 
 
@@ -70,7 +71,10 @@ def allocate_producer_ids(channel: ControllerChannel, broker: BrokerEpoch) -> Pe
 def assign_directories(
     channel: ControllerChannel, broker: BrokerEpoch, wanted: Mapping[tuple[bytes, int], bytes]
 ) -> Pending[Refusal | bool]:
-    """Report the directories of replicas, by (topic id, partition). Deleted partitions are ignored."""
+    """Report the log directories of replicas to the controller, keyed by (topic id, partition).
+
+    The controller ignores deleted partitions.
+    """
     placed: dict[bytes, dict[bytes, list[PlacedPartition]]] = {}
     for (topic_id, index), directory in wanted.items():
         placed.setdefault(directory, {}).setdefault(topic_id, []).append(PlacedPartition(index))
@@ -82,6 +86,7 @@ def assign_directories(
 
 
 def _send(channel: ControllerChannel, request: Any, read: Callable[[Any], A]) -> Pending[A | Refusal]:
+    """Send a request to the active controller, and complete with `read(response)` or an error."""
     answer: Pending[A | Refusal] = Pending()
 
     def heard(outcome: Any) -> None:

@@ -1,4 +1,4 @@
-"""The quorum's state machine: appends decisions, replays records and publishes committed images.
+"""Appends the controller's records to the metadata log, replays them and publishes committed images.
 
     decide over `latest` -> append -> replay into the next `latest` -> ... committed -> publish `image`, respond
 
@@ -61,7 +61,10 @@ class _UncommittedImage(NamedTuple):
 
 
 class MetadataWriter:
-    """The only writer of metadata on this node. Not thread-safe. `bootstrap`: the first records of a new cluster."""
+    """The only writer of metadata on this node. It is not thread-safe.
+
+    `bootstrap` holds the first records of a new cluster.
+    """
 
     def __init__(
         self, quorum: QuorumDriver, cluster_id: str, bootstrap: Sequence[MetadataRecord], clock: Clock
@@ -75,16 +78,16 @@ class MetadataWriter:
         self.on_lead: Callable[[], None] = do_nothing
         self.on_rollback: Callable[[], None] = do_nothing
         self.active = False
-        self.unclean_elections = 0  # that this node decided
+        self.unclean_elections = 0  # held by this node as the active controller
         self._appended: deque[_UncommittedImage] = deque()
         self._waiting: deque[_DeferredResponse] = deque()
         self._loader = MetadataLoader(self.image)
         self._loaded = False
         self._begin_at_ms = 0  # when to check that the bootstrap records are written
-        self._aborted = -1  # the end offset of an uncommitted abort of the previous leader's transaction
+        self._aborted = -1  # Where this leader's abort of an inherited transaction ends, while uncommitted.
 
     def load(self) -> None:
-        """Load the stored metadata, once. Raises StorageError if it is unusable."""
+        """Load the stored metadata if it is not loaded yet. Raise StorageError if it is unusable."""
         if self._loaded:
             return
         try:
@@ -98,7 +101,10 @@ class MetadataWriter:
         self._loaded = True
 
     def stored(self) -> MetadataImage:
-        """The image of everything stored, including uncommitted records. Raises StorageError."""
+        """Return an image of all stored metadata, including uncommitted records.
+
+        Raise StorageError if the log cannot be replayed.
+        """
         loader = MetadataLoader(MetadataImage(cluster_id=self.image.cluster_id))
         try:
             for entry in self.quorum.recover():
@@ -109,7 +115,7 @@ class MetadataWriter:
         return loader.image()
 
     def initial(self, stored: MetadataImage) -> MetadataImage | None:
-        """The image of the bootstrap records; None if `stored` shows that the cluster is not new."""
+        """Return the image that a new cluster starts with, or None if `stored` is already bootstrapped."""
         if features.METADATA_VERSION in stored.features:
             return None
         loader = MetadataLoader(MetadataImage(cluster_id=stored.cluster_id))
@@ -117,19 +123,25 @@ class MetadataWriter:
         return loader.image()
 
     def join_quorum(self) -> None:
-        """Join the quorum. The only voter is leader when this returns. Raises StorageError."""
+        """Load the metadata and join the quorum. Raise StorageError if the metadata is unusable.
+
+        A node that is the only voter is the leader when this returns.
+        """
         self.load()
         self.quorum.start()
 
     # --- decide, append, replay ------------------------------------------------------------------------------------
 
     def submit(self, decision: Decision[A], timeout_ms: int = COMMIT_TIMEOUT_MS) -> Pending[A | Refusal]:
-        """Append a decision made on `latest`, and complete with its response after the commit."""
+        """Append a decision's records, and complete with its answer once they are committed.
+
+        The decision must be based on `latest`.
+        """
         refused = self.append(decision.records) if decision.records or not self.active else None
         return self.respond(refused, decision.answer, timeout_ms)
 
     def accept(self, decision: Decision[Refusal | None]) -> Pending[Refusal | bool]:
-        """Submit a decision whose result is a rejection, or True once it is committed."""
+        """Append a decision's records. Complete with its error, or with True once they are committed."""
         return self.submit(Decision(decision.records, decision.answer or True))
 
     def append_all(self, decisions: Iterable[Decision[None]]) -> Refusal | None:
@@ -141,7 +153,7 @@ class MetadataWriter:
         return None
 
     def accept_all(self, decisions: Iterable[Decision[None]]) -> Pending[Refusal | bool]:
-        """`append_all`, and true once all of it is committed."""
+        """Append decisions one by one. Complete with the first error, or with True once all are committed."""
         return self.respond(self.append_all(decisions), True)
 
     def append(self, new: Sequence[MetadataRecord]) -> Refusal | None:
@@ -165,19 +177,19 @@ class MetadataWriter:
         return None
 
     def _not_active(self) -> Refusal:
-        """NOT_CONTROLLER with Kafka's message."""
+        """Return the NOT_CONTROLLER error, with Kafka's message."""
         leader = self.quorum.leader_id
         text = f"The active controller appears to be node {leader}." if leader >= 0 else NOT_ACTIVE.message
         return NOT_ACTIVE._replace(message=text)
 
     def respond(self, refused: Refusal | None, answer: A, timeout_ms: int = COMMIT_TIMEOUT_MS) -> Pending[A | Refusal]:
-        """`refused` at once, or else `answer` once everything appended so far is committed."""
+        """Complete with `answer` once everything appended is committed, or at once with `refused`."""
         if refused is not None or not self._appended:
             return completed(refused or answer)
         return self._wait_for(self._appended[-1].end, answer, timeout_ms)
 
     def when_committed(self) -> Pending[Refusal | bool]:
-        """True once the whole log is committed, including the quorum's control records."""
+        """Complete with True once the whole log is committed, including the quorum's control records."""
         end = self.quorum.end_offset
         return self._wait_for(end, True, COMMIT_TIMEOUT_MS) if end > self.quorum.high_watermark else completed(True)
 
@@ -187,7 +199,10 @@ class MetadataWriter:
         return pending
 
     def tick(self) -> None:
-        """Time out responses whose commit is late (it may still happen), and retry a failed bootstrap write."""
+        """Time out responses that waited too long, and retry a failed write of the bootstrap records.
+
+        The records of a timed-out response may still be committed later.
+        """
         now = self._clock.monotonic_ms()
         if self.active and now >= self._begin_at_ms:
             self._begin_cluster()
@@ -200,6 +215,7 @@ class MetadataWriter:
     # --- the quorum's callbacks ------------------------------------------------------------------------------------
 
     def restore(self, entries: Iterator[LogEntry]) -> None:
+        """Replace the metadata with the entries of a snapshot."""
         self._loader = MetadataLoader(MetadataImage(cluster_id=self.image.cluster_id))
         self.replay(entries)
 
@@ -216,7 +232,7 @@ class MetadataWriter:
             self._take_snapshot_when_due()
 
     def _image_so_far(self) -> MetadataImage:
-        """The image as of the last entry. Replay continues from it."""
+        """Return the image of all entries replayed so far, and continue replay from it."""
         image = self._loader.image()
         self._loader = MetadataLoader(image, self._loader.transaction)
         return image
@@ -263,6 +279,7 @@ class MetadataWriter:
             waiting.pending.complete(NOT_ACTIVE)
 
     def _publish(self, image: MetadataImage) -> None:
+        """Make `image` the committed metadata, and notify the listeners."""
         old, self.image = self.image, image
         if old.tenants and not image.tenants:
             # Apache Kafka's nodes may join again, but would stop at the tenants' records in the log.
@@ -297,11 +314,12 @@ class MetadataWriter:
         for waiting in refused:
             waiting.pending.complete(Refusal(ErrorCode.KAFKA_STORAGE_ERROR, "the metadata log could not be written"))
         if len(self.quorum.voters.ids) > 2:  # the others are a majority
-            # Resign: this controller cannot even fence a broker, and is not replaced while it responds to fetches.
+            # Resign, because a controller that cannot write cannot even fence a broker. The other voters would not
+            # replace it as long as it responds to their fetches.
             self.quorum.host.defer(self.quorum.resign)
 
     def _take_snapshot_when_due(self) -> None:
-        if self.quorum.snapshot_due and not self._loader.in_transaction:  # it would lack the open transaction
+        if self.quorum.snapshot_due and not self._loader.in_transaction:  # a snapshot would lack its records
             image = self.image
             values = (record_serde.encode(record) for record in dump(image))
             self.quorum.take_snapshot(SnapshotId(image.offset + 1, image.epoch), values, image.timestamp_ms)

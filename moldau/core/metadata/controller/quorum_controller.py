@@ -1,4 +1,4 @@
-"""The controller's admin operations.
+"""Implements the controller's admin operations, such as creating topics and altering configs.
 
 Each is decided by a pure function over the latest image, and completes when its records are committed.
 """
@@ -58,9 +58,9 @@ A = TypeVar("A")
 class ControllerSettings(NamedTuple):
     """The controller's inputs from the node's configuration.
 
-    `bootstrap`: the first records of a new cluster. `group_limits`: broker configs that limit group configs; missing
-    keys have Kafka's defaults. `topics`: gives a topic's effective config. `side_by_side`: the brokers of a rack share
-    one machine. `node_settings`: gives this node's effective settings.
+    `bootstrap` holds the first records of a new cluster. `group_limits` holds the broker configs that limit group
+    configs; missing keys have Kafka's defaults. `topics` returns a topic's effective config, and `node_settings` this
+    node's effective settings. `side_by_side` says that the brokers of a rack share one machine.
     """
 
     cluster_id: str
@@ -76,7 +76,7 @@ class ControllerSettings(NamedTuple):
 
 
 class QuorumController:
-    """The metadata operations of clients and of this node's broker. Not thread-safe."""
+    """Runs metadata operations for clients and for this node's broker. It is not thread-safe."""
 
     def __init__(
         self,
@@ -122,15 +122,15 @@ class QuorumController:
 
     @property
     def _remote_controller(self) -> ControllerChannel | None:
-        """The channel to the active controller; None if that is this node, or there is no other."""
+        """The channel to the active controller, or None if this node is active or the only controller."""
         return None if self.writer.active else self.channel
 
     # --- start ---------------------------------------------------------------------------------------------------
 
     def start(self, registration: LocalRegistration) -> Pending[Refusal | bool]:
-        """Become leader as the only voter, register this broker and restore its leaderships. True once committed.
+        """Start as the only voter: become leader, register this broker and restore its leaderships.
 
-        Raises StorageError if the metadata is unusable.
+        Complete with True once that is committed. Raise StorageError if the metadata is unusable.
         """
         self.writer.join_quorum()
         decision = broker_records.decide_registration(registration, self.quorum.end_offset)
@@ -208,7 +208,10 @@ class QuorumController:
     def ensure_topics(
         self, names: Sequence[str], admit: MutationQuotaCheck = unlimited
     ) -> Pending[TopicCreationResults | Refusal]:
-        """Auto-create topics, with one result per name. Internal ones have their own settings, others the defaults."""
+        """Auto-create topics, with one result per name.
+
+        Internal topics get their own settings, and other topics get the defaults.
+        """
         return self.create_for_broker(self.auto_create_specs(names), admit)
 
     def create_for_broker(
@@ -221,9 +224,12 @@ class QuorumController:
         return _observed(controller_client.create_topics(elsewhere, wanted), self._warn_if_denied)
 
     def _warn_if_denied(self, outcome: TopicCreationResults | Refusal) -> None:
-        """Log the first denial. Clients only see that no coordinator is available, and retry forever."""
-        for name, made in () if isinstance(outcome, Refusal) else outcome.items():
-            if isinstance(made, Refusal) and made.code == ErrorCode.TOPIC_AUTHORIZATION_FAILED and not self._denied:
+        """Log a warning the first time that this node is not authorized to create a topic.
+
+        Clients would only see that no coordinator is available, and retry forever.
+        """
+        for name, result in () if isinstance(outcome, Refusal) else outcome.items():
+            if isinstance(result, Refusal) and result.code == ErrorCode.TOPIC_AUTHORIZATION_FAILED and not self._denied:
                 self._denied = True
                 log.warning(
                     "the active controller does not let this node create the topic %s: give the user of the nodes "
@@ -238,7 +244,10 @@ class QuorumController:
         return self.writer.submit(producer_ids.decide_block(self.latest, self.broker_id, self.broker_epoch))
 
     def assign_directories(self, wanted: Mapping[tuple[bytes, int], bytes]) -> Pending[Refusal | bool]:
-        """Record the log directories of this broker's replicas, by (topic id, partition). True once committed."""
+        """Record the log directories of this broker's replicas, and complete with True once committed.
+
+        `wanted` maps (topic id, partition) to a directory id.
+        """
         elsewhere = self._remote_controller
         if elsewhere is not None:
             return controller_client.assign_directories(
@@ -247,7 +256,7 @@ class QuorumController:
         return self.writer.accept_all(log_directories.decide_assignment(self.latest, self.broker_id, wanted))
 
     def set_online_directories(self, online: Sequence[bytes]) -> Pending[Refusal | bool]:
-        """Record that only these directories are online. True once committed.
+        """Record that only these directories are online, and complete with True once committed.
 
         Partitions in the failed directories move their leadership to another in-sync replica, if there is one.
         """
@@ -264,7 +273,7 @@ class QuorumController:
         self, alterations: Sequence[ConfigAlteration], brokers: Mapping[str, Option], *, validate_only: bool = False
     ) -> Pending[list[AlterConfigResult] | Refusal]:
         """Alter configs, with one result per resource. `brokers` has the broker options by key."""
-        of_tenants = [each.resource_type == TENANT_RESOURCE for each in alterations]
+        of_tenants = [alteration.resource_type == TENANT_RESOURCE for alteration in alterations]
         voters = set(self.quorum.voters.ids) - {self.quorum.me.id}
         if not any(of_tenants):
             config = dead_letter_config(self.settings.node_settings(self.latest))
@@ -289,7 +298,7 @@ class QuorumController:
     def alter_scram_credentials(
         self, deletions: Sequence[scram.ScramDeletion], upsertions: Sequence[scram.ScramUpsertion]
     ) -> Pending[scram.ScramResults | Refusal]:
-        """Set and remove SCRAM credentials; one outcome for each user."""
+        """Set and remove SCRAM credentials, with one result per user."""
         has_peers = len({*self.latest.brokers, *self.quorum.voters.ids}) > 1
         in_use = self.own_logins if has_peers else ()
         return self._submit_within_caps(scram.decide_alteration(self.latest, deletions, upsertions, in_use))
@@ -325,7 +334,7 @@ class QuorumController:
         return self.writer.submit(decision, timeout_ms)
 
     def unregister_broker(self, broker_id: int, *, only_if_drained: bool = False) -> Pending[Refusal | bool]:
-        """Unregister a broker that is gone for good. True once committed."""
+        """Unregister a broker permanently, and complete with True once committed."""
         if only_if_drained and (problem := departed_brokers.drain_problem(self.latest, broker_id)):
             return self.writer.accept(Decision([], problem))
         return self.writer.accept(
@@ -335,10 +344,10 @@ class QuorumController:
     def update_features(
         self, updates: Sequence[features.FeatureUpdate], *, validate_only: bool = False
     ) -> Pending[Refusal | bool]:
-        """Change feature levels atomically. True once committed."""
+        """Change feature levels atomically, and complete with True once committed."""
         decision = features.decide_update(self.latest, updates, self.broker_id, self.quorum.voters.ids)
         refused = decision.answer
-        level = next((each.level for each in reversed(updates) if each.name == features.KRAFT_VERSION), None)
+        level = next((update.level for update in reversed(updates) if update.name == features.KRAFT_VERSION), None)
         if refused is None and level is not None:  # kraft.version is stored in the quorum's control records
             refused = self.quorum.membership.upgrade(level, validate_only=validate_only)
         if validate_only or refused is not None:
@@ -352,7 +361,7 @@ class QuorumController:
         return self.writer.accept(Decision(records, None))
 
     def cordon_directories(self, cordoned: Sequence[bytes]) -> Pending[Refusal | bool]:
-        """Record that these directories of this broker take no new replicas. True once committed."""
+        """Record that these directories take no new replicas, and complete with True once committed."""
         return self.writer.accept_all(log_directories.decide_cordon(self.latest, self.broker_id, cordoned))
 
     def tick(self) -> None:
@@ -367,7 +376,7 @@ class QuorumController:
         return TenantTopicPolicy(self.latest, self.settings.topics(self.latest, ""), self.on_limit_reached)
 
     def _submit_within_caps(self, decision: Decision[A], *, validate_only: bool = False) -> Pending[A | Refusal]:
-        """Reject the whole request if it would give a tenant more metadata than it may have."""
+        """Submit a decision, or reject all of it if it would exceed a tenant's metadata limits."""
         reached = exceeded_cap(self.latest, decision.records, self.settings.tenant_limits)
         if reached is not None and self.writer.active:
             self.on_limit_reached(reached)
@@ -378,20 +387,24 @@ class QuorumController:
         return [self._auto_create_spec(name) for name in names]
 
     def _auto_create_spec(self, name: str) -> NewTopic:
-        """An internal topic's replication factor is capped at the number of registered brokers, running or not.
+        """Return the settings with which a topic is created automatically.
 
-        Brokers on one machine count as one, because their replicas would be lost together.
+        An internal topic's replication factor is capped at the number of registered brokers, running or not. Brokers on
+        one machine count as one, because their replicas would be lost together.
         """
         internal = self.settings.internal_topics.get(name)
         if internal is None:
             return NewTopic(name)
-        able = usable_brokers(self.latest.brokers.values())
-        places = {broker.rack or broker.id for broker in able} if self.settings.side_by_side else able
+        brokers = usable_brokers(self.latest.brokers.values())
+        places = {broker.rack or broker.id for broker in brokers} if self.settings.side_by_side else brokers
         return internal._replace(replication_factor=max(1, min(internal.replication_factor, len(places))))
 
 
 def _observed(source: Pending[A], observe: Callable[[A], None]) -> Pending[A]:
-    """The same result. `observe` sees it first, even if the client has gone."""
+    """Return a `Pending` that passes the result of `source` to `observe` before it completes.
+
+    `observe` is called even if the client has disconnected.
+    """
     result: Pending[A] = Pending()
 
     def arrived(outcome: A) -> None:
@@ -403,9 +416,9 @@ def _observed(source: Pending[A], observe: Callable[[A], None]) -> Pending[A]:
 
 
 def _warn_about_ineffective_configs(outcome: TopicCreationResults | Refusal) -> None:
-    for name, made in () if isinstance(outcome, Refusal) else outcome.items():
-        if isinstance(made, Refusal) or name.startswith("__"):  # internal topics have Kafka's usual configs
+    for name, result in () if isinstance(outcome, Refusal) else outcome.items():
+        if isinstance(result, Refusal) or name.startswith("__"):  # internal topics have Kafka's usual configs
             continue
-        idle = ineffective_configs(made.configs)
-        if idle:
-            log.warning("topic %s: accepted but not acted on in this release: %s", name, ", ".join(idle))
+        keys = ineffective_configs(result.configs)
+        if keys:
+            log.warning("topic %s: accepted but not acted on in this release: %s", name, ", ".join(keys))

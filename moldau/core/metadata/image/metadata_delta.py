@@ -53,7 +53,7 @@ class CopyOnWriteMap(Generic[K, V]):
         return iter(list(self._base if self._copy is None else self._copy))
 
     def frozen(self) -> Mapping[K, V]:
-        """The current mapping; the base itself if nothing changed."""
+        """Return the current mapping, which is the original object if nothing changed."""
         return self._base if self._copy is None else self._copy
 
 
@@ -64,7 +64,7 @@ class TopicDelta:
     partitions: list[PartitionImage | None]
 
     def close(self) -> TopicImage:
-        """Raises CorruptData when a partition is missing."""
+        """Return the topic as an immutable image. Raise CorruptData if a partition is missing."""
         partitions: list[PartitionImage] = []
         for index, partition in enumerate(self.partitions):
             if partition is None:
@@ -90,13 +90,13 @@ class MetadataDelta:
         self.tenants = CopyOnWriteMap(base.tenants)
 
     def add_topic(self, name: str, id: bytes) -> None:
-        """Add a topic without partitions. Raises CorruptData if its id is in use."""
+        """Add a topic without partitions. Raise CorruptData if its id is in use."""
         if id in self._open or self._topics.get(id) is not None:
             raise CorruptData(f"metadata creates topic {name} with an id that is in use")
         self._open[id] = TopicDelta(name, id, [])
 
     def topic(self, id: bytes) -> TopicDelta:
-        """The topic in mutable form. Raises CorruptData if it does not exist."""
+        """Return a topic in mutable form. Raise CorruptData if it does not exist."""
         topic = self._open.get(id)
         if topic is None:
             closed = self._topics.get(id)
@@ -106,7 +106,7 @@ class MetadataDelta:
         return topic
 
     def topic_id(self, name: str) -> bytes:
-        """Raises CorruptData if the topic does not exist."""
+        """Return the id of the named topic. Raise CorruptData if it does not exist."""
         topic = next((topic for topic in self._open.values() if topic.name == name), None) or self._names.get(name)
         if topic is None:
             raise CorruptData(f"metadata changes a topic that is not there: {name}")
@@ -116,7 +116,7 @@ class MetadataDelta:
         return [*self._topics.keys(), *(id for id in self._open if self._topics.get(id) is None)]
 
     def remove_topic(self, id: bytes) -> str:
-        """Remove a topic and return its name. Raises CorruptData if it does not exist."""
+        """Remove a topic and return its name. Raise CorruptData if it does not exist."""
         name = self.topic(id).name
         del self._open[id]
         self._topics.discard(id)
@@ -126,7 +126,7 @@ class MetadataDelta:
         return name
 
     def freeze(self, offset: int, epoch: int, timestamp_ms: int) -> MetadataImage:
-        """The image as of `offset`, the last replayed record. The delta must not be used afterwards."""
+        """Return the new image, whose last record is at `offset`. Do not use the delta afterwards."""
         for topic in self._open.values():
             closed = topic.close()
             self._topics[closed.id] = closed

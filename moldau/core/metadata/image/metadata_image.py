@@ -1,6 +1,7 @@
-"""The cluster's metadata at one offset of `__cluster_metadata`: immutable, shared, compared with `is`.
+"""Defines the immutable image of the cluster's metadata at one offset of `__cluster_metadata`.
 
-Each change creates a new `MetadataImage` that shares the unchanged parts with the old one.
+Each change creates a new `MetadataImage` that shares the unchanged parts with the old one. Callers can therefore detect
+changes by comparing parts with `is`.
 """
 
 from __future__ import annotations
@@ -68,7 +69,7 @@ class LastMove(NamedTuple):
 
 
 class PartitionImage(NamedTuple):
-    """One partition. Tuples rather than lists, so that images can share it."""
+    """The state of one partition. It is immutable, so that images can share it."""
 
     leader: int
     leader_epoch: int
@@ -82,20 +83,21 @@ class PartitionImage(NamedTuple):
     last_known_eligible: tuple[int, ...] = ()
     recovery_state: int = 0
     original: tuple[int, ...] = ()  # the replicas before the reassignment in progress, in their order, if known
-    last_move: LastMove | None = None  # unknown if Apache Kafka or an earlier release has begun it
+    last_move: LastMove | None = None  # None if Apache Kafka or an earlier release began the move
 
     @property
     def is_balancing(self) -> bool:
-        """Whether the balancer is moving it."""
+        """Whether the balancer is moving this partition."""
         move = self.last_move
         return move is not None and move.state is MoveState.RUNNING and move.goal != OPERATOR
 
     @property
     def min_isr_cap(self) -> int:
-        """The upper bound of its effective `min.insync.replicas`.
+        """The upper bound of the partition's effective `min.insync.replicas`.
 
-        Replicas that are being added do not count, or moving a single replica would stop its writes. The controller
-        must agree, so this holds only for reassignments that one of ours has begun.
+        Replicas that are being added do not count. Otherwise, moving a partition with one replica would stop its
+        writes. The controller must use the same rule, so it applies only to reassignments that a Moldau controller
+        began.
         """
         is_known = self.last_move is not None and self.last_move.state is MoveState.RUNNING
         return max(1, len(self.replicas) - is_known * len(self.adding))
@@ -140,18 +142,18 @@ class BrokerImage:
 
     @property
     def live(self) -> bool:
-        """Whether it may lead partitions."""
+        """Whether the broker may lead partitions."""
         return not self.fenced and not self.in_controlled_shutdown
 
     @property
     def accepts_new_replicas(self) -> bool:
-        """Whether it has a directory that is not cordoned. A broker that lists no directories has one."""
+        """Whether the broker has a log directory that is not cordoned."""
         return not self.cordoned or not set(self.directories) <= set(self.cordoned)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MetadataImage:
-    """The metadata up to and including `offset` (-1: empty).
+    """The cluster's metadata up to and including `offset`, which is -1 for an empty image.
 
     `configs` is keyed by (resource type, name), and omits resources without configs. `similar_names` maps a name with
     '.' replaced by '_' to the topics that collide on it. `acls` is keyed by record id. `kept` holds the records that
@@ -176,16 +178,16 @@ class MetadataImage:
     tenants: Mapping[str, Tenant] = field(default_factory=dict)
 
     def partition(self, topic: str, index: int) -> PartitionImage | None:
-        """The partition, or None where there is no such topic or index."""
-        found = self.topics_by_name.get(topic)
-        if found is None or not 0 <= index < len(found.partitions):
+        """Return a partition, or None if the topic or the index does not exist."""
+        topic_image = self.topics_by_name.get(topic)
+        if topic_image is None or not 0 <= index < len(topic_image.partitions):
             return None
-        return found.partitions[index]
+        return topic_image.partitions[index]
 
     def config(self, resource_type: int, name: str) -> Mapping[str, str]:
-        """The configs that are set on a resource, possibly none."""
+        """Return the dynamic configs that are set on a resource, which may be empty."""
         return self.configs.get((resource_type, name), NO_SETTINGS)
 
     def live_brokers(self) -> list[BrokerImage]:
-        """Brokers that may lead, by id."""
+        """Return the brokers that may lead partitions, sorted by id."""
         return [self.brokers[id] for id in sorted(self.brokers) if self.brokers[id].live]

@@ -1,4 +1,4 @@
-"""Records that the image stores verbatim, by key: SCRAM credentials, delegation tokens, controllers. Pure."""
+"""Replays the records that the image keeps unchanged: SCRAM credentials, tokens and controllers."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def _drop(draft: MetadataDelta, record: Any) -> None:
 
 
 def _ignore(draft: MetadataDelta, record: Any) -> None:
-    """For records that change no state."""
+    """Skip a record that changes no state."""
 
 
 REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {
@@ -52,10 +52,11 @@ REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {
 
 
 def registered_controllers(image: MetadataImage) -> list[RegisterControllerRecord]:
-    """The registered controllers, voters or not, sorted by id."""
-    found = [record for record in image.kept.values() if isinstance(record, RegisterControllerRecord)]
-    return sorted(found, key=lambda each: each.controller_id)
+    """Return the registered controllers, voters or not, sorted by id."""
+    controllers = [record for record in image.kept.values() if isinstance(record, RegisterControllerRecord)]
+    return sorted(controllers, key=lambda record: record.controller_id)
 
 
 def dump(image: MetadataImage) -> Iterator[Any]:
+    """Yield the records that the image keeps unchanged, for a snapshot."""
     yield from image.kept.values()

@@ -1,7 +1,7 @@
-"""Eligible leader replicas (ELR, KIP-966) and `min.insync.replicas`. Pure.
+"""Keeps eligible leader replicas (ELR, KIP-966) consistent with `min.insync.replicas`.
 
-A replica is eligible because nothing was committed while the ISR was below the minimum. A different minimum breaks
-that, so a change clears the ELR, and no broker may have a value of its own.
+A replica is eligible because nothing was committed while the ISR was below the minimum. That holds only while the
+minimum is the same everywhere and unchanged. So changing it clears the ELR, and per-broker values are not allowed.
 """
 
 from __future__ import annotations
@@ -27,7 +27,10 @@ def is_elr_enabled(image: MetadataImage) -> bool:
 
 
 def records_before_enabling(image: MetadataImage, minimum: int) -> list[MetadataRecord]:
-    """The records that precede enabling ELR: set a cluster-wide minimum, and remove per-broker ones."""
+    """Return the records to write before enabling eligible leader replicas.
+
+    They set a cluster-wide `min.insync.replicas` and remove the per-broker values.
+    """
     records: list[MetadataRecord] = []
     if MIN_ISR_CONFIG not in image.config(ResourceType.BROKER, CLUSTER_DEFAULT):
         records.append(_setting(CLUSTER_DEFAULT, str(minimum)))
@@ -38,16 +41,19 @@ def records_before_enabling(image: MetadataImage, minimum: int) -> list[Metadata
 
 
 def bootstrap_with_min_isr(bootstrap: Sequence[MetadataRecord], minimum: int) -> list[MetadataRecord]:
-    """The bootstrap records, plus a cluster-wide minimum if they enable ELR, as in Kafka."""
-    kept = any(
+    """Return the bootstrap records, plus a cluster-wide `min.insync.replicas` if they enable ELR."""
+    enables_elr = any(
         isinstance(record, FeatureLevelRecord) and record.name == ELIGIBLE_REPLICAS_VERSION and record.feature_level
         for record in bootstrap
     )
-    return [*bootstrap, *([_setting(CLUSTER_DEFAULT, str(minimum))] if kept else ())]
+    return [*bootstrap, *([_setting(CLUSTER_DEFAULT, str(minimum))] if enables_elr else ())]
 
 
 def overriding_min_isr(image: MetadataImage, given: str | None) -> str | None:
-    """The cluster-wide minimum if it overrides a different static value, `given`; otherwise None."""
+    """Return the cluster-wide `min.insync.replicas` if it overrides the static value `given`.
+
+    Return None if the two are equal, if either is unset, or if ELR is disabled.
+    """
     if given is None or not is_elr_enabled(image):
         return None
     minimum = image.config(ResourceType.BROKER, CLUSTER_DEFAULT).get(MIN_ISR_CONFIG)
@@ -59,7 +65,7 @@ def _setting(broker: str, value: str | None) -> ConfigRecord:
 
 
 def min_isr_problem(image: MetadataImage, records: Iterable[MetadataRecord]) -> Refusal | None:
-    """Why these config records are not allowed while ELR is enabled, or None."""
+    """Return an error if the records change `min.insync.replicas` in a way that ELR forbids."""
     if not is_elr_enabled(image):
         return None
     for record in records:
@@ -75,10 +81,10 @@ def min_isr_problem(image: MetadataImage, records: Iterable[MetadataRecord]) -> 
 
 
 def clear_elr_records(image: MetadataImage, records: Iterable[MetadataRecord]) -> list[MetadataRecord]:
-    """The records that clear the ELR after a change of the minimum.
+    """Return the records that clear the ELR wherever `records` change `min.insync.replicas`.
 
-    Partitions with an empty ISR get theirs back: nothing can be committed there, so those replicas have every record,
-    and no other could lead. Apache Kafka clears them too, which leaves only an unclean election.
+    A partition with an empty ISR keeps its ELR. Nothing can be committed there, so the eligible replicas have every
+    record, and no other replica could lead. Apache Kafka clears this ELR too, which leaves only an unclean election.
     """
     if not is_elr_enabled(image):
         return []

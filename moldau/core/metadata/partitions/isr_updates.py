@@ -1,4 +1,4 @@
-"""AlterPartition: ISR changes that partition leaders request. Pure.
+"""Handles AlterPartition, with which partition leaders request ISR changes.
 
 A request must come from the leader, with the current epochs. Every ISR member must be live, in the broker epoch that
 the leader saw. The checks, their order and the errors are Kafka's.
@@ -43,20 +43,21 @@ def decide_alter_partition(
         topic = image.topics_by_id.get(asked.topic_id)
         answer = TopicData(asked.topic_id)
         answers.append(answer)
-        for each in asked.partitions:
-            index = each.partition_index
+        for partition in asked.partitions:
+            index = partition.partition_index
             if topic is None:
                 answer.partitions.append(PartitionData(index, ErrorCode.UNKNOWN_TOPIC_ID))
             elif (asked.topic_id, index) in seen:
                 answer.partitions.append(PartitionData(index, ErrorCode.INVALID_REQUEST))
             else:
                 seen.add((asked.topic_id, index))
-                wanted = _with_epochs(each, version)
-                answer.partitions.append(_alter(image, topic, each, wanted, request.broker_id, settings, records))
+                wanted = _with_epochs(partition, version)
+                answer.partitions.append(_alter(image, topic, partition, wanted, request.broker_id, settings, records))
     return Decision(records, answers)
 
 
 def _with_epochs(asked: AlteredPartition, version: int) -> Sequence[BrokerState]:
+    """Return the requested ISR with broker epochs. Older request versions get ANY_EPOCH."""
     if version >= EPOCHS_SINCE:
         return asked.new_isr_with_epochs
     return [BrokerState(broker_id, ANY_EPOCH) for broker_id in asked.new_isr]
@@ -71,6 +72,7 @@ def _alter(
     settings: TopicConfigLookup,
     records: list[MetadataRecord],
 ) -> PartitionData:
+    """Validate one partition's ISR change, add its record to `records`, and return its result."""
     index = asked.partition_index
     if not 0 <= index < len(topic.partitions):
         return PartitionData(index, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
@@ -79,7 +81,9 @@ def _alter(
     if refused is not None:
         return PartitionData(index, refused)
     rules = election_rules(image, topic, settings)
-    target = PartitionTarget(in_sync=[each.broker_id for each in wanted], recovery_state=asked.leader_recovery_state)
+    target = PartitionTarget(
+        in_sync=[replica.broker_id for replica in wanted], recovery_state=asked.leader_recovery_state
+    )
     record = build_partition_change((topic, index), target, LeaderCandidates(image), rules, rules.choice)
     if record is not None:
         records.append(record)
@@ -100,6 +104,7 @@ def _alter(
 def _problem(
     image: MetadataImage, state: PartitionImage, asked: AlteredPartition, wanted: Sequence[BrokerState], broker_id: int
 ) -> ErrorCode | None:
+    """Return the error code for an invalid or outdated ISR change, or None."""
     # A leader that knows newer epochs shows that this controller is out of date.
     if asked.leader_epoch > state.leader_epoch or asked.partition_epoch > state.partition_epoch:
         return ErrorCode.NOT_CONTROLLER
@@ -109,13 +114,13 @@ def _problem(
         return ErrorCode.INVALID_REQUEST
     if asked.partition_epoch < state.partition_epoch:
         return ErrorCode.INVALID_UPDATE_VERSION
-    ids = [each.broker_id for each in wanted]
+    ids = [replica.broker_id for replica in wanted]
     if len(set(ids)) < len(ids) or not set(ids) <= set(state.replicas) or state.leader not in ids:
         return ErrorCode.INVALID_REQUEST
     recovering = asked.leader_recovery_state == LeaderRecoveryState.RECOVERING
     if recovering and (len(ids) > 1 or state.recovery_state == LeaderRecoveryState.RECOVERED):
         return ErrorCode.INVALID_REQUEST
-    return None if all(_may_be_in_sync(image, each) for each in wanted) else ErrorCode.INELIGIBLE_REPLICA
+    return None if all(_may_be_in_sync(image, replica) for replica in wanted) else ErrorCode.INELIGIBLE_REPLICA
 
 
 def _may_be_in_sync(image: MetadataImage, replica: BrokerState) -> bool:

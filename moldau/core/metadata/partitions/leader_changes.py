@@ -1,4 +1,4 @@
-"""Leader and ISR changes across all partitions: when a broker leaves or returns, and in periodic elections. Pure."""
+"""Computes leader and ISR changes when a broker leaves or returns, and for periodic elections."""
 
 from __future__ import annotations
 
@@ -28,8 +28,8 @@ def remove_from_isrs(
 ) -> Iterator[PartitionChangeRecord]:
     """Remove a broker from all ISRs, and elect other leaders for its partitions.
 
-    Without ELR, the last ISR member stays in the ISR but stops leading. `lost`: the broker's logs may have become
-    shorter, so it is not eligible either. `directories`: limit the change to replicas in these.
+    Without ELR, the last ISR member stays in the ISR but stops leading. `lost` says that the broker may have lost
+    records, so it is removed from the ELR too. `directories` limits the change to replicas in these directories.
     """
     candidates = LeaderCandidates(image, without=broker_id)
 
@@ -48,15 +48,16 @@ def remove_from_isrs(
 def move_leadership_away(
     image: MetadataImage, broker_id: int, settings: TopicConfigLookup
 ) -> Iterator[PartitionChangeRecord]:
-    """Move leadership away from a hung broker, except where no other replica can lead: it may still be alive.
+    """Move leadership away from a hung broker wherever another in-sync replica can lead.
 
-    It also leaves those ISRs, where it would delay every acknowledgement, unless they would fall below the minimum.
+    The broker keeps its other partitions, because it may still be alive. Where it loses leadership, it also leaves the
+    ISR so that it does not delay acknowledgements. It stays if the ISR would fall below the minimum.
     """
     candidates = LeaderCandidates(image, without=broker_id)
     for topic in image.topics_by_id.values():
         for index, partition in enumerate(topic.partitions):
             left = [replica for replica in partition.isr if replica != broker_id]
-            if partition.leader != broker_id or not any(candidates.may_lead(partition, each) for each in left):
+            if partition.leader != broker_id or not any(candidates.may_lead(partition, replica) for replica in left):
                 continue
             rules = election_rules(image, topic, settings)
             target = PartitionTarget(in_sync=left if len(left) >= rules.min_in_sync else None)
@@ -101,18 +102,18 @@ def elect_uncleanly(image: MetadataImage, settings: TopicConfigLookup) -> Iterat
 
 
 def leads_any(image: MetadataImage, broker_id: int) -> bool:
-    """Whether a broker leads some partition."""
+    """Return whether a broker leads any partition."""
     return any(partition.leader == broker_id for topic in image.topics_by_id.values() for partition in topic.partitions)
 
 
 def is_imbalanced(image: MetadataImage) -> bool:
-    """Whether some partition with several replicas is not led by its preferred one."""
+    """Return whether any replicated partition is not led by its preferred replica."""
     partitions = (partition for topic in image.topics_by_id.values() for partition in topic.partitions)
     return any(len(partition.replicas) > 1 and partition.leader != partition.replicas[0] for partition in partitions)
 
 
 def shares_an_isr(image: MetadataImage, broker_id: int) -> bool:
-    """Whether a broker shares some ISR with other replicas, which could go on without it."""
+    """Return whether a broker is in any ISR that has other members too."""
     partitions = (partition for topic in image.topics_by_id.values() for partition in topic.partitions)
     return any(broker_id in partition.isr and len(partition.isr) > 1 for partition in partitions)
 
@@ -129,6 +130,7 @@ def _changes(
     settings: TopicConfigLookup,
     choice: Callable[[ElectionRules], ElectionStrategy],
 ) -> Iterator[PartitionChangeRecord]:
+    """Yield the records that move each partition selected by `concerned` towards its `target`."""
     for topic in image.topics_by_id.values():
         rules: ElectionRules | None = None
         for index, partition in enumerate(topic.partitions):

@@ -1,7 +1,7 @@
-"""ElectLeaders: preferred and unclean elections on an operator's request. Pure.
+"""Handles ElectLeaders, with which an operator requests preferred or unclean elections.
 
-An unclean election can lose records, so it must be requested. If no replica has its log directory any more, one starts
-empty in another directory.
+An unclean election can lose records. If all live replicas have lost their log directories, the partition starts empty
+in another directory.
 """
 
 from __future__ import annotations
@@ -71,7 +71,10 @@ def decide_elections(
     settings: TopicConfigLookup = default_settings,
     best_leader: BestLeader = _no_logs_known,
 ) -> Decision[ElectionResults]:
-    """Elect leaders. Each named partition gets a result; for "all", only those that needed an election do."""
+    """Elect leaders for the `wanted` partitions, with one result for each.
+
+    If `wanted` is None, all partitions are checked, and only those that needed an election get a result.
+    """
     records: list[MetadataRecord] = []
     outcome: ElectionResults = []
     for name, indexes in _partitions(image, wanted):
@@ -90,14 +93,15 @@ def decide_elections(
 
 
 def count_unclean(image: MetadataImage, records: Iterable[MetadataRecord]) -> int:
-    """How many of these records, applied to `image`, elect a replica that may lack committed records."""
+    """Count the records that elect a leader which may lack committed records."""
     count = 0
     for record in records:
         if isinstance(record, PartitionChangeRecord) and record.leader >= 0:
             topic = image.topics_by_id.get(record.topic_id)
             if topic is not None:  # None if the same records create it
                 before = topic.partitions[record.partition_id]
-                # A comparison of the logs may elect a replica cleanly that was not eligible, and the reverse.
+                # Eligibility alone does not tell: after a log comparison, electing an ineligible replica can be clean,
+                # and electing an eligible one can be unclean.
                 again = before.recovery_state == LeaderRecoveryState.RECOVERING or record.directories is not None
                 marked = record.leader_recovery_state == LeaderRecoveryState.RECOVERING
                 count += marked or (again and record.leader not in (*before.isr, *before.eligible))
@@ -119,6 +123,7 @@ def _elect(
     settings: TopicConfigLookup,
     best_leader: BestLeader,
 ) -> PartitionChangeRecord | Refusal:
+    """Return the record that elects a leader for one partition (topic, index), or an error."""
     name, index = place
     topic = image.topics_by_name.get(name)
     if topic is None:
@@ -144,7 +149,10 @@ def _elect(
 def _recreate_empty(
     image: MetadataImage, topic_id: bytes, index: int, partition: PartitionImage
 ) -> PartitionChangeRecord | Refusal:
-    """Recreate the partition empty on a live broker that lost its directory; the broker picks another."""
+    """Return the record that restarts a partition empty on a live broker that lost its directory.
+
+    The broker then picks another directory.
+    """
     leader = next((id for id in partition.replicas if id in image.brokers and image.brokers[id].live), None)
     if leader is None:
         return NO_ELIGIBLE

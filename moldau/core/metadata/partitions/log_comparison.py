@@ -1,18 +1,18 @@
-"""Elects the leader of a leaderless partition by comparing the logs of its replicas. Pure: the time is an argument.
+"""Elects the leader of a leaderless partition by comparing the logs of its replicas.
 
 After a crash, a damaged batch above the last checkpoint looks like an incomplete write, and recovery truncates the log
 there. Such a replica is still eligible, and as leader it would make the intact replicas truncate their logs too. So
-brokers report their log ends in their heartbeats while a partition has no leader, and the controller elects:
+brokers report their log ends in their heartbeats while a partition has no leader. The controller uses these rules:
 
-1. at once, an eligible replica that is confirmed: it has been in sync since its last crash;
-2. otherwise the longest eligible log, once all eligible replicas and at least two in all have reported, or the wait is
-   over. Every intact eligible replica has all committed records, so the longest has them if any one is intact;
-3. instead of that one, a replica that is not eligible but whose log contains it and is longer.
+1. An eligible replica that has been in sync since its last crash is "confirmed", and is elected at once.
+2. Otherwise, wait until all eligible replicas and at least two replicas in total have reported, or until a timeout.
+3. Choose the longest eligible log. It has all committed records if any eligible replica is intact.
+4. If an ineligible replica has all records of that log and more, choose that replica instead.
 
-A replica that knows of damage comes last, because its followers could not copy past that.
+A replica with known damage comes last, because its followers could not copy past the damage.
 
-After a recovery of the quorum the eligible replicas may be outdated, so all replicas are awaited and the newest
-log leads.
+After a recovery of the quorum, the list of eligible replicas may be outdated. The controller then waits for all
+replicas and elects the newest log.
 
 The reports are kept in memory only. Each heartbeat repeats them, so a new controller gets them too.
 """
@@ -44,10 +44,11 @@ PartitionKey = tuple[bytes, int]  # topic id, partition
 
 
 class Comparison(NamedTuple):
-    """The best leader by what is known, and the replicas that might have more and should be waited for.
+    """The result of comparing the logs of a partition's replicas.
 
-    `unclean_leader`: the replica that would lose the least, if no eligible one can lead. `doubtful`: an eligible
-    replica is absent, and only one is there, so one damaged disk could lose committed records.
+    `leader` is the best replica so far. `awaited` lists absent replicas that might have more records. `unclean_leader`
+    is the replica that would lose the least, if no eligible replica can lead. `doubtful` says that an absent replica
+    may have committed records that `leader` lacks.
     """
 
     leader: int = NO_LEADER
@@ -106,7 +107,7 @@ def _last_epoch(end: ReplicaLogEnd) -> int:
 
 
 def _extends(longer: ReplicaLogEnd, shorter: ReplicaLogEnd) -> bool:
-    """Whether `longer` has all records of `shorter`, and more.
+    """Return whether the log `longer` has all records of `shorter`, and more.
 
     Two logs are identical up to a record that both have at the same offset in the same leader epoch.
     """
@@ -129,7 +130,7 @@ class _Wait(NamedTuple):
 
 
 class LogComparisons:
-    """The active controller's reported log ends, and its waits for absent replicas."""
+    """Collects the log ends that brokers report, and elects leaders for leaderless partitions."""
 
     def __init__(self, wait_ms: int) -> None:
         self._wait_ms = wait_ms
@@ -137,25 +138,25 @@ class LogComparisons:
         self._waits: dict[PartitionKey, _Wait] = {}
 
     def record(self, broker_id: int, broker_epoch: int, ends: Sequence[ReplicaLogEnd]) -> None:
-        """Replace a broker's report with that of its latest heartbeat."""
+        """Store the log ends from a broker's latest heartbeat, replacing its previous report."""
         if ends:
             self._reports[broker_id] = _BrokerReport(broker_epoch, {(end.topic_id, end.partition): end for end in ends})
         else:
             self._reports.pop(broker_id, None)
 
     def best_leader(self, image: MetadataImage, topic: TopicImage, index: int) -> int:
-        """For an operator's unclean election: the best of the replicas that have reported, or NO_LEADER."""
+        """Return the replica with the best reported log for an unclean election, or NO_LEADER."""
         comparison = self._compare(image, topic, index)
         return comparison.unclean_leader if comparison.leader == NO_LEADER else comparison.leader
 
     def overdue(self, now_ms: int) -> list[PartitionKey]:
-        """The partitions that have waited long enough for their absent replicas."""
+        """Return the partitions that have waited long enough for their absent replicas."""
         return [key for key, wait in self._waits.items() if wait.deadline_ms <= now_ms]
 
     def elections(
         self, image: MetadataImage, keys: Collection[PartitionKey], settings: TopicConfigLookup, now_ms: int
     ) -> Iterator[PartitionChangeRecord]:
-        """Elect leaders for those of these partitions that need not wait any longer."""
+        """Yield election records for the given partitions, except where absent replicas are awaited."""
         for key in keys:
             topic, index = image.topics_by_id.get(key[0]), key[1]
             if topic is None or not 0 <= index < len(topic.partitions):
@@ -173,6 +174,7 @@ class LogComparisons:
                     yield record
 
     def _compare(self, image: MetadataImage, topic: TopicImage, index: int) -> Comparison:
+        """Compare the log ends that a leaderless partition's replicas reported in this leader epoch."""
         partition = topic.partitions[index]
         if partition.leader != NO_LEADER:
             return Comparison()
@@ -182,12 +184,13 @@ class LogComparisons:
             if report is None or broker is None or report.broker_epoch != broker.epoch:
                 continue
             end = report.ends.get((topic.id, index))
-            # Within a leader epoch without a leader no log changes, so such a report is still true.
+            # Logs cannot change while there is no leader, so a report from this leader epoch is still valid.
             if end is not None and end.leader_epoch == partition.leader_epoch:
                 ends[replica] = end
         return compare_logs(image, partition, ends)
 
     def _keeps_waiting(self, topic: TopicImage, index: int, comparison: Comparison, now_ms: int) -> bool:
+        """Return whether an election should still wait for absent replicas. Start the wait if needed."""
         key, leader_epoch = (topic.id, index), topic.partitions[index].leader_epoch
         awaited = ", ".join(map(str, comparison.awaited))
         recovered = awaits_first_leader(topic.partitions[index])

@@ -1,10 +1,10 @@
-"""Builds the PartitionChangeRecord for one partition: leader, ISR, ELR (KIP-966) and reassignment. Pure.
+"""Builds the record that changes one partition's leader, ISR, ELR (KIP-966) or replicas.
 
 The rules are those of Kafka's PartitionChangeBuilder. A leader comes from the ISR, or from the ELR if the ISR is empty.
 An unclean election can lose records, so the topic's config or an operator must allow it.
 
-One rule is ours. Only a member of an ISR that had a leader takes over directly. Any other replica may have lost records
-in a crash, so its partition stays leaderless until `log_comparison` names the leader.
+Moldau adds one rule: only an ISR member that directly succeeds a leader is elected at once. Any other replica may have
+lost records in a crash, so its partition stays leaderless until `log_comparison` chooses the leader.
 """
 
 from __future__ import annotations
@@ -38,9 +38,10 @@ class LeaderRecoveryState(IntEnum):
 
 
 class ElectionStrategy(Enum):
-    """ANY keeps the current leader if possible; PREFERRED tries the first replica first; UNCLEAN allows any replica.
+    """How a partition's leader is chosen.
 
-    FORCED is an operator's unclean election, which does not wait for a comparison of the logs either.
+    ANY keeps the current leader if possible. PREFERRED tries the first replica first. UNCLEAN allows any replica.
+    FORCED is an operator's unclean election, which also skips waiting for a comparison of the logs.
     """
 
     ANY = "any"
@@ -50,7 +51,7 @@ class ElectionStrategy(Enum):
 
 
 class ElectionRules(NamedTuple):
-    """The election settings of a topic. `keeps_eligible`: ELR is enabled."""
+    """The election settings of a topic. `keeps_eligible` says whether ELR is enabled."""
 
     min_in_sync: int = 1
     unclean: bool = False
@@ -73,9 +74,10 @@ def election_rules(image: MetadataImage, topic: TopicImage, settings: TopicConfi
 
 
 class LeaderCandidates(NamedTuple):
-    """The brokers that may lead: live, and with the replica's directory online.
+    """Decides which brokers may lead: they must be live, and the replica's directory must be online.
 
-    `without` is being fenced and `also` is being unfenced; the image does not show that yet.
+    Broker `without` is excluded because it is being fenced. Broker `also` is included because it is being unfenced. The
+    image does not show these changes yet.
     """
 
     image: MetadataImage
@@ -90,12 +92,15 @@ class LeaderCandidates(NamedTuple):
 
 
 def reports_log_ends(broker: BrokerImage) -> bool:
-    """Whether a broker's heartbeats have its log ends. Those of Apache Kafka and of earlier releases do not."""
+    """Return whether a broker reports its log ends. Apache Kafka and earlier releases do not."""
     return LOG_ENDS_VERSION in broker.features
 
 
 def awaits_comparison(image: MetadataImage, partition: PartitionImage, broker_id: int) -> bool:
-    """Whether a broker must report its log end before it leads a leaderless partition: there is another to compare."""
+    """Return whether a broker's log must be compared with other replicas before the broker may lead.
+
+    That is the case if it and at least one other replica can report their log ends.
+    """
     registered = [image.brokers[replica] for replica in partition.replicas if replica in image.brokers]
     reporting = [broker.id for broker in registered if reports_log_ends(broker)]
     return broker_id in reporting and len(reporting) > 1
@@ -105,9 +110,9 @@ def awaits_comparison(image: MetadataImage, partition: PartitionImage, broker_id
 class PartitionTarget:
     """The desired state of a partition; None leaves a field unchanged.
 
-    `lost`: replicas whose logs may have become shorter. `complete`: replicas outside the ISR and ELR that are known to
-    have every committed record. `leader`: the replica that a comparison of the logs has chosen; `doubtful` if an
-    absent one may have committed records that it lacks.
+    `lost` lists replicas that may have lost records. `complete` lists replicas outside the ISR and ELR that are known
+    to have every committed record. `leader` is the replica that a comparison of the logs chose. `doubtful` says that an
+    absent replica may have committed records that `leader` lacks.
     """
 
     in_sync: Sequence[int] | None = None
@@ -134,7 +139,10 @@ def build_partition_change(
     rules: ElectionRules,
     choice: ElectionStrategy = ElectionStrategy.ANY,
 ) -> PartitionChangeRecord | None:
-    """The record that moves a partition (topic, index) towards `target`; None if nothing changes."""
+    """Return the record that moves a partition (topic, index) towards `target`, or None if unchanged.
+
+    This also completes a finished reassignment, updates the ELR and elects a leader.
+    """
     topic, index = place
     old = topic.partitions[index]
     record = PartitionChangeRecord(partition_id=index, topic_id=topic.id)
@@ -145,7 +153,7 @@ def build_partition_change(
     if completed is not None:
         replicas, in_sync = completed
         adding = removing = ()
-    elif adding:  # as its leader does
+    elif adding:  # use the same minimum as the partition's leader
         rules = rules._replace(min_in_sync=min(rules.min_in_sync, old.min_isr_cap))
     eligible = _eligible(old, replicas, in_sync, target, rules)
 
@@ -198,9 +206,9 @@ def build_partition_change(
 def complete_reassignment(
     replicas: tuple[int, ...], adding: tuple[int, ...], removing: tuple[int, ...], in_sync: tuple[int, ...]
 ) -> tuple[tuple[int, ...], tuple[int, ...]] | None:
-    """The replicas and ISR after completing a reassignment; None if there is none, or it cannot complete yet.
+    """Return the replicas and ISR after a reassignment, or None if no reassignment can complete now.
 
-    All added replicas must be in sync. If the replica count shrinks, all remaining replicas must be.
+    All added replicas must be in sync. If the replica count shrinks, all remaining replicas must be in sync too.
     """
     if not adding and not removing:
         return None
@@ -224,7 +232,10 @@ def _eligible(
     target: PartitionTarget,
     rules: ElectionRules,
 ) -> tuple[int, ...]:
-    """The ELR: replicas outside the ISR that have every committed record, as nothing commits below the minimum."""
+    """Return a partition's new eligible leader replicas (ELR).
+
+    A replica that leaves the ISR stays eligible while the ISR is below the minimum, because nothing is committed then.
+    """
     if not rules.keeps_eligible:
         return old.eligible  # left from when ELR was enabled; used for one last election
     if len(in_sync) >= rules.min_in_sync:
@@ -241,18 +252,20 @@ def _eligible(
 def _elect(
     old: PartitionImage, replicas: tuple[int, ...], valid: Callable[[int], bool], choice: ElectionStrategy
 ) -> _ElectedLeader:
+    """Choose the first valid replica. The current leader comes first, except in a preferred election."""
     order = (*replicas[:1], old.leader, *replicas) if choice is ElectionStrategy.PREFERRED else (old.leader, *replicas)
     return _ElectedLeader(next((replica for replica in order if valid(replica)), NO_LEADER))
 
 
 def _last_leader(old: PartitionImage, candidates: LeaderCandidates) -> _ElectedLeader:
-    """With ISR and ELR empty, elect the last known leader: it has the most records."""
+    """Elect the last known leader, which has the most records when the ISR and ELR are empty."""
     if len(old.last_known_eligible) == 1 and candidates.may_lead(old, old.last_known_eligible[0]):
         return _ElectedLeader(old.last_known_eligible[0], unclean=True)
     return _ElectedLeader(NO_LEADER)
 
 
 def _remember_last_leader(record: PartitionChangeRecord, old: PartitionImage, rules: ElectionRules) -> None:
+    """Store the last known leader in `record` when a partition loses it, and clear it on an election."""
     if not rules.keeps_eligible and not old.last_known_eligible:
         return
     if record.leader == NO_LEADER and old.leader != NO_LEADER and not old.last_known_eligible:
@@ -268,6 +281,7 @@ def _assign(
     chosen: Mapping[int, bytes],
     image: MetadataImage,
 ) -> None:
+    """Set the replica lists and directories in `record` wherever they differ from `old`."""
     replicas, adding, removing = assignment
     known = {**dict(zip(old.replicas, old.directories, strict=False)), **chosen}
     directories = tuple(known.get(replica) or default_directory(image, replica) for replica in replicas)

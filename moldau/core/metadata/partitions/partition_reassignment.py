@@ -1,6 +1,6 @@
-"""AlterPartitionReassignments and UnregisterBroker. Pure.
+"""Handles AlterPartitionReassignments and UnregisterBroker.
 
-    t on 1, 2, 3; wanted: 4, 2, 3
+    Moving a partition from brokers 1, 2, 3 to brokers 4, 2, 3:
     begin       replicas 4, 2, 3, 1   adding 4   removing 1     4 copies the partition
     complete    replicas 4, 2, 3                                when 4 is in sync
 
@@ -39,7 +39,7 @@ from moldau.core.protocol.stored.metadata import (
     UnregisterBrokerRecord,
 )
 
-DEPARTURES_MAX = 8  # that a partition remembers
+DEPARTURES_MAX = 8  # how many of its former brokers a partition remembers
 NO_REASSIGNMENT = Refusal(ErrorCode.NO_REASSIGNMENT_IN_PROGRESS)
 
 
@@ -69,15 +69,15 @@ def decide_reassignments(
     """
     records: dict[tuple[bytes, int], MetadataRecord] = {}
     outcomes: list[Refusal | None] = []
-    for each in wanted:
-        record = _reassign(image, each, settings, factor_may_change=factor_may_change)
+    for target in wanted:
+        record = _reassign(image, target, settings, factor_may_change=factor_may_change)
         if isinstance(record, PartitionChangeRecord):
             if len(records) >= OPERATIONS_MAX:
                 outcomes.append(TOO_MANY_PARTITIONS)
                 continue
-            if wall_ms is not None and each.replicas is not None:
+            if wall_ms is not None and target.replicas is not None:
                 state = image.topics_by_id[record.topic_id].partitions[record.partition_id]
-                record.move = [_details(image, state, list(each.replicas), each.details, wall_ms)]
+                record.move = [_details(image, state, list(target.replicas), target.details, wall_ms)]
             records[record.topic_id, record.partition_id] = record  # the last request for a partition wins
         outcomes.append(record if isinstance(record, Refusal) else None)
     return Decision(list(records.values()), outcomes)
@@ -86,7 +86,11 @@ def decide_reassignments(
 def _details(
     image: MetadataImage, state: PartitionImage, after: list[int], given: MoveDetails | None, wall_ms: int
 ) -> MoveDetails:
-    """An operator's move is pinned, unless it only adds replicas or empties brokers that are cordoned or down."""
+    """Return the details to store with a reassignment: its reason, start time and brokers.
+
+    `given` comes from the balancer, and is None for an operator's move. An operator's move is pinned, so that the
+    balancer does not undo it. Moves that only add replicas, or only leave cordoned or stopped brokers, are not pinned.
+    """
     before = list(state.original or state.replicas)
     if given is None:
         left = [image.brokers.get(id) for id in before if id not in after]
@@ -104,6 +108,7 @@ def _details(
 def _reassign(
     image: MetadataImage, wanted: ReassignmentTarget, settings: TopicConfigLookup, *, factor_may_change: bool
 ) -> PartitionChangeRecord | Refusal | None:
+    """Return the record that starts or cancels one reassignment, an error, or None if unchanged."""
     name, index, replicas, _ = wanted
     topic = image.topics_by_name.get(name)
     if topic is None:
@@ -130,7 +135,10 @@ def _reassign(
 
 
 def _target(state: PartitionImage, wanted: Sequence[int]) -> PartitionTarget:
-    """The first step towards `wanted`. Replicas that were still being added and are no longer wanted are dropped."""
+    """Return the state in which a partition starts its reassignment to the replicas `wanted`.
+
+    Replicas that were still being added and are no longer wanted are dropped.
+    """
     dropped = set(state.adding) - set(wanted)
     left = [replica for replica in state.isr if replica not in dropped]
     if not left:
@@ -148,6 +156,7 @@ def _target(state: PartitionImage, wanted: Sequence[int]) -> PartitionTarget:
 def _cancel(
     image: MetadataImage, topic: TopicImage, index: int, settings: TopicConfigLookup
 ) -> PartitionChangeRecord | Refusal | None:
+    """Return the record that restores the replicas from before a reassignment, or an error."""
     state = topic.partitions[index]
     if not state.adding and not state.removing:
         return NO_REASSIGNMENT

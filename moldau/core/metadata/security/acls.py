@@ -1,4 +1,4 @@
-"""CreateAcls, DeleteAcls and the replay of ACL records. Pure; `moldau.security.acl` evaluates the ACLs.
+"""Handles CreateAcls and DeleteAcls, and replays ACL records. `moldau.security.acl` evaluates ACLs.
 
 An ACL has an id only in the log. Elsewhere it is identified by its contents, and duplicates are not stored. The checks,
 their order and the messages are Kafka's.
@@ -53,7 +53,7 @@ def acl_problem(acl: AclBinding) -> Refusal | None:
 
 
 def has_filter_only_value(acl: AclBinding) -> bool:
-    """Whether the ACL has a value (ANY, MATCH) that only filters may have."""
+    """Return whether the ACL has a value (ANY, MATCH) that only filters may have."""
     return (
         acl.resource == AclResourceType.ANY
         or acl.pattern in (PatternType.ANY, PatternType.MATCH)
@@ -63,7 +63,7 @@ def has_filter_only_value(acl: AclBinding) -> bool:
 
 
 def filter_problem(wanted: AclFilter) -> Refusal | None:
-    """Why a DeleteAcls filter is invalid, or None."""
+    """Return an error if a DeleteAcls filter is invalid."""
     if wanted.resource not in _RESOURCES or wanted.pattern not in _PATTERNS:
         return invalid_request("Unknown patternFilter.")
     if wanted.operation not in _OPERATIONS or wanted.permission not in _PERMISSIONS:
@@ -86,14 +86,14 @@ def decide_creation(
     """
     if any(map(has_filter_only_value, wanted)):
         return Decision([], [Refusal(ErrorCode.UNKNOWN_SERVER_ERROR)] * len(wanted))
-    there = set(image.acls.values())
+    existing = set(image.acls.values())
     records: list[MetadataRecord] = []
     outcomes: list[CreateAclOutcome] = []
     for acl in wanted:
         problem = acl_problem(acl)
         outcomes.append(problem)
-        if problem is None and acl not in there:
-            there.add(acl)
+        if problem is None and acl not in existing:
+            existing.add(acl)
             records.append(_record(random_uuid(random(16)), acl))
     if len(records) > OPERATIONS_MAX:
         return Decision([], [TOO_MANY_OPERATIONS] * len(outcomes))
@@ -101,20 +101,20 @@ def decide_creation(
 
 
 def decide_deletion(image: MetadataImage, filters: Sequence[AclFilter]) -> Decision[list[DeleteAclsOutcome]]:
-    """Delete the matching ACLs. Each filter's result lists all its matches, even those of another filter."""
-    doomed: dict[bytes, None] = {}
+    """Delete the ACLs that match any filter. An ACL is listed under every filter that matches it."""
+    deleted: dict[bytes, None] = {}
     answers: list[DeleteAclsOutcome] = []
-    for each in filters:
-        problem = filter_problem(each)
+    for acl_filter in filters:
+        problem = filter_problem(acl_filter)
         if problem is not None:
             answers.append(problem)
             continue
-        found = {id: acl for id, acl in image.acls.items() if each.matches(acl)}
-        doomed.update(dict.fromkeys(found))
-        answers.append(list(found.values()))
-    if len(doomed) > OPERATIONS_MAX:
+        matches = {id: acl for id, acl in image.acls.items() if acl_filter.matches(acl)}
+        deleted.update(dict.fromkeys(matches))
+        answers.append(list(matches.values()))
+    if len(deleted) > OPERATIONS_MAX:
         return Decision([], [TOO_MANY_OPERATIONS] * len(answers))
-    return Decision([RemoveAccessControlEntryRecord(id=id) for id in doomed], answers)
+    return Decision([RemoveAccessControlEntryRecord(id=id) for id in deleted], answers)
 
 
 def _record(id: bytes, acl: AclBinding) -> AccessControlEntryRecord:
@@ -147,5 +147,6 @@ REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {
 
 
 def dump(image: MetadataImage) -> Iterator[MetadataRecord]:
+    """Yield the records that recreate all ACLs in a snapshot."""
     for id, acl in image.acls.items():
         yield _record(id, acl)

@@ -1,4 +1,4 @@
-"""Client quotas in the metadata: AlterClientQuotas, describe filters and replay. Pure; the broker enforces them.
+"""Stores, alters and filters client quotas in the metadata. The broker enforces them.
 
 An entity is a set of (type, name); the name None is the default for that type. The checks, their order and the messages
 are Kafka's.
@@ -45,19 +45,23 @@ _MATCH_NAMES = {EXACT: "MATCH_TYPE_EXACT", DEFAULT: "MATCH_TYPE_DEFAULT", SPECIF
 
 
 def parts_of(entity: QuotaEntity) -> list[tuple[str, str | None]]:
-    """The parts of an entity in Kafka's order, unknown types last."""
+    """Return the (type, name) parts of a quota entity in Kafka's order, with unknown types last."""
     return sorted(entity, key=lambda part: (_ORDER.index(part[0]) if part[0] in _ORDER else len(_ORDER), part[0]))
 
 
 class QuotaAlteration(NamedTuple):
-    """What to set (a value) or to remove (None), by key."""
+    """The quota changes for one entity, by key. A value of None removes the quota."""
 
     entity: Sequence[tuple[str, str | None]]
     changes: Mapping[str, float | None]
 
 
 class QuotaFilter(NamedTuple):
-    """`exact`: names by type, None for the default. `any`: types that match with any name."""
+    """Selects quota entities for DescribeClientQuotas.
+
+    `exact` holds the required name by entity type, where None is the default entity. `any` holds the types that match
+    with any name.
+    """
 
     exact: Mapping[str, str | None]
     any: frozenset[str]
@@ -73,20 +77,20 @@ def quota_filter(components: Sequence[tuple[str, int, str | None]], *, strict: b
     """Build a filter from (entity type, match type, name) components."""
     exact: dict[str, str | None] = {}
     typed: set[str] = set()
-    for kind, how, name in components:
+    for kind, match_type, name in components:
         if not kind:
             return invalid_request("Invalid empty entity type.")
         if kind in exact or kind in typed:
             return invalid_request(f"Entity type {kind} cannot appear more than once in the filter.")
         if kind not in (USER, CLIENT_ID, IP):
             return Refusal(ErrorCode.UNSUPPORTED_VERSION, f"Unsupported entity type {kind}")
-        if how not in _MATCH_NAMES:
-            return invalid_request(f"Unknown match type {how}")
-        if how == EXACT and name is None:
+        if match_type not in _MATCH_NAMES:
+            return invalid_request(f"Unknown match type {match_type}")
+        if match_type == EXACT and name is None:
             return invalid_request("Request specified MATCH_TYPE_EXACT, but set match string to null.")
-        if how != EXACT and name is not None:
-            return invalid_request(f"Request specified {_MATCH_NAMES[how]}, but also specified a match string.")
-        if how == SPECIFIED:
+        if match_type != EXACT and name is not None:
+            return invalid_request(f"Request specified {_MATCH_NAMES[match_type]}, but also specified a match string.")
+        if match_type == SPECIFIED:
             typed.add(kind)
         else:
             exact[kind] = name
@@ -105,6 +109,7 @@ def decide_quotas(image: MetadataImage, alterations: Sequence[QuotaAlteration]) 
 
 
 def _decide(image: MetadataImage, alteration: QuotaAlteration) -> list[MetadataRecord] | Refusal:
+    """Validate the quota changes of one entity, and return their records or an error."""
     keys = _keys_of(alteration.entity)
     if isinstance(keys, Refusal):
         return keys
@@ -125,7 +130,7 @@ def _decide(image: MetadataImage, alteration: QuotaAlteration) -> list[MetadataR
 
 
 def _keys_of(entity: Sequence[tuple[str, str | None]]) -> dict[str, tuple[str, int] | None] | Refusal:
-    """The valid quota keys of an entity, or why the entity is invalid."""
+    """Return the quota keys that an entity may have, or an error if the entity is invalid."""
     if not entity:
         return invalid_request("Invalid empty client quota entity")
     for kind, name in entity:
@@ -147,7 +152,7 @@ def _keys_of(entity: Sequence[tuple[str, str | None]]) -> dict[str, tuple[str, i
 
 
 def is_host(text: str) -> bool:
-    """Whether the text is an IP address or "localhost", which needs no DNS lookup."""
+    """Return whether the text is an IP address or `localhost`, and so needs no DNS lookup."""
     try:
         ip_address(text)
     except ValueError:
@@ -156,7 +161,10 @@ def is_host(text: str) -> bool:
 
 
 def address_of(host: str) -> str:
-    """The normalized address, as connections report it. Other host names, which Kafka accepts, are unchanged."""
+    """Return a host's IP address in the form that connections report.
+
+    Host names other than `localhost`, which Kafka may have stored, are returned unchanged.
+    """
     try:
         return str(ip_address(host))
     except ValueError:
@@ -190,6 +198,7 @@ REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {ClientQuotaRecord: _
 
 
 def dump(image: MetadataImage) -> Iterator[MetadataRecord]:
+    """Yield the records that recreate all client quotas in a snapshot."""
     for entity, quotas in image.quotas.items():
         parts = [EntityData(kind, name) for kind, name in sorted(entity)]
         for key, value in quotas.items():

@@ -1,4 +1,4 @@
-"""Delegation tokens in the metadata (KIP-48): create, renew, expire, look up. Pure.
+"""Creates, renews, expires and looks up delegation tokens in the metadata (KIP-48).
 
 A token's secret is the HMAC-SHA512 of its public id under `delegation.token.secret.key`. The records hold only the id,
 so the metadata alone is not enough to authenticate. The checks and their order are Kafka's.
@@ -53,14 +53,14 @@ def token_hmac(key: str, token_id: str) -> bytes:
 
 
 def tokens(image: MetadataImage) -> Iterator[Token]:
-    """All tokens, including expired ones that are not removed yet."""
+    """Iterate over all tokens, including expired tokens that have not been removed yet."""
     return (record for key, record in image.kept.items() if key[0] == KIND)
 
 
 def find(image: MetadataImage, token_id: str, now_ms: int) -> Token | None:
-    """The token with this id, unless it has expired."""
-    found: Token | None = image.kept.get((KIND, token_id))
-    return None if found is None or is_expired(found, now_ms) else found
+    """Return the token with this id, or None if it is unknown or has expired."""
+    token: Token | None = image.kept.get((KIND, token_id))
+    return None if token is None or is_expired(token, now_ms) else token
 
 
 def is_expired(token: Token, now_ms: int) -> bool:
@@ -74,7 +74,7 @@ def is_owner_or_renewer(token: Token, principal: str) -> bool:
 def decide_creation(
     wanted: NewToken, terms: DelegationTokenConfig, now_ms: int, random: RandomBytes
 ) -> Decision[DelegationTokenRecord | Refusal]:
-    if not all(each.startswith(USER) for each in wanted.renewers):
+    if not all(renewer.startswith(USER) for renewer in wanted.renewers):
         return Decision([], Refusal(ErrorCode.INVALID_PRINCIPAL_TYPE))
     lifetime_ms = min(terms.lifetime_max_ms, wanted.lifetime_ms) if wanted.lifetime_ms > 0 else terms.lifetime_max_ms
     longest_ms = min(now_ms + lifetime_ms, LONG_MAX)
@@ -119,8 +119,10 @@ def decide_expiry(
 
 def decide_removal(image: MetadataImage, now_ms: int) -> Decision[int]:
     """Remove expired tokens; the result is their number."""
-    over = [RemoveDelegationTokenRecord(token_id=each.token_id) for each in tokens(image) if is_expired(each, now_ms)]
-    return Decision(list(over[:REMOVALS_MAX]), min(len(over), REMOVALS_MAX))
+    removals = [
+        RemoveDelegationTokenRecord(token_id=token.token_id) for token in tokens(image) if is_expired(token, now_ms)
+    ]
+    return Decision(list(removals[:REMOVALS_MAX]), min(len(removals), REMOVALS_MAX))
 
 
 REMOVALS_MAX = 1000  # per append
@@ -129,16 +131,16 @@ REMOVALS_MAX = 1000  # per append
 def _authorized_token(
     image: MetadataImage, secret: bytes, principal: str, terms: DelegationTokenConfig
 ) -> DelegationTokenRecord | Refusal:
-    """The token with this HMAC, if the principal may renew or expire it."""
-    found = None
+    """Return the token with this HMAC if the principal may renew or expire it, or else an error."""
+    match = None
     for token in tokens(image):  # no early exit, so that the timing reveals nothing
         if hmac.compare_digest(token_hmac(terms.secret, token.token_id), secret):
-            found = token
-    if found is None:
+            match = token
+    if match is None:
         return Refusal(ErrorCode.DELEGATION_TOKEN_NOT_FOUND)
-    if not is_owner_or_renewer(found, principal):
+    if not is_owner_or_renewer(match, principal):
         return Refusal(ErrorCode.DELEGATION_TOKEN_OWNER_MISMATCH)
-    return found
+    return match
 
 
 def _with_expiry(token: DelegationTokenRecord, expires_ms: int) -> Decision[int | Refusal]:

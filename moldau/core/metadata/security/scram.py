@@ -1,4 +1,4 @@
-"""SCRAM credentials in the metadata (KIP-554): lookup and AlterUserScramCredentials. Pure.
+"""Looks up SCRAM credentials in the metadata, and handles AlterUserScramCredentials (KIP-554).
 
 Passwords and client proofs are never stored.
 """
@@ -57,13 +57,14 @@ class ScramLogin:
     password: str = field(repr=False)
 
     def matches(self, stored: ScramCredential | None) -> bool:
-        """Takes a few milliseconds."""
+        """Return whether this login's password matches a stored credential. This takes milliseconds."""
         if stored is None:
             return False
         salted = salted_password(self.mechanism, self.password, stored.salt, stored.iterations)
         return credential(self.mechanism, salted, stored.salt, stored.iterations) == stored
 
     def works(self, image: MetadataImage) -> bool:
+        """Return whether this login is valid with the credentials in `image`."""
         return self.matches(find(image, self.name, self.mechanism))
 
 
@@ -79,7 +80,7 @@ def exists(image: MetadataImage, name: str) -> bool:
 
 
 def any_credential(image: MetadataImage, mechanism: ScramMechanism) -> ScramCredential | None:
-    return _credential_in(next((each for key, each in image.kept.items() if key[::2] == (KIND, mechanism)), None))
+    return _credential_in(next((record for key, record in image.kept.items() if key[::2] == (KIND, mechanism)), None))
 
 
 def _credential_in(record: UserScramCredentialRecord | None) -> ScramCredential | None:
@@ -89,12 +90,12 @@ def _credential_in(record: UserScramCredentialRecord | None) -> ScramCredential 
 
 
 def users(image: MetadataImage) -> dict[str, list[tuple[int, int]]]:
-    """(mechanism, iterations) of every user who has credentials, by name."""
-    found: dict[str, list[tuple[int, int]]] = {}
+    """Return the (mechanism, iterations) of each user's credentials, by user name."""
+    by_user: dict[str, list[tuple[int, int]]] = {}
     for key, record in image.kept.items():
         if key[0] == KIND:
-            found.setdefault(record.name, []).append((record.mechanism, record.iterations))
-    return {name: sorted(found[name]) for name in sorted(found)}
+            by_user.setdefault(record.name, []).append((record.mechanism, record.iterations))
+    return {name: sorted(by_user[name]) for name in sorted(by_user)}
 
 
 def decide_alteration(
@@ -103,52 +104,58 @@ def decide_alteration(
     upsertions: Sequence[ScramUpsertion],
     in_use: Collection[ScramLogin] = (),
 ) -> Decision[ScramResults]:
-    """One result per user. A user who is named twice is not altered at all.
+    """Set and delete SCRAM credentials, with one result per user.
 
-    A change that ends one of the logins `in_use` is made, but its result has a warning: a message with the code NONE.
+    A user who is named twice is not altered at all. `in_use` holds the logins that this node uses for other nodes. A
+    change that breaks one of them is applied, but its result carries a warning message with the code NONE.
     """
     outcomes: dict[str, Refusal | None] = {}
     records: dict[str, MetadataRecord] = {}
     wanted: list[ScramDeletion | ScramUpsertion] = [*deletions, *upsertions]
-    for one in wanted:
-        if outcomes.get(one.name) is not None:
+    for change in wanted:
+        if outcomes.get(change.name) is not None:
             continue
-        if records.pop(one.name, None) is not None:
-            outcomes[one.name] = Refusal(ErrorCode.DUPLICATE_RESOURCE, _TWICE)
+        if records.pop(change.name, None) is not None:
+            outcomes[change.name] = Refusal(ErrorCode.DUPLICATE_RESOURCE, _TWICE)
             continue
-        problem = _problem(image, one)
-        outcomes[one.name] = problem or _lockout_warning(image, one, in_use)
+        problem = _problem(image, change)
+        outcomes[change.name] = problem or _lockout_warning(image, change, in_use)
         if problem is None:
-            records[one.name] = _record(one)
+            records[change.name] = _record(change)
     return Decision([*records.values(), *_token_removals(image, records.values())], outcomes)
 
 
 def _token_removals(image: MetadataImage, records: Iterable[MetadataRecord]) -> list[MetadataRecord]:
-    """A user who loses its last credential loses its delegation tokens, or it could log in again with them."""
+    """Return the records that delete the tokens of users who lose their last SCRAM credential.
+
+    Otherwise, a deleted user could still log in with a delegation token.
+    """
     deleted = {
-        delegation_tokens.USER + each.name
-        for each in records
-        if isinstance(each, RemoveUserScramCredentialRecord)
-        and not any((KIND, each.name, int(other)) in image.kept for other in ScramMechanism if other != each.mechanism)
+        delegation_tokens.USER + record.name
+        for record in records
+        if isinstance(record, RemoveUserScramCredentialRecord)
+        and not any(
+            (KIND, record.name, int(other)) in image.kept for other in ScramMechanism if other != record.mechanism
+        )
     }
     owned = (token for token in delegation_tokens.tokens(image) if token.owner in deleted) if deleted else ()
     return [RemoveDelegationTokenRecord(token_id=token.token_id) for token in owned]
 
 
-def _problem(image: MetadataImage, one: ScramDeletion | ScramUpsertion) -> Refusal | None:
-    if not one.name:
+def _problem(image: MetadataImage, change: ScramDeletion | ScramUpsertion) -> Refusal | None:
+    if not change.name:
         return Refusal(ErrorCode.UNACCEPTABLE_CREDENTIAL, "Username must not be empty")
-    if one.mechanism not in set(ScramMechanism):
+    if change.mechanism not in set(ScramMechanism):
         return Refusal(ErrorCode.UNSUPPORTED_SASL_MECHANISM, "Unknown SCRAM mechanism")
-    if isinstance(one, ScramDeletion):
-        missing = (KIND, one.name, one.mechanism) not in image.kept
+    if isinstance(change, ScramDeletion):
+        missing = (KIND, change.name, change.mechanism) not in image.kept
         text = "Attempt to delete a user credential that does not exist"
         return Refusal(ErrorCode.RESOURCE_NOT_FOUND, text) if missing else None
-    if one.iterations < ITERATIONS_MIN:
+    if change.iterations < ITERATIONS_MIN:
         return Refusal(ErrorCode.UNACCEPTABLE_CREDENTIAL, "Too few iterations")
-    if one.iterations > ITERATIONS_MAX:
+    if change.iterations > ITERATIONS_MAX:
         return Refusal(ErrorCode.UNACCEPTABLE_CREDENTIAL, "Too many iterations")
-    if not one.salted_password:  # anyone could authenticate with it
+    if not change.salted_password:  # anyone could authenticate with it
         return Refusal(ErrorCode.UNACCEPTABLE_CREDENTIAL, "Salted password must not be empty")
     return None
 
@@ -156,7 +163,10 @@ def _problem(image: MetadataImage, one: ScramDeletion | ScramUpsertion) -> Refus
 def _lockout_warning(
     image: MetadataImage, change: ScramDeletion | ScramUpsertion, in_use: Collection[ScramLogin]
 ) -> Refusal | None:
-    """Open connections would hide the damage until the next election or restart, which then stops the cluster."""
+    """Return a warning if a credential change breaks a login that the nodes use for each other.
+
+    Open connections keep working, so the problem would stay hidden until an election or restart stops the cluster.
+    """
     for login in in_use:
         if (login.name, login.mechanism) != (change.name, change.mechanism) or not login.works(image):
             continue
@@ -170,15 +180,15 @@ def _lockout_warning(
     return None
 
 
-def _record(one: ScramDeletion | ScramUpsertion) -> MetadataRecord:
-    if isinstance(one, ScramDeletion):
-        return RemoveUserScramCredentialRecord(name=one.name, mechanism=one.mechanism)
-    made = credential(ScramMechanism(one.mechanism), one.salted_password, one.salt, one.iterations)
+def _record(change: ScramDeletion | ScramUpsertion) -> MetadataRecord:
+    if isinstance(change, ScramDeletion):
+        return RemoveUserScramCredentialRecord(name=change.name, mechanism=change.mechanism)
+    stored = credential(ScramMechanism(change.mechanism), change.salted_password, change.salt, change.iterations)
     return UserScramCredentialRecord(
-        name=one.name,
-        mechanism=one.mechanism,
-        salt=made.salt,
-        stored_key=made.stored_key,
-        server_key=made.server_key,
-        iterations=made.iterations,
+        name=change.name,
+        mechanism=change.mechanism,
+        salt=stored.salt,
+        stored_key=stored.stored_key,
+        server_key=stored.server_key,
+        iterations=stored.iterations,
     )

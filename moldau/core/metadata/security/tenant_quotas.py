@@ -1,17 +1,11 @@
-"""Each client quota of a tenant is stored with one of its users, so clients of different tenants never share a quota.
+"""Translates client quota entities between a tenant's view and their stored form.
 
-| The tenant `red` writes | Stored as |
-|---|---|
-| the user `alice` | the user `red/alice` |
-| the default user | the user `red/<default>` |
-| a client id, or the default one, without a user | the same with the user `red/<any>` |
-| an IP address | rejected with `CLUSTER_AUTHORIZATION_FAILED` |
+Each quota of a tenant is stored with one of its users, so clients of different tenants never share a quota. For the
+tenant `red`:
 
-Kafka's order of precedence applies first to the tenant's quotas, and then to the cluster's defaults. So a tenant can
-override those defaults, and only its limits bind it. If a quota and a limit both apply, the longer throttle time wins.
-
-Implementation:
-This module does no I/O.
+    the user alice                 is stored as the user red/alice
+    the default user               is stored as the user red/<default>
+    a client id without a user     is stored together with the user red/<any>
 """
 
 from __future__ import annotations
@@ -28,7 +22,10 @@ Names = Mapping[str, str | None]  # by entity type; None is the default
 
 
 def stored_entity(tenant: Tenant, names: Names) -> Names:
-    """An entity that is empty, or has an empty user name, stays invalid."""
+    """Return the entity under which a tenant's quota is stored.
+
+    An entity that is empty or has an empty user name is returned unchanged, so that validation rejects it.
+    """
     user = names.get(USER, ANY_USER)
     if not names or user == "":
         return names
@@ -36,7 +33,7 @@ def stored_entity(tenant: Tenant, names: Names) -> Names:
 
 
 def own_entity(tenant: Tenant, stored: Names) -> Names | None:
-    """The reverse of `stored_entity`; None for an entity that is not the tenant's."""
+    """Return a stored quota entity as the tenant sees it, or None if it is not the tenant's."""
     user = tenant.own_user(stored.get(USER) or "")
     if not user:
         return None

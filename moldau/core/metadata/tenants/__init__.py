@@ -1,1 +1,1 @@
-"""Tenants in the controller: their creation, settings, shares and removal. Pure."""
+"""The controller's logic for tenants: their creation, settings, shared topics and removal."""

@@ -1,13 +1,4 @@
-"""These broker settings apply to every tenant. Give all nodes the same values.
-
-- A request that would exceed a `moldau.tenant.max.*` setting is rejected as a whole with `POLICY_VIOLATION`. Existing
-  entries can still be changed and deleted.
-- Creating and deleting partitions allows a burst of 10 seconds' worth. Further requests get
-  `THROTTLING_QUOTA_EXCEEDED`, and older clients are throttled.
-- Logins and requests to the controller allow a burst of 2 seconds' worth, and are then delayed.
-- When a tenant's share of the fetch session cache is full, further consumers fetch without a session.
-- When a tenant has used its part of the share sessions, further share consumers get `SHARE_SESSION_LIMIT_REACHED`.
-"""
+"""Declares the broker settings that limit every tenant. All nodes need the same values."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Caps on the credentials, ACLs, quotas, group configs and tokens that a tenant keeps in the metadata. Pure.
+"""Limits the credentials, ACLs, quotas, group configs and tokens that a tenant may store.
 
 Every node holds the whole metadata in memory, so no tenant may grow it without bound.
 """
@@ -35,7 +35,10 @@ from moldau.security.tenants.tenant import Tenant, owner_of, tenant_of_principal
 def exceeded_cap(
     image: MetadataImage, records: Sequence[MetadataRecord], config: TenantLimitsConfig
 ) -> LimitReached | None:
-    """The cap that these records would exceed. Changes and deletions are allowed even above a cap."""
+    """Return the tenant metadata limit that these records would exceed, or None.
+
+    Existing entries can be changed and deleted even if the tenant has too many.
+    """
     if not image.tenants:
         return None
     written: dict[tuple[str, str], set[Hashable]] = {}
@@ -63,7 +66,7 @@ def exceeded_cap(
 
 
 def _entry(image: MetadataImage, record: MetadataRecord) -> tuple[Tenant | None, str, Hashable]:
-    """The owner, the cap and the key of the entry that a record writes."""
+    """Return a record's tenant, the name of the limit that applies to it, and its entry's key."""
     tenants = image.tenants
     if isinstance(record, UserScramCredentialRecord):
         return tenant_of_principal(tenants, f"User:{record.name}"), MAX_USERS, (record.name, record.mechanism)
@@ -80,13 +83,14 @@ def _entry(image: MetadataImage, record: MetadataRecord) -> tuple[Tenant | None,
 
 
 def _stored(image: MetadataImage, tenant: Tenant, setting: str) -> Iterable[Hashable]:
+    """Return the keys of a tenant's stored entries that count towards the limit `setting`."""
     users = tenant.stored_user("")
     if setting == MAX_USERS:
-        return (key[1:] for key, each in image.kept.items() if key[0] == scram.KIND and each.name.startswith(users))
+        return (key[1:] for key, entry in image.kept.items() if key[0] == scram.KIND and entry.name.startswith(users))
     if setting == MAX_ACLS:
         return (id for id, acl in image.acls.items() if acl.principal.partition(":")[2].startswith(users))
     if setting == MAX_TOKENS:
-        return (each.token_id for each in delegation_tokens.tokens(image) if tenant.own_principal(each.owner))
+        return (token.token_id for token in delegation_tokens.tokens(image) if tenant.own_principal(token.owner))
     if setting == MAX_QUOTAS:
         return (entity for entity in image.quotas if _user_of(entity).startswith(users))
     return (name for kind, name in image.configs if kind == ResourceType.GROUP and name.startswith(tenant.prefix))

@@ -1,11 +1,8 @@
-"""A shared topic has one name in each tenant that reads it. That name is reserved while the share lasts.
+"""Validates and ends the sharing of topics between tenants.
 
-A share ends with `unshare`, or when the topic or either tenant is deleted. Stream programs that read the topic then
-stop. Sinks log a warning within a minute, stay `RUNNING`, and resume when the topic is shared again. A new topic with
-the same name is not shared.
-
-Implementation:
-Pure. A tenant's setting `share.ALIAS` names the stored topic of another tenant.
+The reading tenant's setting `share.ALIAS` holds the full name of another tenant's topic. A shared topic has one alias
+per reader, and that name is reserved while the share lasts. Deleting the topic ends its shares, so a new topic with the
+same name is not shared.
 """
 
 from __future__ import annotations
@@ -21,7 +18,7 @@ from moldau.security.tenants.tenant import NAME_SEPARATOR, owner_of
 
 
 def shares_problem(image: MetadataImage, reader: str, settings: Mapping[str, str]) -> str | None:
-    """Why `reader` cannot have the shares among these settings, or None."""
+    """Return why tenant `reader` cannot have the shared topics in `settings`, or None if it can."""
     before, after = shares_in(image.config(TENANT_RESOURCE, reader)), shares_in(settings)
     for alias, topic in after.items():
         if before.get(alias) == topic:
@@ -39,6 +36,7 @@ def shares_problem(image: MetadataImage, reader: str, settings: Mapping[str, str
 
 
 def _topic_problem(image: MetadataImage, reader: str, topic: str) -> str | None:
+    """Return why a topic cannot be shared with tenant `reader`, or None if it can."""
     owner = owner_of(image.tenants, topic)
     if owner is None:
         return f"Topic {topic} does not belong to a tenant."
@@ -60,7 +58,7 @@ def _alias_problem(image: MetadataImage, reader: str, alias: str) -> str | None:
 
 
 def taken_by_share(image: MetadataImage, stored: str) -> str | None:
-    """Why a topic with this stored name cannot be created, if a share has the name; otherwise None."""
+    """Return an error message if a new topic's full name is already the alias of a shared topic."""
     reader = owner_of(image.tenants, stored)
     if reader is None or stored.removeprefix(reader.prefix) not in reader.shares:
         return None
@@ -68,19 +66,19 @@ def taken_by_share(image: MetadataImage, stored: str) -> str | None:
 
 
 def ended_shares(image: MetadataImage, records: Sequence[MetadataRecord]) -> list[MetadataRecord]:
-    """The records that end the shares of the topics that `records` delete."""
-    names = (image.topics_by_id[each.topic_id].name for each in records if isinstance(each, RemoveTopicRecord))
+    """Return the records that stop sharing the topics that `records` delete."""
+    names = (image.topics_by_id[record.topic_id].name for record in records if isinstance(record, RemoveTopicRecord))
     return shares_of_topics(image, names)
 
 
 def shares_of_topics(image: MetadataImage, topics: Iterable[str]) -> list[MetadataRecord]:
-    """The records that end the shares of these topics."""
-    doomed = {name for name in topics if owner_of(image.tenants, name) is not None}
-    if not doomed:
+    """Return the records that stop sharing these topics with other tenants."""
+    names = {name for name in topics if owner_of(image.tenants, name) is not None}
+    if not names:
         return []
     return [
         ConfigRecord(resource_type=TENANT_RESOURCE, resource_name=reader.name, name=SHARE + alias, value=None)
         for reader in image.tenants.values()
         for alias, topic in reader.shares.items()
-        if topic in doomed
+        if topic in names
     ]

@@ -1,14 +1,11 @@
-"""Tenants can be created only while every broker and voter has an authorizer, and runs a release with tenants.
+"""Creates, changes and deletes tenants through IncrementalAlterConfigs.
 
-While a tenant exists, a node that lacks either cannot join, and neither can an Apache Kafka node. Tenants are part of
-the cluster's metadata, and therefore of every backup.
+Setting `id` to the empty string creates a tenant, and deleting `id` deletes it. If the deletion also sets
+`keep.data=true`, the tenant's topics and groups stay under their full names.
 
-Implementation:
-IncrementalAlterConfigs on tenants: create one, change its settings, delete it. Pure.
-
-Setting `id` to the empty string creates a tenant, and deleting `id` deletes it; together with `keep.data=true`, its
-topics and groups stay under their stored names. The feature `moldau.tenant.version` is finalized exactly while tenants
-exist, which keeps out the nodes that would serve a tenant's client without a mapping or without an authorizer.
+A tenant can be created only while every broker and voter has an authorizer and supports tenants. The feature
+`moldau.tenant.version` is finalized exactly while tenants exist. That keeps out nodes which would serve a tenant's
+clients without mapping their names or without an authorizer.
 """
 
 from __future__ import annotations
@@ -48,13 +45,13 @@ from moldau.security.tenants.settings import (
 )
 from moldau.security.tenants.tenant import tenant_name_problem
 
-DELETED_NAMES_MAX = 900  # of the longest names, so many fit a setting's value
+DELETED_NAMES_MAX = 900  # this many names of maximum length fit into one config value
 
 _KEEP_DATA = ConfigChange(KEEP_DATA, AlterConfigOp.SET, "true")
 
 
 class Surroundings(NamedTuple):
-    """`other_voters`: the ids of the quorum's voters, without this controller."""
+    """The controller's inputs for creating a tenant: the other voters' ids and a random source."""
 
     other_voters: Collection[int]
     random: Callable[[int], bytes]
@@ -83,6 +80,7 @@ def is_deletion(alteration: ConfigAlteration) -> bool:
 
 
 def _alter(image: MetadataImage, alteration: ConfigAlteration, around: Surroundings) -> list[MetadataRecord] | Refusal:
+    """Create a tenant or change its settings, and return the records or an error."""
     name = alteration.name
     if alteration.whole:
         return invalid_request("Tenants are changed with IncrementalAlterConfigs.")
@@ -109,6 +107,7 @@ def _alter(image: MetadataImage, alteration: ConfigAlteration, around: Surroundi
 
 
 def _creation_problem(image: MetadataImage, name: str, id: str, voters: Collection[int]) -> AlterConfigResult:
+    """Return the error that prevents creating this tenant, or None."""
     problem = tenant_name_problem(name)
     if problem is not None:
         return invalid_request(problem)
@@ -123,13 +122,16 @@ def _creation_problem(image: MetadataImage, name: str, id: str, voters: Collecti
             f"{some_of(nodes)}. Restart them with an authorizer, upgrade them, or remove them first."
         )
         return Refusal(ErrorCode.UNSUPPORTED_VERSION, text)
-    if found := tenant_resources.overlaps(image, name):
-        return tenant_resources.overlap_refusal(name, found)
+    if conflicts := tenant_resources.overlaps(image, name):
+        return tenant_resources.overlap_refusal(name, conflicts)
     return _coordinators_problem(image)
 
 
 def _coordinators_problem(image: MetadataImage) -> AlterConfigResult:
-    """The client has looked for groups and transactional ids, but cannot see those of a partition without a leader."""
+    """Return an error if a partition of the group or transaction coordinators has no leader.
+
+    The client checks for a tenant's groups and transactional ids, but cannot see any in a leaderless partition.
+    """
     for name in (CONSUMER_OFFSETS, TRANSACTION_STATE):
         topic = image.topics_by_name.get(name)
         for index, partition in enumerate(topic.partitions if topic else ()):
@@ -140,10 +142,13 @@ def _coordinators_problem(image: MetadataImage) -> AlterConfigResult:
 
 
 def _nodes_without_tenants(image: MetadataImage, voters: Collection[int]) -> list[str]:
-    """Stopped brokers count, because they can return. The registration of a removed voter stays, and does not count."""
-    able = controllers_with_tenants(image)
+    """Return the names of the brokers and voters that do not support tenants.
+
+    Stopped brokers count, because they can return. Removed voters do not count, although they stay registered.
+    """
+    supporting = controllers_with_tenants(image)
     brokers = [f"broker {id}" for id, broker in sorted(image.brokers.items()) if TENANT_VERSION not in broker.features]
-    return brokers + [f"controller {id}" for id in sorted(voters) if id not in able]
+    return brokers + [f"controller {id}" for id in sorted(voters) if id not in supporting]
 
 
 def _deletion_problem(image: MetadataImage, name: str, *, keep_data: bool) -> AlterConfigResult:
@@ -159,16 +164,16 @@ def _deletion_problem(image: MetadataImage, name: str, *, keep_data: bool) -> Al
 
 
 def _decide_deletion(image: MetadataImage, name: str, *, keep_data: bool) -> Decision[list[AlterConfigResult]]:
-    """Remove a tenant with all that the metadata holds of it, or with `keep_data` all but its topics and groups.
+    """Delete a tenant and all its metadata. With `keep_data`, its topics and groups stay.
 
-    What does not fit one batch is removed by repeated requests. The tenant itself goes last.
+    If the records do not fit into one batch, the client must repeat the request. The tenant itself is deleted last.
     """
     settings = image.config(TENANT_RESOURCE, name)
     if not settings:
         return Decision([], [unknown_tenant(name)])
     if (refused := _deletion_problem(image, name, keep_data=keep_data)) is not None:
         return Decision([], [refused])
-    records = [each.removal for each in tenant_resources.belongings(image, name, group_configs=not keep_data)]
+    records = [item.removal for item in tenant_resources.belongings(image, name, group_configs=not keep_data)]
     records += shares.shares_of_topics(image, tenant_resources.topics(image, name))
     if len(records) > OPERATIONS_MAX:
         text = f"Tenant {name} is too large for one request: repeat it."
@@ -187,7 +192,10 @@ def _deleted_names(image: MetadataImage) -> list[str]:
 
 
 def _remember_deletion(image: MetadataImage, name: str) -> ConfigRecord:
-    """Add a name to those whose logins are rejected: credentials outside the metadata outlive their tenant."""
+    """Return the record that adds a tenant to the list of deleted tenants, whose logins are rejected.
+
+    The list is needed because credentials outside the metadata outlive their tenant.
+    """
     earlier = [other for other in _deleted_names(image) if other != name]
     value = ",".join([*earlier, name][-DELETED_NAMES_MAX:])
     return ConfigRecord(

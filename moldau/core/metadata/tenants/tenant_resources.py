@@ -1,11 +1,7 @@
-"""A tenant cannot be created while something exists that it would take over or be exposed to. For `red`, that is:
+"""Finds the topics, users, tokens, ACLs, quotas and group configs under a tenant's name.
 
-- a topic, group or transactional id that starts with `red.`, or a topic that starts with `red_`;
-- a user, super user, quota, delegation token or ACL of `red/...`;
-- an ACL on a name that starts with `red.`, or an ACL on a prefix such as `re`.
-
-Implementation:
-What the metadata holds under a tenant's name: it blocks the tenant's creation, and is removed with it. Pure.
+Such entries block the creation of the tenant, which would take them over or be exposed to them. They must also be
+removed when the tenant is deleted.
 """
 
 from __future__ import annotations
@@ -31,7 +27,7 @@ from moldau.security.tenants.tenant import Tenant
 
 
 class Belonging(NamedTuple):
-    """A thing of a tenant as messages name it, and a record that removes it or a part of it."""
+    """A tenant's metadata entry: its label for messages, and a record that removes it or part of it."""
 
     label: str
     removal: MetadataRecord
@@ -43,14 +39,15 @@ def topics(image: MetadataImage, name: str) -> list[str]:
 
 
 def belongings(image: MetadataImage, name: str, *, group_configs: bool = True) -> Iterator[Belonging]:
-    """The tenant's users, delegation tokens, ACLs, quotas and group configs."""
+    """Yield the tenant's users, delegation tokens, ACLs, quotas and group configs."""
     tenant = Tenant(name=name)
     for record in image.kept.values():
         if isinstance(record, UserScramCredentialRecord) and tenant.own_user(record.name) is not None:
             removal = RemoveUserScramCredentialRecord(name=record.name, mechanism=record.mechanism)
             yield Belonging(f"user {record.name}", removal)
         elif isinstance(record, DelegationTokenRecord) and any(
-            tenant.own_principal(each) is not None for each in (record.owner, record.requester, *record.renewers)
+            tenant.own_principal(principal) is not None
+            for principal in (record.owner, record.requester, *record.renewers)
         ):
             yield Belonging(
                 f"delegation token {record.token_id}", RemoveDelegationTokenRecord(token_id=record.token_id)
@@ -72,14 +69,17 @@ def belongings(image: MetadataImage, name: str, *, group_configs: bool = True) -
 
 
 def overlaps(image: MetadataImage, name: str) -> list[str]:
-    """What a new tenant would take over or be exposed to. The topic `red_x` would collide with the tenant's `x`."""
+    """Return labels for the existing topics, ACLs and other entries that conflict with a new tenant.
+
+    For a tenant `red`, the topic `red_x` conflicts too, because its name collides with `red.x`.
+    """
     tenant = Tenant(name=name)
-    found = [f"topic {topic}" for topic in image.topics_by_name if topic.startswith((tenant.prefix, f"{name}_"))]
-    found += [
+    labels = [f"topic {topic}" for topic in image.topics_by_name if topic.startswith((tenant.prefix, f"{name}_"))]
+    labels += [
         f"ACL of {acl.principal} on the prefix {acl.name}" for acl in image.acls.values() if covers_tenant(tenant, acl)
     ]
-    return list(dict.fromkeys([*found, *(each.label for each in belongings(image, name))]))
+    return list(dict.fromkeys([*labels, *(item.label for item in belongings(image, name))]))
 
 
-def overlap_refusal(name: str, found: Sequence[str]) -> Refusal:
-    return Refusal(ErrorCode.POLICY_VIOLATION, overlap_text(name, found))
+def overlap_refusal(name: str, conflicts: Sequence[str]) -> Refusal:
+    return Refusal(ErrorCode.POLICY_VIOLATION, overlap_text(name, conflicts))

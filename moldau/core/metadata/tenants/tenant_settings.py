@@ -1,4 +1,4 @@
-"""Validation of a tenant's settings, except its shares, and their DescribeConfigs entries. Pure."""
+"""Validates and describes a tenant's settings. Shared topics are validated in `shares`."""
 
 from __future__ import annotations
 
@@ -27,7 +27,10 @@ _RATES = ("max.produce.bytes.per.second", "max.fetch.bytes.per.second", "max.req
 
 
 def settings_problem(settings: Mapping[str, str], before: Mapping[str, str]) -> str | None:
-    """Why these settings are invalid, or None. Unchanged ones are accepted: a later release may have written them."""
+    """Return why a tenant's settings are invalid, or None if they are valid.
+
+    Unchanged values are not validated again, because a later release may have written them.
+    """
     for key, value in settings.items():
         problem = None if before.get(key) == value else _problem(key, value)
         if problem is not None:
@@ -42,12 +45,13 @@ def settings_problem(settings: Mapping[str, str], before: Mapping[str, str]) -> 
 
 
 def _problem(key: str, value: str) -> str | None:
+    """Return why one tenant setting is unknown or has an invalid value, or None."""
     if key == ID or key.startswith(SHARE):
         return None
     if key in (SUSPENDED, DELETING, EXTERNAL_LOGINS):
         return None if value in ("true", "false") else _invalid(key, value, "true or false")
     if key == ADMINS:
-        bad = [each for each in value.split("\n") if value and not _PRINCIPAL.fullmatch(each)]
+        bad = [line for line in value.split("\n") if value and not _PRINCIPAL.fullmatch(line)]
         return _invalid(key, bad[0], "a principal such as User:alice or Group:ops on each line") if bad else None
     if key in LIMITS:
         return _number_problem(key, value, 1 if key in _RATES else 0)
@@ -76,7 +80,7 @@ def _invalid(key: str, value: str, expected: str) -> str:
 
 
 def tenant_entries(settings: Mapping[str, str]) -> list[ConfigEntry]:
-    """The settings that a tenant has, sorted by name."""
+    """Return the DescribeConfigs entries of a tenant's settings, sorted by name."""
     return [
         ConfigEntry(key, value, ConfigSource.DYNAMIC_DEFAULT, key == ID, ConfigType.STRING, [], "")
         for key, value in sorted(settings.items())

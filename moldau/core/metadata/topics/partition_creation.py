@@ -1,4 +1,4 @@
-"""CreatePartitions, with Kafka's checks and messages. Existing partitions never change. Pure."""
+"""Handles CreatePartitions, with Kafka's checks and messages. Existing partitions never change."""
 
 from __future__ import annotations
 
@@ -69,16 +69,20 @@ def _add_partitions(
     policy: TenantTopicPolicy,
     avoided: Collection[int],
 ) -> list[MetadataRecord] | Refusal:
+    """Return the records that add partitions to one topic, or an error.
+
+    `room` is the number of partitions that the request may still create.
+    """
     topic = image.topics_by_name.get(growth.name)
     if topic is None:
         return Refusal(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
-    there = len(topic.partitions)
-    more = growth.partitions - there
+    count = len(topic.partitions)
+    more = growth.partitions - count
     if more == 0:
-        return Refusal(ErrorCode.INVALID_PARTITIONS, f"Topic already has {there} partition(s).")
+        return Refusal(ErrorCode.INVALID_PARTITIONS, f"Topic already has {count} partition(s).")
     if more < 0:
         text = (
-            f"The topic {growth.name} currently has {there} partition(s); {growth.partitions} would not be an increase."
+            f"The topic {growth.name} currently has {count} partition(s); {growth.partitions} would not be an increase."
         )
         return Refusal(ErrorCode.INVALID_PARTITIONS, text)
     if growth.assignments is not None and len(growth.assignments) != more:
@@ -98,7 +102,7 @@ def _add_partitions(
     if isinstance(placed, Refusal):
         return placed
     live = {broker.id for broker in image.live_brokers()}
-    return [new_partition(image, topic.id, there + number, replicas, live) for number, replicas in enumerate(placed)]
+    return [new_partition(image, topic.id, count + number, replicas, live) for number, replicas in enumerate(placed)]
 
 
 def _place_replicas(
@@ -109,14 +113,15 @@ def _place_replicas(
     random: RandomBytes,
     avoided: Collection[int],
 ) -> list[list[int]] | Refusal:
-    factor = len(topic.partitions[0].replicas) - len(topic.partitions[0].removing)  # it may be moving
-    there = len(topic.partitions)
+    """Choose the replicas of a topic's new partitions, or validate their manual assignments."""
+    factor = len(topic.partitions[0].replicas) - len(topic.partitions[0].removing)  # ignore replicas that are leaving
+    count = len(topic.partitions)
     settings = image.config(ResourceType.TOPIC, topic.name)
     if assignments is None:
-        able = placement_constraints.supporting_brokers(image, settings)
-        return replica_placer.place(able, more, factor, int.from_bytes(random(4), "big"), avoided)
+        brokers = placement_constraints.supporting_brokers(image, settings)
+        return replica_placer.place(brokers, more, factor, int.from_bytes(random(4), "big"), avoided)
     for number, replicas in enumerate(assignments):
-        problem = replica_placer.assignment_problem(image, there + number, replicas, factor)
+        problem = replica_placer.assignment_problem(image, count + number, replicas, factor)
         problem = problem or placement_constraints.constraint_problem(image, settings, replicas)
         if problem is not None:
             return Refusal(ErrorCode.INVALID_REPLICA_ASSIGNMENT, problem)

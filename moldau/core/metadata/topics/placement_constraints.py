@@ -1,4 +1,4 @@
-"""Keeps topics with Moldau's own configs off Apache Kafka's brokers in a mixed cluster. Pure.
+"""Keeps topics with Moldau-only configs off Apache Kafka's brokers in a mixed cluster.
 
 Those brokers would ignore the configs and, for example, accept conditional appends without checking them.
 """
@@ -15,30 +15,34 @@ MOLDAU_PREFIXES = ("moldau.", DEAD_LETTER_PREFIX)  # of the configs that Apache 
 
 
 def moldau_configs(settings: Iterable[str]) -> list[str]:
-    """The config names that Apache Kafka does not know."""
+    """Return the config names that Apache Kafka does not know."""
     return sorted(name for name in settings if name.startswith(MOLDAU_PREFIXES))
 
 
 def is_moldau_broker(broker: BrokerImage) -> bool:
-    """Whether a broker is Moldau's. Apache Kafka's brokers also support older levels of metadata.version."""
+    """Return whether a broker runs Moldau.
+
+    Apache Kafka's brokers differ in that they also support older levels of metadata.version.
+    """
     levels = broker.features.get(METADATA_VERSION)
     return levels is None or levels.lowest >= METADATA_LEVEL
 
 
 def supporting_brokers(image: MetadataImage, settings: Iterable[str]) -> list[BrokerImage]:
+    """Return the brokers that can host a topic with these configs."""
     everybody = not moldau_configs(settings)
     return [broker for broker in image.brokers.values() if everybody or is_moldau_broker(broker)]
 
 
 def constraint_hint(image: MetadataImage, settings: Iterable[str]) -> str:
-    """A suffix for "too few brokers" errors if this constraint is a cause; otherwise empty."""
-    own = moldau_configs(settings)
-    others = own and any(not is_moldau_broker(broker) for broker in image.brokers.values())
-    return f" Apache Kafka's brokers do not know {own[0]}." if others else ""
+    """Return a note for a "too few brokers" error if Kafka's brokers cannot host these configs."""
+    keys = moldau_configs(settings)
+    others = keys and any(not is_moldau_broker(broker) for broker in image.brokers.values())
+    return f" Apache Kafka's brokers do not know {keys[0]}." if others else ""
 
 
 def constraint_problem(image: MetadataImage, settings: Mapping[str, str], replicas: Iterable[int]) -> str | None:
-    """Why these brokers cannot host a topic with these configs, or None."""
-    own = moldau_configs(settings)
-    others = [id for id in replicas if own and id in image.brokers and not is_moldau_broker(image.brokers[id])]
-    return f"Broker {others[0]} is Apache Kafka's, and does not know {own[0]}" if others else None
+    """Return why these brokers cannot host a topic with these configs, or None if they can."""
+    keys = moldau_configs(settings)
+    others = [id for id in replicas if keys and id in image.brokers and not is_moldau_broker(image.brokers[id])]
+    return f"Broker {others[0]} is Apache Kafka's, and does not know {keys[0]}" if others else None

@@ -1,4 +1,4 @@
-"""Rack-aware replica placement, and validation of manual assignments. Pure: the random start is an argument."""
+"""Places the replicas of new partitions across racks, and validates manual assignments."""
 
 from __future__ import annotations
 
@@ -15,20 +15,20 @@ T = TypeVar("T")
 def place(
     brokers: Iterable[BrokerImage], partitions: int, factor: int, start: int, avoided: Collection[int] = ()
 ) -> list[list[int]] | Refusal:
-    """The replicas of each partition, leader first, spread over racks and then brokers from `start` on.
+    """Return the replicas of each new partition, leader first, spread over racks and brokers.
 
-    Leaders are unfenced. Fenced brokers count towards the replication factor, and are used last within a rack. Brokers
-    in controlled shutdown, or with all log directories cordoned, get nothing. Those in `avoided` are used only if too
-    few other brokers or racks are running.
+    `start` is a random number that selects the first leader. Leaders are never fenced. Fenced brokers count towards the
+    replication factor, and are used last within a rack. Brokers in controlled shutdown, or with all log directories
+    cordoned, get no replicas. Brokers in `avoided` are used only if too few other brokers or racks are running.
     """
-    able = sorted(usable_brokers(brokers), key=lambda broker: broker.id)
-    for unwanted in [broker for broker in able if broker.id in avoided]:
-        others = [broker for broker in able if broker is not unwanted and broker.live]
-        rack_count = min(factor, len({broker.rack for broker in able if broker.live}))
+    usable = sorted(usable_brokers(brokers), key=lambda broker: broker.id)
+    for unwanted in [broker for broker in usable if broker.id in avoided]:
+        others = [broker for broker in usable if broker is not unwanted and broker.live]
+        rack_count = min(factor, len({broker.rack for broker in usable if broker.live}))
         if len(others) >= factor and len({broker.rack for broker in others}) >= rack_count:
-            able.remove(unwanted)
+            usable.remove(unwanted)
     racks: dict[str, list[BrokerImage]] = {}
-    for broker in able:
+    for broker in usable:
         racks.setdefault(broker.rack or "", []).append(broker)
     leaders = _round_robin([[broker.id for broker in racks[rack] if broker.live] for rack in sorted(racks)])
     if not leaders:
@@ -36,13 +36,13 @@ def place(
             ErrorCode.INVALID_REPLICATION_FACTOR,
             "All brokers are currently fenced, or have all their log directories cordoned.",
         )
-    if factor > len(able):
+    if factor > len(usable):
         return Refusal(
             ErrorCode.INVALID_REPLICATION_FACTOR,
-            f"The target replication factor of {factor} cannot be reached because only {len(able)} broker(s) "
+            f"The target replication factor of {factor} cannot be reached because only {len(usable)} broker(s) "
             "are registered or some brokers have all their log directories cordoned.",
         )
-    home = {broker.id: broker.rack or "" for broker in able}
+    home = {broker.id: broker.rack or "" for broker in usable}
     placed: list[list[int]] = []
     for index in range(partitions):
         leader = leaders[(start + index) % len(leaders)]
@@ -55,7 +55,7 @@ def place(
 
 
 def usable_brokers(brokers: Iterable[BrokerImage]) -> list[BrokerImage]:
-    """The brokers that may get new replicas."""
+    """Return the brokers that may get new replicas."""
     return [broker for broker in brokers if broker.accepts_new_replicas and not _is_shutting_down(broker)]
 
 
@@ -64,7 +64,7 @@ def _is_shutting_down(broker: BrokerImage) -> bool:
 
 
 def _followers(rack: list[BrokerImage], leader: int, turn: int) -> list[int]:
-    """The possible followers in one rack, fenced ones last."""
+    """Return the possible followers in one rack, with fenced brokers last."""
     live = [broker.id for broker in rack if broker.live and broker.id != leader]
     fenced = [broker.id for broker in rack if not broker.live]
     return [*_rotated(live, turn), *_rotated(fenced, turn)]
@@ -76,12 +76,12 @@ def _rotated(items: list[T], by: int) -> list[T]:
 
 
 def _round_robin(lists: list[list[int]]) -> list[int]:
-    """One of each list, then the next of each."""
-    return [found for row in zip_longest(*lists) for found in row if found is not None]
+    """Interleave the lists: the first item of each list, then the second of each, and so on."""
+    return [item for row in zip_longest(*lists) for item in row if item is not None]
 
 
 def assignment_problem(image: MetadataImage, index: int, replicas: Sequence[int], factor: int) -> str | None:
-    """Why a manual assignment for new partition `index` is invalid, with Kafka's messages, or None.
+    """Validate the manual assignment of a new partition, and return Kafka's error message or None.
 
     `factor` is the replica count of the topic's other partitions.
     """
@@ -95,7 +95,7 @@ def assignment_problem(image: MetadataImage, index: int, replicas: Sequence[int]
 
 
 def replicas_problem(image: MetadataImage, replicas: Sequence[int], factor: int) -> str | None:
-    """Why a replica list is invalid, or None."""
+    """Validate a manually assigned replica list, and return Kafka's error message or None."""
     includes = "The manual partition assignment includes"
     if not replicas:
         return f"{includes} an empty replica list."

@@ -1,18 +1,11 @@
-"""The limits on partitions and topic settings are checked when a topic is created or altered, also with validate-only.
+"""Enforces a tenant's limits on partitions and topic settings when topics are created or altered.
 
-- They also bind an operator who uses the topic's full name, except in a reassignment.
-- At `max.partitions`, a topic that would be created automatically stays unknown until the client times out.
-- A bound applies to a setting whose value is a whole number, or to `replication.factor`. A retention of -1 is above
-  every bound.
-- In a tiered topic, `retention.*` includes the remote records. `local.retention.*=-2` is checked as the value of
-  `retention.*`, for which it stands.
-- If the broker's default is outside the bounds, a new topic gets the nearest bound as its own setting. Deleting the
-  setting sets that bound again.
-- A topic that is older than a bound keeps its value until that setting is changed. A topic that uses the broker's
-  default follows later changes of the default.
+A topic's full name determines its tenant, so the limits also apply to operators.
 
-Implementation:
-Pure. The limits follow from a topic's stored name.
+- Bounds apply to integer settings and to `replication.factor`. A retention of -1 is above every bound.
+- In a tiered topic, `local.retention.*=-2` is checked as the value of `retention.*`.
+- If the broker's default is outside the bounds, the topic gets the nearest bound as its own setting.
+- A topic that is older than a bound keeps its value until that setting is changed.
 """
 
 from __future__ import annotations
@@ -36,11 +29,14 @@ REPLICATION_FACTOR = "replication.factor"  # can be bounded like a topic setting
 
 
 def ignore_rejection(_reached: LimitReached) -> None:
-    """Nobody counts rejections."""
+    """Do nothing. This is the default callback for a request that exceeds a tenant's limit."""
 
 
 class TenantTopicPolicy:
-    """Decides the topics of one request. `defaults`: the config of a topic that sets nothing."""
+    """Checks the topics of one request against their tenants' limits.
+
+    `defaults` is the config of a topic without overrides.
+    """
 
     def __init__(
         self,
@@ -54,6 +50,7 @@ class TenantTopicPolicy:
         self._partitions: dict[str, int] = {}  # by tenant, including those that this request has added
 
     def partitions_refusal(self, topic: str, more: int) -> Refusal | None:
+        """Return an error if `more` partitions would exceed the limit of the topic's tenant."""
         tenant = owner_of(self._image.tenants, topic)
         if tenant is None or tenant.limits.partitions is None:
             return None
@@ -76,7 +73,7 @@ class TenantTopicPolicy:
             self._partitions[tenant.name] += more
 
     def default_factor(self, topic: str, default: int) -> int:
-        """The replication factor of a topic that names none."""
+        """Return the default replication factor, clamped to the bounds of the topic's tenant."""
         tenant = owner_of(self._image.tenants, topic)
         bound = None if tenant is None else _broken_bound(tenant, REPLICATION_FACTOR, default)
         return default if bound is None else bound[1]
@@ -88,9 +85,10 @@ class TenantTopicPolicy:
     def bound_settings(
         self, topic: str, settings: Mapping[str, str], before: Mapping[str, str] | None = None
     ) -> dict[str, str] | Refusal:
-        """The settings to store. A default outside its bounds is replaced by the nearest bound.
+        """Check a topic's settings against its tenant's bounds. Return the settings to store, or an error.
 
-        `before`: the settings of an existing topic. Those that stay as they are may lie outside newer bounds.
+        A default outside the bounds is replaced by the nearest bound. `before` holds the settings of an existing topic.
+        Unchanged settings are not checked.
         """
         result = dict(settings)
         tenant = owner_of(self._image.tenants, topic)
@@ -116,7 +114,11 @@ class TenantTopicPolicy:
     def _bound_local_retention(
         self, tenant: Tenant, settings: dict[str, str], before: Mapping[str, str] | None
     ) -> Refusal | None:
-        """Check a local retention that follows the total one. If the topic does not set it, add the nearest bound."""
+        """Apply a tenant's bounds to a local retention of -2, which means the total retention.
+
+        If the value is out of bounds and the topic sets it explicitly, return an error. If it is only the default, put
+        the nearest bound into `settings`.
+        """
         for total in ("retention.bytes", "retention.ms") if is_tiered(settings) else ():
             key = f"local.{total}"
             if before is not None and is_tiered(before) and all(before.get(k) == settings.get(k) for k in (key, total)):
@@ -133,7 +135,7 @@ class TenantTopicPolicy:
         return None
 
     def _value(self, key: str, settings: Mapping[str, str]) -> int:
-        """A numeric setting or its default. Raises ConfigError."""
+        """Return an integer topic setting or its default. Raise ConfigError if the value is invalid."""
         option = topic_options()[key]
         default = option.default if self.defaults is None else getattr(self.defaults, option.field)
         return cast("int", option.parse(settings[key]) if key in settings else default)
@@ -151,7 +153,7 @@ class TenantTopicPolicy:
 
 
 def _broken_bound(tenant: Tenant, key: str, value: int) -> tuple[str, int] | None:
-    """The setting and the value of the bound that `value` breaks."""
+    """Return the name and value of the tenant's bound that `value` violates, or None."""
     lowest, highest = tenant.limits.topic_bounds.get(key, (None, None))
     size: float = value
     if value < 0 and "retention." in key:

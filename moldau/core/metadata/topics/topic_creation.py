@@ -1,6 +1,6 @@
-"""CreateTopics: validation, defaults and replica placement, with Kafka's messages. Pure.
+"""Handles CreateTopics: validates the topics, applies defaults and places the replicas.
 
-The order of the checks is Kafka's, so that a topic that is wrong in two ways gets the error that Kafka gives.
+The messages and the order of the checks follow Kafka, so that a topic with two errors gets the same one as in Kafka.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ class TopicDefaults(NamedTuple):
 
 TopicCreationResults = dict[str, CreatedTopic | Refusal]
 
-# The next `size` random bytes.
+# Returns the requested number of random bytes.
 RandomBytes = Callable[[int], bytes]
 
 
@@ -95,12 +95,12 @@ def decide_creation(
     spellings = {name.lower(): name for name in taken}
     for topic in wanted:
         bad_name = _name_refusal(image, topic.name) or _case_refusal(spellings, topic.name)
-        made = bad_name or _create(image, topic, defaults, random, policy, avoided)
-        refused = made if isinstance(made, Refusal) else admit(made[0].num_partitions)
+        created = bad_name or _create(image, topic, defaults, random, policy, avoided)
+        refused = created if isinstance(created, Refusal) else admit(created[0].num_partitions)
         if refused is not None:
             answers[topic.name] = refused
         else:
-            answers[topic.name], new = made  # type: ignore[misc]
+            answers[topic.name], new = created  # type: ignore[misc]
             records += new
             if defaults.ignores_case:
                 spellings[topic.name.lower()] = topic.name
@@ -109,7 +109,10 @@ def decide_creation(
 
 
 def _partition_count(topic: NewTopic, defaults: TopicDefaults) -> int:
-    """A topic's share of the request's partition limit. A negative count must not make room for other topics."""
+    """Return how many partitions a new topic counts towards the request's limit.
+
+    A negative count is treated as 0, so that it cannot make room for other topics.
+    """
     if topic.assignments:
         return len(topic.assignments)
     return defaults.num_partitions if topic.num_partitions == DEFAULT else max(topic.num_partitions, 0)
@@ -132,7 +135,10 @@ def _name_refusal(image: MetadataImage, name: str) -> Refusal | None:
 
 
 def _case_refusal(spellings: Mapping[str, str], name: str) -> Refusal | None:
-    """Reject a topic that would share its directories with another. `spellings` maps lower case to existing names."""
+    """Reject a name that differs only in case from an existing topic, whose directories it would use.
+
+    `spellings` maps lower-case names to the existing names.
+    """
     existing = spellings.get(name.lower(), name)
     if existing == name:
         return None
@@ -148,6 +154,7 @@ def _create(
     policy: TenantTopicPolicy,
     avoided: Collection[int],
 ) -> tuple[CreatedTopic, list[MetadataRecord]] | Refusal:
+    """Validate one new topic and place its replicas. Return the topic and its records, or an error."""
     configs: dict[str, str] = {}
     for key, value in topic.configs:
         if value is None:
@@ -197,6 +204,7 @@ def _place_replicas(
     random: RandomBytes,
     avoided: Collection[int],
 ) -> list[list[int]] | Refusal:
+    """Choose the replicas of a new topic that has no manual assignment, or return an error."""
     if topic.replication_factor < DEFAULT or topic.replication_factor == 0:
         text = "Replication factor must be larger than 0, or -1 to use the default value."
         return Refusal(ErrorCode.INVALID_REPLICATION_FACTOR, text)
@@ -241,7 +249,7 @@ def _manual_assignment(image: MetadataImage, topic: NewTopic) -> list[list[int]]
 def new_partition(
     image: MetadataImage, topic_id: bytes, index: int, replicas: list[int], live: set[int], leader_epoch: int = 0
 ) -> PartitionRecord:
-    """The record of a partition whose first live replica leads."""
+    """Return the record of a new partition, with its first live replica as the leader."""
     isr = [broker_id for broker_id in replicas if broker_id in live]
     return PartitionRecord(
         partition_id=index,

@@ -1,4 +1,4 @@
-"""Topic names: internal topics, validation and collisions. Pure."""
+"""Names the internal topics, validates topic names and detects colliding names."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _LEGAL = re.compile(r"[a-zA-Z0-9._-]+", re.ASCII)
 
 
 def topic_name_problem(name: str) -> str | None:
-    """Why a topic name is invalid, with Kafka's messages, or None."""
+    """Validate a topic name, and return Kafka's error message or None."""
     if not name:
         return "Topic name is invalid: the empty string is not allowed"
     if name in (".", ".."):
@@ -33,9 +33,9 @@ def topic_name_problem(name: str) -> str | None:
 
 
 def collision_key(name: str) -> str | None:
-    """The key on which names collide: metrics write '.' as '_', so 'a.b' collides with 'a_b'.
+    """Return the key that colliding topic names share, or None if the name has no '.' or '_'.
 
-    None for a name with neither character.
+    Metrics write '.' as '_', so 'a.b' collides with 'a_b'.
     """
     if "." not in name and "_" not in name:
         return None

@@ -1,4 +1,4 @@
-"""DeleteTopics, and the replay of topic and partition records. Pure."""
+"""Handles DeleteTopics, and replays the records of topics and partitions."""
 
 from __future__ import annotations
 
@@ -111,6 +111,7 @@ def _replay_topic(draft: MetadataDelta, record: TopicRecord) -> None:
 
 
 def _replay_partition(draft: MetadataDelta, record: PartitionRecord) -> None:
+    """Add the partition that a PartitionRecord describes to its topic."""
     partitions = draft.topic(record.topic_id).partitions
     index = record.partition_id
     if not 0 <= index < OPERATIONS_MAX + len(partitions):
@@ -166,7 +167,10 @@ def _move_details(move: LastMove) -> MoveDetails:
 
 
 def _with_move(partition: PartitionImage, record: PartitionChangeRecord) -> PartitionImage:
-    """Begin or end the partition's last move. Any other assignment than its target ends it as cancelled."""
+    """Return the partition with the state of its latest reassignment updated after a change.
+
+    A running reassignment counts as cancelled if the partition now has different target replicas.
+    """
     move = _last_move(record.move[0]) if record.move else partition.last_move
     if move is None or move.state is not MoveState.RUNNING:
         return partition
@@ -185,7 +189,10 @@ def _open_partition(topic: TopicDelta, index: int) -> PartitionImage:
 
 
 def apply_partition_change(old: PartitionImage, record: PartitionChangeRecord) -> PartitionImage:
-    """The partition after a change. Naming a leader, even the same one, bumps the leader epoch."""
+    """Return a partition with a change record applied.
+
+    A record that names a leader bumps the leader epoch, even if the leader stays the same.
+    """
     led = record.leader != _NO_LEADER_CHANGE
     adding = old.adding if record.adding_replicas is None else tuple(record.adding_replicas)
     removing = old.removing if record.removing_replicas is None else tuple(record.removing_replicas)
@@ -227,7 +234,7 @@ def _replay_removal(draft: MetadataDelta, record: RemoveTopicRecord) -> None:
 
 
 def _replay_clear(draft: MetadataDelta, record: ClearElrRecord) -> None:
-    """An empty name means every topic."""
+    """Clear the eligible leader replicas of a topic, or of all topics if the name is empty."""
     for id in draft.topic_ids():
         topic = draft.topic(id)
         if record.topic_name and topic.name != record.topic_name:
@@ -249,6 +256,7 @@ REPLAY: dict[type, Callable[[MetadataDelta, Any], None]] = {
 
 
 def dump(image: MetadataImage) -> Iterator[MetadataRecord]:
+    """Yield the records that recreate all topics and partitions in a snapshot."""
     for topic in image.topics_by_id.values():
         yield TopicRecord(name=topic.name, topic_id=topic.id)
         for index, partition in enumerate(topic.partitions):

@@ -79,9 +79,7 @@ def _balance_homogeneous(builder: _AssignmentBuilder) -> None:
     """
     share, larger_shares = divmod(sum(builder.counts.values()), len(builder.held))
     shares = dict.fromkeys(builder.held, share)
-    for member_id in sorted(builder.held, key=lambda member_id: -min(builder.sizes[member_id], share + 1))[
-        :larger_shares
-    ]:
+    for member_id in sorted(builder.held, key=lambda member: -min(builder.sizes[member], share + 1))[:larger_shares]:
         shares[member_id] += 1
     for member_id, held in builder.held.items():
         for topic_id in reversed(held):
