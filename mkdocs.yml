@@ -58,6 +58,8 @@ nav:
           - versions.md
           - changelog.md
   - Develop:
+      - develop/clients.md
+      - develop/web.md
       - develop/platform.md
       - develop/cli.md
       - develop/console.md
