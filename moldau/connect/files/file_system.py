@@ -7,6 +7,8 @@ import errno
 import os
 import re
 import stat
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import NamedTuple, Protocol
 
 FileId = tuple[int, int]
@@ -87,6 +89,16 @@ class OsLogFiles:
             return os.lseek(handle, 0, os.SEEK_DATA)
         except OSError as error:
             return os.fstat(handle).st_size if error.errno == errno.ENXIO else 0
+
+
+@contextmanager
+def open_file(files: LogFiles, path: str) -> Iterator[int]:
+    """Yield a descriptor for reading a file, and close it afterwards."""
+    handle = files.open(path)
+    try:
+        yield handle
+    finally:
+        files.close(handle)
 
 
 def resolved(files: LogFiles, path: str) -> str:

@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from moldau.connect.files.birth_times import birth_time_us
-from moldau.connect.files.file_system import FileStat, LogFiles
+from moldau.connect.files.file_system import COMPRESSED_NAMES, FileStat, LogFiles, open_file
 
 GZIP = ".gz"
 LENGTH_MODULUS = 1 << 32
@@ -32,17 +32,19 @@ class GzipSummary(NamedTuple):
     length: int
 
 
+def has_other_compression(path: str) -> bool:
+    """Return whether a file's extension shows a compression other than gzip, which the source cannot read."""
+    return path.endswith(COMPRESSED_NAMES) and not path.endswith(GZIP)
+
+
 def peek_gzip(files: LogFiles, path: str) -> GzipSummary:
     """Read the head and trailer only. Raises OSError, also for a file that is visibly not a complete gzip file."""
-    handle = files.open(path)
-    try:
+    with open_file(files, path) as handle:
         size = files.fstat(handle).size
         if size < _SHORTEST:
             raise _broken(path)
         head = _decompress(zlib.decompressobj(_WINDOW), files.pread(handle, _READ, 0), path, _HEAD)
         return GzipSummary(head, *struct.unpack("<II", files.pread(handle, 8, size - 8).ljust(8)))
-    finally:
-        files.close(handle)
 
 
 def copied_ns(files: LogFiles, path: str, stat: FileStat) -> int:
@@ -51,12 +53,8 @@ def copied_ns(files: LogFiles, path: str, stat: FileStat) -> int:
     The gzip header has the second of the copying, and the birth time may have the fraction.
     """
     if path.endswith(GZIP):
-        with suppress(OSError):
-            handle = files.open(path)
-            try:
-                second, birth_us = int.from_bytes(files.pread(handle, 4, 4), "little"), birth_time_us(path) or 0
-            finally:
-                files.close(handle)
+        with suppress(OSError), open_file(files, path) as handle:
+            second, birth_us = int.from_bytes(files.pread(handle, 4, 4), "little"), birth_time_us(path) or 0
             return max(stat.modified_ns, birth_us * 1000 if birth_us // 10**6 == second else second * 10**9)
     return stat.modified_ns
 

@@ -15,7 +15,7 @@ from collections.abc import Container
 from contextlib import suppress
 from itertools import islice
 
-from moldau.connect.files.file_system import FileId, FileStat
+from moldau.connect.files.file_system import FileId, FileStat, open_file
 from moldau.connect.files.following.follow_context import IDLE_MS, FollowContext
 from moldau.connect.files.following.line_reader import LineReader
 from moldau.connect.files.following.trackers import TrackedFile, open_with_stat
@@ -25,7 +25,7 @@ from moldau.connect.files.rotations.listings import DirectoryListings
 from moldau.connect.files.rotations.repeats import prefix_size
 from moldau.connect.files.rotations.replacements import BACKUP_SUFFIX
 from moldau.connect.files.rotations.rotation_names import is_usual_rotation, without_numbers
-from moldau.connect.files.rotations.search import SearchContext
+from moldau.connect.files.rotations.search_state import SearchContext
 from moldau.connect.files.watching.discovery import FileFinder
 
 _MAX_NAMESAKES = 200  # logs of the same name with which a rotation is compared
@@ -129,12 +129,8 @@ class NewFiles:
             namesakes = earlier.get(os.path.basename(tracker.path))
             if not namesakes or tracker.generation or tracker.skip_to or tracker.key in generations.by_key:
                 continue
-            with suppress(OSError):  # the first read reports it
-                handle = context.files.open(tracker.path)
-                try:
-                    held = generations.held_by(namesakes[-_MAX_NAMESAKES:], handle)
-                finally:
-                    context.files.close(handle)
+            with suppress(OSError), open_file(context.files, tracker.path) as handle:  # the first read reports it
+                held = generations.held_by(namesakes[-_MAX_NAMESAKES:], handle)
                 for position in map(generations.positions.__getitem__, held):
                     # A short file that was deleted may have had only a header, which its successors repeat.
                     if position.end >= SHORTEST_HEAD or context.plain_files.stat(position.key).size:

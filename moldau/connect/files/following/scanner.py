@@ -19,10 +19,11 @@ from moldau.connect.files.following.new_files import NewFiles
 from moldau.connect.files.following.trackers import TrackedFile
 from moldau.connect.files.gzip_files import GZIP
 from moldau.connect.files.rotations.listings import DirectoryListings
+from moldau.connect.files.rotations.locator import claim_copies
 from moldau.connect.files.rotations.losses import Losses
 from moldau.connect.files.rotations.orphans import OrphanedRotations
 from moldau.connect.files.rotations.rotation_names import original_path
-from moldau.connect.files.rotations.search import RotationSearch, claim_copies, was_copied_and_rewritten
+from moldau.connect.files.rotations.search import RotationSearch, was_copied_and_rewritten
 from moldau.connect.files.watching.discovery import MANY_FILES, FileFinder
 from moldau.connect.files.watching.watched_files import Changes
 
@@ -193,15 +194,15 @@ class FileScanner:
         if key not in self._finder.matched and self._finder.owner_of(key) is None:
             self._new_files.note_olddir(key, listings)
         since_ms = 0 if key in context.generations.by_key else clock.running_since_ms or clock.now_ms
-        search = RotationSearch(self._new_files.search_context, listings, key, since_ms, retry=retry)
-        search.run()
-        self._finder.olddirs.update(dict.fromkeys(search.namesakes, key))
-        if search.lost is not None and search.path_exists and not is_final:
+        search = RotationSearch(self._new_files.search_context, listings, key, since_ms)
+        search.run(retry=retry)
+        self._finder.olddirs.update(dict.fromkeys(search.olddir_paths(), key))
+        if search.lost is not None and search.log.exists and not is_final:
             return False
         if not clock.was_watching:
-            search.suspect_neighbours(clock.polled_ms or 0)
-        context.searches.note_result(key, search.layout, clock.now_ms, is_incomplete=search.incomplete)
-        for path in search.suspects:
+            search.note_possible_rotations(clock.polled_ms or 0)
+        context.searches.note_result(key, search.layout, clock.now_ms, is_incomplete=search.files.incomplete)
+        for path in search.skipped:
             if path not in self._finder.matched:
                 reason = f"it may be a rotation of {key}, but its name or compression is not recognized"
                 context.notices.left_out[path] = reason
@@ -216,17 +217,17 @@ class FileScanner:
         searched, self._searched = self._searched, {}
         for key, search in searched.items():
             unread = [file for file in context.trackers.of(key) if file.generation is None and not file.exhausted]
-            is_settled = not (unread or search.unreadable) or search.is_settled(listings)
+            is_settled = not (unread or search.files.unreadable) or search.is_settled(listings)
             for file in unread:
                 if file.matched and file.path == key:
                     file.searched_head = search.current_head
-                    is_settled &= bool(search.current_head) or not (file.stat.size and search.path_exists)
+                    is_settled &= bool(search.current_head) or not (file.stat.size and search.log.exists)
             if is_settled:
                 context.searches.note_settled(key)
             else:
                 context.searches.note_unsettled(key, context.clock.now_ms + context.options.copy_wait_ms)
             if not context.searches.is_unsettled(key, context.clock.now_ms):
-                context.notices.left_out.update(search.unreadable)
+                context.notices.left_out.update(search.files.unreadable)
 
     def _forget_gone(self, listings: DirectoryListings) -> None:
         """From time to time, forget the keys whose files have all been gone for long."""

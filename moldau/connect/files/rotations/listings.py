@@ -17,7 +17,7 @@ from __future__ import annotations
 import os
 import re
 from bisect import bisect_left
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -87,6 +87,22 @@ class DirectoryListings:
             parent = os.path.dirname(folder)
             folders += [parent, *self.of(parent).folders[:_MAX_FOLDERS], *self.archives.get(name, [])[:_MAX_FOLDERS]]
         return [self.of(each) for each in dict.fromkeys(folders)]
+
+    def rotations_around(self, key: str, *, wide: bool) -> Iterator[tuple[str, FileStat]]:
+        """Yield the files in the folders around a log that have a usual name for its rotations."""
+        for listing in self.around(key, wide=wide):
+            paths = listing.named_after(os.path.basename(key))
+            yield from ((path, listing.files[path]) for path in paths if self.is_named_for(path, key))
+
+    def is_rotated_nearby(self, key: str, *, wide: bool = False) -> bool:
+        """Return whether a log has rotations in its folder or a subfolder. `wide` adds folders, as for `around`."""
+        return any(self.rotations_around(key, wide=wide))
+
+    def is_named_for(self, path: str, key: str) -> bool:
+        """Return whether a file is named like a rotation of a log, and its folder has no other log of that name."""
+        folder = os.path.dirname(path)
+        log = os.path.join(folder, os.path.basename(key))
+        return (log == key or log not in self.of(folder).files) and is_usual_rotation(path, (log,))
 
     @cached_property
     def archives(self) -> dict[str, list[str]]:

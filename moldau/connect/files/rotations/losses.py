@@ -78,7 +78,7 @@ class Losses:
         for tracker in context.trackers.of(key) if deadline_ms else ():
             tracker.exhausted &= tracker.generation is not None
         if search.lost is not None:
-            self._report(search.lost, path_exists=search.path_exists, is_final=not search.incomplete)
+            self._report(search.lost, path_exists=search.log.exists, is_final=not search.files.incomplete)
 
     def note_copies(self, key: str, copies: Iterable[Copy]) -> None:
         """Report the copies after which the file may have been truncated and given the same lines again."""

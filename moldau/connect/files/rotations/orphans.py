@@ -14,7 +14,7 @@ import os
 from collections.abc import Iterator
 from contextlib import suppress
 
-from moldau.connect.files.file_system import FileStat
+from moldau.connect.files.file_system import FileStat, open_file
 from moldau.connect.files.following.follow_context import FollowContext
 from moldau.connect.files.gzip_files import copied_ns
 from moldau.connect.files.rotations.listings import DirectoryListings
@@ -88,11 +88,8 @@ class OrphanedRotations:
         others = (names for other, names in generations.by_key.items() if other != key and other.endswith(suffix))
         if not (theirs := [name for names in others for name in names]):
             return False
-        handle = files.open(path)
-        try:
+        with open_file(files, path) as handle:
             return bool(generations.held_by(theirs, handle))
-        finally:
-            files.close(handle)
 
     def _is_rotation(self, path: str) -> bool:
         known = self._context.generations.by_key

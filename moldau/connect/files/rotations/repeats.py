@@ -18,11 +18,11 @@ Only their times tell them apart: a log that is appended to is longer than its c
 from __future__ import annotations
 
 from collections.abc import Mapping
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from typing import NamedTuple
 
 from moldau.connect.files.checksums import Checksum, crc_up_to
-from moldau.connect.files.file_system import COMPRESSED_NAMES, FileStat, LogFiles
+from moldau.connect.files.file_system import COMPRESSED_NAMES, FileStat, LogFiles, open_file
 from moldau.connect.files.following.trackers import same_start
 from moldau.connect.files.generations import HEAD_BYTES, FileGenerations, inode_of
 from moldau.connect.files.gzip_files import GZIP, LENGTH_MODULUS, copied_ns, peek_gzip
@@ -49,9 +49,7 @@ class Copy(NamedTuple):
 
 def prefix_size(files: LogFiles, path: str, later: str) -> tuple[int, bool] | None:
     """If `later` begins with a file: its size, and whether `later` is longer. Raises OSError."""
-    with ExitStack() as stack:
-        stack.callback(files.close, handle := files.open(path))
-        stack.callback(files.close, other := files.open(later))
+    with open_file(files, path) as handle, open_file(files, later) as other:
         if not files.pread(other, HEAD_BYTES, 0).startswith(files.pread(handle, HEAD_BYTES, 0)):
             return None  # without uncompressing all of a gzip file
         size = files.fstat(handle).size
@@ -121,12 +119,9 @@ def _summary(files: LogFiles, path: str, stat: FileStat, *, is_whole: bool) -> t
     if path.endswith(GZIP):
         head, crc, length = peek_gzip(files, path)
     else:
-        handle = files.open(path)
-        try:
+        with open_file(files, path) as handle:
             head, length = files.pread(handle, HEAD_BYTES, 0), stat.size % LENGTH_MODULUS
             crc = crc_up_to(files, handle, Checksum(0, 0), stat.size) if is_whole else 0
-        finally:
-            files.close(handle)
     if files.stat(path) != stat:  # the content may be another file's
         raise FileNotFoundError(path)
     return head[:HEAD_BYTES], length, crc if is_whole else 0
@@ -135,13 +130,12 @@ def _summary(files: LogFiles, path: str, stat: FileStat, *, is_whole: bool) -> t
 def _examine(generations: FileGenerations, key: str, path: str, *, has_current: bool) -> tuple[int, list[str], bool]:
     """A file's length, the generations that it holds, and whether it may be a copy of the current file."""
     files = generations.files
-    with ExitStack() as stack:
-        stack.callback(files.close, handle := files.open(path))
+    with open_file(files, path) as handle:
         stat, held = files.fstat(handle), generations.held_by(generations.by_key.get(key, ()), handle)
         if not has_current:
             return stat.size, held, False
-        stack.callback(files.close, current := files.open(key))
-        return stat.size, held, may_be_copy(generations, handle, stat, current)
+        with open_file(files, key) as current:
+            return stat.size, held, may_be_copy(generations, handle, stat, current)
 
 
 def _began_in(generations: FileGenerations, generation: str, path: str, stat: FileStat) -> bool:

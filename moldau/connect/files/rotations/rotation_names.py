@@ -72,6 +72,13 @@ def is_usual_rotation(path: str, originals: Collection[str]) -> bool:
     )
 
 
+def looks_archived(path: str, original: str) -> bool:
+    """Return whether a name suggests an archived log: it has another extension, a date, or extends the original."""
+    name, own = os.path.basename(path), os.path.basename(original)
+    other_extension = os.path.splitext(name)[1] != os.path.splitext(own)[1]
+    return name != own and (other_extension or is_dated(name) or around_stem(name, own) is not None)
+
+
 def around_stem(name: str, original: str) -> tuple[str, str, str] | None:
     """`name` split around the original name, or around that without its extension; None if it has neither."""
     for part in (original, os.path.splitext(original)[0]):

@@ -1,0 +1,220 @@
+"""Finds the files that now hold the known generations of a log, so that reading continues in them.
+
+A renamed file is recognized by its inode. A copied or compressed file is recognized by its content.
+"""
+
+from __future__ import annotations
+
+import math
+import zlib
+from collections.abc import Iterable
+from contextlib import suppress
+
+from moldau.connect.files.file_system import FileId, open_file
+from moldau.connect.files.generations import HEAD_BYTES, has_head, head_of, inode_of
+from moldau.connect.files.gzip_files import GZIP, LENGTH_MODULUS, copied_ns, has_other_compression, peek_gzip
+from moldau.connect.files.rotations import rotation_names
+from moldau.connect.files.rotations.listings import DirectoryListing
+from moldau.connect.files.rotations.repeats import find_repeats
+from moldau.connect.files.rotations.search_state import SHORTEST_PROOF, ExaminedFiles, SearchContext, SearchedLog
+
+_MAX_UNRELATED_FILES = 1000  # files with unrelated names that are compared
+
+
+class GenerationLocator:
+    """Assigns a log's known generations to files during one search, and starts to track those files."""
+
+    def __init__(self, log: SearchedLog, files: ExaminedFiles) -> None:
+        self._context, self._log, self._files = log.context, log, files
+        self.paths: dict[str, str | None] = {}  # by generation; None if only an open descriptor is left
+        self.missing: str | None = None  # the last generation, if no file holds it
+        self._folders: list[DirectoryListing] = []  # the folders of the latest pass
+        self._outdated: set[str] = set()  # files that have a generation's content, but are older than the generation
+        self._ambiguous: set[str] = set()  # files with the same head and length as another file
+
+    def run(self, *, may_be_rotated: bool) -> None:
+        """Locate the generations, and widen the search while the last generation is missing."""
+        log, listings = self._log, self._log.listings
+        is_nearby = listings.is_rotated_nearby(log.key)
+        self._locate(wide=not is_nearby and may_be_rotated, finds_repeats=True)
+        if self._lacks_last() and (log.exists or (not is_nearby and listings.is_rotated_nearby(log.key, wide=True))):
+            self._locate(wide=True, finds_repeats=not is_nearby)
+        if self._lacks_last() and log.exists:
+            self._locate_among_unrelated()
+        if log.generations and log.generations[-1] not in self.paths:
+            self.missing = log.generations[-1]
+
+    def last_path(self) -> str | None:
+        """Return the path of the file that holds the log's last generation, or None if no path is known."""
+        return self.paths.get(self._log.generations[-1]) if self._log.generations else None
+
+    def known_rotations(self) -> set[str]:
+        """Return the paths of the located generations, without the log's current file."""
+        return {path for path in self.paths.values() if path is not None and not self._files.is_current(path)}
+
+    def claim(self, path: str, names: list[str], *, quiet: bool = False) -> None:
+        """Continue reading in a file if it holds one of the named generations that has no path yet."""
+        context, stat = self._context, self._files.stats[path]
+        wanted = [name for name in reversed(names) if self.paths.get(name) is None]
+        wanted = [name for name in wanted if not context.generations.was_truncated(name, path, stat.id, surely=True)]
+        if not wanted or stat.id in context.trackers.by_id or path in self.paths.values():
+            return
+        if stat.id in context.repeats or path in self._outdated or has_other_compression(path):
+            return
+        name, size = None, 0
+        with self._files.recording_errors(path, quiet=quiet):
+            name, size = self._content_of(path, wanted)
+        if name is None:
+            return
+        is_open = name in self.paths  # the deleted original is still being read
+        self.paths[name] = path
+        if is_open and not self._drop_original(name, path, size):
+            return
+        if not path.endswith(GZIP) or size > self._log.positions[name].end:
+            context.track(path, stat.id, self._log.key, name)
+        else:
+            context.finished_gzips[name] = stat
+
+    def _lacks_last(self) -> bool:
+        """Return whether the log has generations, and no path is known for the last one."""
+        return bool(self._log.generations) and self.last_path() is None
+
+    def _locate(self, *, wide: bool, finds_repeats: bool) -> None:
+        """Match the files around the log to its generations: first by inode, then by time, then by content alone."""
+        log, files = self._log, self._files
+        self._folders = [listing for path in log.paths for listing in log.listings.around(path, wide=wide)]
+        for folder in log.folders:
+            if (error := log.listings.of(folder).error) is not None:
+                self._context.left_out[folder] = f"{error}: rotated files cannot be found in it"
+        self._locate_by_inode()
+        for listing in self._folders:
+            files.stats.update(log.related_files(listing))
+        ordered = sorted(files.oldest_first(list(files.stats)), key=lambda path: not log.has_usual_name(path))
+        self._claim_by_time(path for path in ordered if log.may_be_rotation(path) and log.may_hold_generation(path))
+        if finds_repeats:
+            self._note_repeats()
+        for path in filter(log.may_hold_generation, ordered):
+            self.claim(path, log.generations)
+
+    def _locate_by_inode(self) -> None:
+        """Locate the generations that are in a tracked file, or still in the inode in which they began."""
+        generations, trackers = self._context.generations, self._context.trackers.of(self._log.key)
+        for tracker in trackers:
+            if not tracker.matched and (listing := self._folder_with(tracker.id)):
+                tracker.path = listing.by_id[tracker.id]  # so that a renamed file can be opened again
+        held = {tracker.generation: tracker.id for tracker in trackers}
+        for name in self._log.generations:
+            file_id = held.get(name) or inode_of(name)
+            listing = self._folder_with(file_id)
+            path = None if listing is None or file_id is None else listing.by_id[file_id]
+            if path is not None and name not in held and generations.has_reused_inode(name, path):
+                continue
+            if listing is not None and path is not None:
+                self._files.stats[path] = listing.files[path]
+            if name in held:
+                self.paths[name] = path
+            elif path is not None and not generations.was_truncated(name, path, self._files.stats[path].id):
+                self.claim(path, [] if name in self.paths else [name])
+
+    def _folder_with(self, file_id: FileId | None) -> DirectoryListing | None:
+        return next((listing for listing in self._folders if file_id in listing.by_id), None)
+
+    def _claim_by_time(self, oldest_first: Iterable[str]) -> None:
+        """Match each rotation to the last generation that had begun when the rotation was written.
+
+        Content alone cannot decide this, because several generations may have equal lines.
+        """
+        times = self._context.generations.modified_ms
+        is_wanted = any(self.paths.get(name) is None for name in self._log.generations if name in times)
+        for path in oldest_first if is_wanted else ():
+            stat = self._files.stats[path]
+            for time_ns in sorted({stat.modified_ns, copied_ns(self._context.plain_files, path, stat)}):
+                begun = [name for name in self._log.generations if times.get(name, math.inf) <= time_ns // 1_000_000]
+                self.claim(path, [max(reversed(begun), key=times.__getitem__)] if begun else [])
+
+    def _note_repeats(self) -> None:
+        """Among files with equal content, record which were written anew and which holds the last generation."""
+        context, log = self._context, self._log
+        stats = {path: stat for path, stat in self._files.stats.items() if path == log.key or log.may_be_rotation(path)}
+        may_be_equal = len({stat.size for stat in stats.values()}) < len(stats) or any(GZIP in path for path in stats)
+        if may_be_equal and any(stat.id not in context.trackers.by_id for stat in stats.values()):
+            last = self.last_path()
+            paths = (rotation_names.uncompressed(last), last) if last and last != log.key else ()
+            holder = next((path for path in paths if path in stats), None)
+            repeats = find_repeats(context.plain_files, context.generations, log.key, stats, log.since_ns, holder)
+            context.repeats.update(stats[path].id for path in repeats.paths)
+            self._outdated.update(repeats.outdated)
+            self._ambiguous.update(repeats.lookalikes)
+            if repeats.original is not None:
+                self.claim(repeats.original, log.generations[-1:])
+
+    def _locate_among_unrelated(self) -> None:
+        """Look for the last generation in the newest files whose names are unrelated to the log's name."""
+        stats = self._files.stats
+        others = {path: stat for listing in self._folders for path, stat in listing.files.items() if path not in stats}
+        for path in sorted(others, key=lambda path: -others[path].modified_ns)[:_MAX_UNRELATED_FILES]:
+            if self._lacks_last() and self._log.can_match_by_content(path):
+                stats[path] = others[path]
+                self.claim(path, self._log.generations[-1:], quiet=True)
+                if self._lacks_last():
+                    del stats[path]
+
+    def _drop_original(self, name: str, path: str, size: int) -> bool:
+        """Stop reading a generation's deleted file if the copy at `path` replaces it, and return True in that case.
+
+        The copy must be longer, or have the original's path, as after rsync. Otherwise the original stays open,
+        because a writer may still append to it.
+        """
+        trackers = self._context.trackers
+        original = trackers.holders(self._log.key, name)[0]
+        if size <= original.stat.size and path != original.path:
+            self._context.older_copies[self._files.stats[path].id] = self._files.stats[path]
+            return False
+        with self._files.recording_errors(path), self._files.open(path) as (handle, _):
+            if trackers.is_copy(handle, original.stat.size, original):
+                trackers.remove(original)
+                return True
+        return False
+
+    def _content_of(self, path: str, names: list[str]) -> tuple[str | None, int]:
+        """Return which of the named generations a file holds, or None, and the size of its content.
+
+        A gzip file is not decompressed if its head and trailer identify the generation.
+        """
+        if path.endswith(GZIP):
+            first = peek_gzip(self._context.plain_files, path)
+            names = [name for name in names if has_head(name, first.head)]
+            may_be_other = path in self._ambiguous or self._files.stats[path].modified_ns > self._log.since_ns
+            for name in names:
+                end = self._log.positions[name].end
+                is_certain = head_of(name)[0] >= min(HEAD_BYTES, end) and first.head[:1] != b"\0"
+                is_certain &= end <= HEAD_BYTES or not may_be_other
+                is_whole = is_certain and (first.length - end) % LENGTH_MODULUS == 0
+                if is_whole or self._context.finished_gzips.get(name) == self._files.stats[path]:
+                    return name, end
+        if not names:
+            return None, 0
+        with self._files.open(path) as (handle, stat):
+            held = self._context.generations.held_by(names, handle)
+            return max(held, key=lambda name: self._log.positions[name].end, default=None), stat.size
+
+
+def claim_copies(context: SearchContext, paths: list[str], keys: Iterable[str]) -> None:
+    """Track the files in `paths` that are copies of earlier generations of these logs, which no search looked for."""
+    heads: dict[int, dict[int, list[str]]] = {}  # generations by the length and the CRC of their head
+    for key in keys:
+        held = {tracker.generation for tracker in context.trackers.of(key)}
+        for name in context.generations.by_key.get(key, ()):
+            if name not in held and context.generations.positions[name].end >= SHORTEST_PROOF:
+                length, check = head_of(name)
+                heads.setdefault(length, {}).setdefault(check, []).append(name)
+    for path in paths if heads else ():
+        with suppress(OSError), open_file(context.files, path) as handle:  # The first read reports an error.
+            head = context.files.pread(handle, HEAD_BYTES, 0)
+            for names in (by_check.get(zlib.crc32(head[:length]), []) for length, by_check in heads.items()):
+                for name in names:
+                    key = context.generations.positions[name].key
+                    if rotation_names.looks_archived(path, key) and context.generations.is_in(name, handle):
+                        context.track(path, context.plain_files.fstat(handle).id, key, name)
+                        names.remove(name)
+                        break

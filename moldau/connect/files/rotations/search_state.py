@@ -1,0 +1,166 @@
+"""The state that the steps of a rotation search share: the follower's objects, the log, and the examined files."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Container, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+
+from moldau.connect.files.file_system import FileId, FileStat, LogFiles, open_file, resolved
+from moldau.connect.files.following.trackers import TrackedFiles
+from moldau.connect.files.generations import FileGenerations
+from moldau.connect.files.gzip_files import GZIP
+from moldau.connect.files.rotations import rotation_names
+from moldau.connect.files.rotations.listings import DirectoryListing, DirectoryListings
+
+SHORTEST_PROOF = 32  # bytes that must match to identify a file by its content alone
+
+
+@dataclass(slots=True)
+class SearchContext:
+    """The state that all searches of a follower share. `track(path, file_id, key, generation)` follows a file."""
+
+    plain_files: LogFiles
+    files: LogFiles  # with gzip files uncompressed
+    generations: FileGenerations
+    trackers: TrackedFiles
+    track: Callable[[str, FileId, str, str | None], None]
+    owner_of: Callable[[str], str | None]  # see `FileFinder.owner_of`
+    left_out: dict[str, str]
+    finished_gzips: dict[str, FileStat] = field(default_factory=dict)  # by generation: not to be uncompressed again
+    older_copies: dict[FileId, FileStat] = field(default_factory=dict)  # files with only lines that were read elsewhere
+    repeats: set[FileId] = field(default_factory=set)  # of the last search: files that are new despite a known content
+
+    def forget_except(self, present: Container[FileStat]) -> None:
+        """Forget the files that are gone."""
+        self.finished_gzips = {
+            name: gzip for name, gzip in self.finished_gzips.items() if name in self.generations.positions
+        }
+        self.older_copies = {file_id: copy for file_id, copy in self.older_copies.items() if copy in present}
+
+
+class SearchedLog:
+    """A log as it was when its search began, and the rules for the names and folders of its rotations."""
+
+    def __init__(self, context: SearchContext, listings: DirectoryListings, key: str, since_ms: int) -> None:
+        self.context, self.listings, self.key = context, listings, key
+        self.positions = context.generations.positions
+        self.generations = list(context.generations.by_key.get(key, ()))  # their names, oldest first
+        # A file that was modified after this time may have unread lines.
+        self.since_ns = max([since_ms, *(self.positions[name].seen_ms for name in self.generations)]) * 1_000_000
+        self.target = resolved(context.plain_files, key)
+        self.paths = list(dict.fromkeys((self.target, key)))
+        self.folders = [os.path.dirname(path) for path in self.paths]
+        self.file_names = list(dict.fromkeys(map(os.path.basename, self.paths)))
+        self.current = listings.of(os.path.dirname(key)).files.get(key)  # the file that has the log's path now
+        self.exists = self.current is not None
+
+    def has_little_content(self) -> bool:
+        """Return whether too little of the last generation was read to recognize a rotation by its content."""
+        return not self.generations or self.positions[self.generations[-1]].end < SHORTEST_PROOF
+
+    def related_files(self, listing: DirectoryListing) -> dict[str, FileStat]:
+        """Return the files of a folder whose names contain the name of the log or of its symlink target."""
+        return {path: listing.files[path] for name in self.file_names for path in listing.named_after(name)}
+
+    def has_usual_name(self, path: str) -> bool:
+        """Return whether a file is next to the log and has a usual rotation name, such as `app.log.1`."""
+        return rotation_names.is_usual_rotation(path, self.paths)
+
+    def may_be_rotation(self, path: str) -> bool:
+        """Return whether a file in any folder has a usual name for this log's rotations."""
+        return self.has_usual_name(path) or self.listings.is_named_for(path, self.key)
+
+    def may_hold_generation(self, path: str) -> bool:
+        """Return whether a file's name and folder allow it to hold a generation of this log."""
+        return path in self.paths or self._is_beside(path) or self.can_match_by_content(path)
+
+    def can_match_by_content(self, path: str) -> bool:
+        """Return whether equal content would prove that a file is a rotation of this log.
+
+        Equal content is not always enough, because another program's log can begin with the same lines.
+        """
+        if not self.generations or not self.exists:
+            return bool(self.generations) and self.listings.is_named_for(path, self.key)
+        folder = os.path.dirname(path)
+        other_logs = {os.path.join(folder, name) for name in self.file_names}.difference(self.paths)
+        if not self._is_beside(path) and any(other in self.listings.of(folder).files for other in other_logs):
+            return False  # The file is a rotation of that folder's own log.
+        if self.has_little_content():
+            return self.is_in_olddir(path, is_likely=self.is_in_selected_archive(path) or self._is_in_subfolder(path))
+        return rotation_names.looks_archived(path, self.target)
+
+    def is_in_olddir(self, path: str, *, is_likely: bool = False) -> bool:
+        """Return whether a file is a rotation in a separate folder for this log, such as logrotate's `olddir`.
+
+        `is_likely` also accepts a folder that is not yet known to belong to the log. The log must then have no
+        rotations next to it, and no log with the same name may have been read in that folder.
+        """
+        if not self.may_be_rotation(path):
+            return False
+        # Before a log's first line is read, no content can show where it is rotated to.
+        is_likely |= not self.generations and self._is_in_subfolder(path)
+        is_unclaimed = is_likely and self.path_beside(path) not in self.context.generations.by_key
+        if is_unclaimed and not self.listings.has_rotations(self.key):
+            return True
+        return self.context.owner_of(self.path_beside(path)) == self.key
+
+    def is_in_selected_archive(self, path: str) -> bool:
+        """Return whether a file's folder has selected rotations with this log's name, but no such log."""
+        return os.path.dirname(path) in self.listings.archives.get(os.path.basename(self.key), ())
+
+    def path_beside(self, path: str) -> str:
+        """Return the path that the log would have in the folder of `path`."""
+        return os.path.join(os.path.dirname(path), os.path.basename(self.key))
+
+    def _is_beside(self, path: str) -> bool:
+        """Return whether a file is in the log's folder. If the log is gone, the file also needs a usual name."""
+        return os.path.dirname(path) in self.folders and (self.exists or self.has_usual_name(path))
+
+    def _is_in_subfolder(self, path: str) -> bool:
+        return os.path.dirname(os.path.dirname(path)) == os.path.dirname(self.key)
+
+
+@dataclass(slots=True)
+class ExaminedFiles:
+    """The files that one search considers, and the errors that occurred when it read them."""
+
+    _log: SearchedLog
+    stats: dict[str, FileStat] = field(default_factory=dict)  # by path, from the directory listings
+    unreadable: dict[str, str] = field(default_factory=dict)  # the reason, by path
+    incomplete: bool = False  # A file was being moved or compressed, so the search must be repeated soon.
+    saw_move: bool = False
+
+    def is_current(self, path: str) -> bool:
+        """Return whether a path leads to the log's current file."""
+        return self._log.current is not None and self.stats[path].id == self._log.current.id
+
+    def is_being_compressed(self, path: str) -> bool:
+        """Return whether a path is a gzip file whose uncompressed original still exists."""
+        return path.endswith(GZIP) and rotation_names.uncompressed(path) in self.stats
+
+    def oldest_first(self, paths: list[str]) -> list[str]:
+        """Sort rotations by age, and put the log's current file last."""
+        times = {path: self.stats[path].modified_ns for path in paths if not self.is_current(path)}
+        return [*rotation_names.oldest_first(times, trust_times=True), *(path for path in paths if path not in times)]
+
+    @contextmanager
+    def open(self, path: str) -> Iterator[tuple[int, FileStat]]:
+        """Yield a file's descriptor and state. Raise FileNotFoundError if another file has taken the path."""
+        with open_file(self._log.context.files, path) as handle:
+            if (stat := self._log.context.files.fstat(handle)).id != self.stats[path].id:
+                raise FileNotFoundError(path)
+            yield handle, stat
+
+    @contextmanager
+    def recording_errors(self, path: str, *, quiet: bool = False) -> Iterator[None]:
+        """Catch and record an OSError from reading a file. With `quiet`, record only whether the file has moved."""
+        try:
+            yield
+        except OSError as error:
+            self.saw_move |= isinstance(error, FileNotFoundError)
+            self.incomplete |= not (quiet or isinstance(error, PermissionError))
+            has_original = (original := rotation_names.uncompressed(path)) != path and original in self.stats
+            if not (quiet or has_original or isinstance(error, FileNotFoundError)):
+                self.unreadable[path] = error.strerror or "unreadable"
