@@ -1,4 +1,4 @@
-"""`moldau version`."""
+"""`moldau version`: show the versions of Moldau, its Kafka protocol and Python."""
 
 from __future__ import annotations
 

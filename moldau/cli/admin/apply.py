@@ -100,8 +100,8 @@ def apply(connection: Connection, *, dry_run: bool, yes: bool, **options: Any) -
     """Create and update tenants, topics, users, ACLs, quotas and connectors from files.
 
     Shows the changes and asks for confirmation. Files are YAML, JSON or TOML, and may contain Strimzi's KafkaTopic,
-    KafkaUser and KafkaConnector resources. Another replication factor is left to `moldau reassign`: the other changes
-    are made, and the exit code is 6. A min.insync.replicas that needs the new replicas is not applied yet.
+    KafkaUser and KafkaConnector resources. A changed replication factor needs `moldau reassign`: the other changes are
+    made, and the exit code is 6. A min.insync.replicas that needs the new replicas is not applied yet.
 
     Files can also declare the configs of groups, such as the dead-letter topic of a share group.
 

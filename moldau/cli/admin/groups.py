@@ -155,7 +155,7 @@ def show_lag(connection: Connection, output: str, names: tuple[str, ...]) -> Non
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @connection_options
 @output_option
-def reset(connection: Connection, output: str, name: str, **given: Any) -> None:
+def reset(connection: Connection, output: str, name: str, **options: Any) -> None:
     """Reset a group's committed offsets. The group must have no members.
 
     \b
@@ -179,33 +179,33 @@ def reset(connection: Connection, output: str, name: str, **given: Any) -> None:
       moldau group reset billing --to @2026-11-24T08:00 --dry-run
       moldau group reset billing --to -100 -t orders:0,1 --yes
     """
-    if (given["target"] is None) == (given["from_file"] is None):
+    if (options["target"] is None) == (options["from_file"] is None):
         raise CliError("give --to or --from-file", code=Exit.USAGE)
     cluster = Admin(connection)
     committed, shared = _offsets(cluster, name)
     if shared is None and not committed and _is_configured_share_group(cluster, name):
-        given["share"] = True
-    if given["share"] and shared is None:
+        options["share"] = True
+    if options["share"] and shared is None:
         _check_new_share_group(connection, cluster, name)
     ranges_of = partial(offset_ranges_of, cluster)
-    if shared or given["share"]:
+    if shared or options["share"]:
         ranges_of = partial(_share_ranges_of, connection, cluster, name)
     with usage_errors():
-        steps = _steps(cluster, ranges_of, committed, shared.partitions if shared else sorted(committed), given)
+        steps = _steps(cluster, ranges_of, committed, shared.partitions if shared else sorted(committed), options)
     if not steps:
         raise CliError(f"group {name} has no committed offsets", code=Exit.NOT_FOUND, hint="select topics with --topic")
     rows = [{**asdict(step), "change": step.change} for step in steps]
-    if not given["dry_run"]:
+    if not options["dry_run"]:
         changes = {step.key: step.new for step in steps}
         _check_no_members(cluster, name)
-        confirm(f"Set {len(changes)} offsets of group {name}?", yes=given["yes"])
-        if shared or given["share"]:
+        confirm(f"Set {len(changes)} offsets of group {name}?", yes=options["yes"])
+        if shared or options["share"]:
             with BrokerPool(connection) as brokers:
                 reset_share_offsets(brokers, name, changes)
         else:
             cluster.commit(name, changes)
     emit_rows(output, ("topic", "partition", "current", "new", "change"), rows)
-    if given["dry_run"]:
+    if options["dry_run"]:
         message("nothing was changed")
 
 
@@ -248,7 +248,7 @@ def delete(connection: Connection, output: str, names: tuple[str, ...], **flags:
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @connection_options
 @output_option
-def delete_offsets(connection: Connection, output: str, name: str, **given: Any) -> None:
+def delete_offsets(connection: Connection, output: str, name: str, **options: Any) -> None:
     """Delete offsets of topics that a group no longer consumes.
 
     A share group must have no members, and can only forget whole topics.
@@ -258,7 +258,7 @@ def delete_offsets(connection: Connection, output: str, name: str, **given: Any)
       moldau group delete-offsets billing -t orders
     """
     with usage_errors():
-        wanted = parse_topics(given["topics"])
+        wanted = parse_topics(options["topics"])
     cluster = Admin(connection)
     committed, shared = _offsets(cluster, name)
     if shared and any(wanted.values()):
@@ -269,10 +269,10 @@ def delete_offsets(connection: Connection, output: str, name: str, **given: Any)
         if key[0] in wanted and (not wanted[key[0]] or key[1] in wanted[key[0]])
     }
     rows = [{"topic": key[0], "partition": key[1], "committed": offset} for key, offset in to_delete.items()]
-    if given["dry_run"]:
+    if options["dry_run"]:
         message(f"would delete {len(to_delete)} offsets")
     elif to_delete:
-        confirm(f"Delete {len(to_delete)} committed offsets of group {name}?", yes=given["yes"])
+        confirm(f"Delete {len(to_delete)} committed offsets of group {name}?", yes=options["yes"])
         if shared:
             with BrokerPool(connection) as brokers:
                 delete_share_offsets(brokers, name, sorted({topic for topic, _ in to_delete}))
@@ -306,19 +306,19 @@ def configs(connection: Connection, output: str, name: str, with_defaults: bool)
 @click.option("--dry-run", is_flag=True, help="Validate the request and change nothing.")
 @connection_options_without_x
 @output_option
-def alter(connection: Connection, output: str, name: str, **given: Any) -> None:
+def alter(connection: Connection, output: str, name: str, **options: Any) -> None:
     """Change the configs of a group, which need not exist yet.
 
     \b
     Example:
       moldau group alter mailers --set share.auto.offset.reset=earliest
     """
-    setting, removing = dict(given["setting"]), given["removing"]
+    setting, removing = dict(options["setting"]), options["removing"]
     if not setting and not removing:
         raise CliError("give --set KEY=VALUE or --reset KEY", code=Exit.USAGE)
     with BrokerPool(connection) as brokers:
-        alter_group_configs(brokers, name, setting, removing, validate_only=given["dry_run"])
-        if given["dry_run"]:
+        alter_group_configs(brokers, name, setting, removing, validate_only=options["dry_run"])
+        if options["dry_run"]:
             message(f"the broker would change {name}")
             return
         # The responding broker may not have seen the change yet.
@@ -397,18 +397,18 @@ def _steps(
     ranges_of: _RangeLookup,
     committed: Mapping[PartitionKey, int],
     known: list[PartitionKey],
-    given: Mapping[str, Any],
+    options: Mapping[str, Any],
 ) -> list[OffsetChange]:
     """Return the offset changes that the options of `group reset` request.
 
     If the options select no partitions, the `known` partitions are reset. Raise ValueError for an invalid option.
     """
-    if given["from_file"] is not None:
-        text = decode_text(Path(given["from_file"]).read_bytes(), given["from_file"])
+    if options["from_file"] is not None:
+        text = decode_text(Path(options["from_file"]).read_bytes(), options["from_file"])
         return _clamped(cluster, ranges_of, read_plan(text.splitlines(), committed))
-    target = parse_target(given["target"], time.time_ns() // 1_000_000)
-    warn_if_not_milliseconds(given["target"])
-    wanted = parse_topics(given["topics"])
+    target = parse_target(options["target"], time.time_ns() // 1_000_000)
+    warn_if_not_milliseconds(options["target"])
+    wanted = parse_topics(options["topics"])
     keys = partitions_of(cluster.topics(sorted(wanted)), wanted) if wanted else known
     starts, ends = ranges_of(keys)
     at_time = cluster.offsets_at(dict.fromkeys(keys, target.number)) if target.kind is ResetStrategy.TIME else {}

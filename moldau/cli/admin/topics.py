@@ -163,14 +163,14 @@ def delete(connection: Connection, output: str, names: tuple[str, ...], **flags:
 @click.option("--dry-run", is_flag=True, help="Validate the request and change nothing.")
 @connection_options_without_x
 @output_option
-def alter(connection: Connection, output: str, names: tuple[str, ...], **given: Any) -> None:
+def alter(connection: Connection, output: str, names: tuple[str, ...], **options: Any) -> None:
     """Change the configs of topics.
 
     \b
     Example:
       moldau topic alter orders -X retention.ms=3600000 --reset segment.ms
     """
-    setting, removing, dry_run = dict(given["setting"]), given["removing"], given["dry_run"]
+    setting, removing, dry_run = dict(options["setting"]), options["removing"], options["dry_run"]
     if not setting and not removing:
         raise CliError("give --set KEY=VALUE or --reset KEY", code=Exit.USAGE)
     cluster = Admin(connection)
@@ -202,7 +202,7 @@ def _config_overrides(
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @connection_options
 @output_option
-def add_partitions(connection: Connection, output: str, name: str, **given: Any) -> None:
+def add_partitions(connection: Connection, output: str, name: str, **options: Any) -> None:
     """Add partitions to a topic. This changes which partition a key maps to.
 
     \b
@@ -211,12 +211,14 @@ def add_partitions(connection: Connection, output: str, name: str, **given: Any)
     """
     cluster = Admin(connection)
     (before,) = cluster.topics([name])
-    total = given["partitions"]
-    if given["dry_run"]:
+    total = options["partitions"]
+    if options["dry_run"]:
         cluster.add_partitions(name, total, validate_only=True)
         message(f"the broker would give {name} {total} partitions instead of {len(before.partitions)}")
         return
-    confirm(f"Give {name} {total} partitions? It cannot be undone, and keys change their partition.", yes=given["yes"])
+    confirm(
+        f"Give {name} {total} partitions? It cannot be undone, and keys change their partition.", yes=options["yes"]
+    )
     cluster.add_partitions(name, total, validate_only=False)
     emit_rows(output, ("name", "partitions"), [{"name": name, "partitions": total}])
 
@@ -233,7 +235,7 @@ def add_partitions(connection: Connection, output: str, name: str, **given: Any)
 @click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 @connection_options
 @output_option
-def trim(connection: Connection, output: str, names: tuple[str, ...], **given: Any) -> None:
+def trim(connection: Connection, output: str, names: tuple[str, ...], **options: Any) -> None:
     """Delete the oldest records of topics.
 
     The counts leave out transaction markers and compacted offsets; the output says if a count is only an upper bound.
@@ -247,8 +249,8 @@ def trim(connection: Connection, output: str, names: tuple[str, ...], **given: A
     cluster = Admin(connection)
     keys = _partitions(cluster, names)
     with usage_errors("--before"):
-        where = parse_start(given["before"])
-    warn_if_not_milliseconds(given["before"])
+        where = parse_start(options["before"])
+    warn_if_not_milliseconds(options["before"])
     starts, ends = offset_ranges_of(cluster, keys)
     new_starts = _offsets(cluster, where, starts, ends)
     if where.kind is StartKind.BEFORE_END:
@@ -267,11 +269,11 @@ def trim(connection: Connection, output: str, names: tuple[str, ...], **given: A
         }
         for key, new_start in sorted(trimmed.items())
     ]
-    if given["dry_run"]:
+    if options["dry_run"]:
         message("nothing was deleted")
     elif trimmed:
         bound = "" if is_exact else "up to "
-        confirm(f"Delete {bound}{total} records of {len(trimmed)} partitions?", yes=given["yes"])
+        confirm(f"Delete {bound}{total} records of {len(trimmed)} partitions?", yes=options["yes"])
         cluster.delete_records(trimmed)
     emit_rows(output, ("topic", "partition", "start", "new_start", "records"), rows)
     if not is_exact:

@@ -46,7 +46,7 @@ _PROTECT = "Protect the bucket separately, with versioning or replication, and k
 )
 @settings_options
 @output_option
-def backup(output: str, target: str, previous: str | None, keep: int | None, max_skew: float, **given: Any) -> None:
+def backup(output: str, target: str, previous: str | None, keep: int | None, max_skew: float, **options: Any) -> None:
     """Write a point-in-time backup of this node to TARGET. The broker may be running.
 
     TARGET is a directory, an archive (FILE.tar), or - for a tar stream on standard output. A restore is like a restart
@@ -73,7 +73,7 @@ def backup(output: str, target: str, previous: str | None, keep: int | None, max
         time.sleep(max_skew)
         return max_skew
 
-    paths = directories_of(running_settings_of(**given))
+    paths = directories_of(running_settings_of(**options))
     _check_outside(target, paths)
     if target == STREAM or target.endswith(".tar"):
         if previous is not None or keep is not None:
@@ -181,7 +181,7 @@ def _private(path: str, flags: int) -> int:
 @click.command()
 @click.argument("source", metavar="SOURCE", type=click.Path(allow_dash=True))
 @settings_options
-def restore(source: str, **given: Any) -> None:
+def restore(source: str, **options: Any) -> None:
     """Restore the backup SOURCE into this node's empty data directories.
 
     SOURCE is a directory, a .tar file, or - for standard input. Then start the broker with the settings of the node
@@ -190,7 +190,7 @@ def restore(source: str, **given: Any) -> None:
     Run as root, it gives the files the owner of their data directory. An incomplete backup is rejected, and a failed
     restore leaves the directories empty. If a restore is killed, the broker does not start until you repeat it.
     """
-    settings = settings_of(**given)
+    settings = settings_of(**options)
     paths, metadata_path = directories_of(settings), metadata_directory_of(settings)
     if source != STREAM and os.path.isdir(source):
         manifest = restore_folder(source, paths, metadata_path)

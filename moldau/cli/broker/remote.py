@@ -46,7 +46,7 @@ def remote() -> None:
 @click.argument("topic", required=False)
 @settings_options
 @output_option
-def list_partitions(output: str, topic: str | None, **given: Any) -> int:
+def list_partitions(output: str, topic: str | None, **options: Any) -> int:
     """List the partitions in the bucket, or those of TOPIC.
 
     KEYS are the names of the encryption keys that a partition needs, and PLAIN counts its segments that are not
@@ -58,7 +58,7 @@ def list_partitions(output: str, topic: str | None, **given: Any) -> int:
     Example:
       moldau remote list -c /etc/moldau/moldau.toml
     """
-    catalog = _catalog(given)
+    catalog = _catalog(options)
     topics = _topics(catalog, topic)
     cluster_id, problems = _owner(catalog)
     rows = []
@@ -83,7 +83,7 @@ def list_partitions(output: str, topic: str | None, **given: Any) -> int:
 @settings_options
 @connection_options_without_x
 @output_option
-def verify(connection: Connection, output: str, topic: str | None, **given: Any) -> int:
+def verify(connection: Connection, output: str, topic: str | None, **options: Any) -> int:
     """Download and check every object, or those of TOPIC.
 
     It checks that each object of a manifest exists, can be decrypted, and matches its checksum, and that the manifest
@@ -98,7 +98,7 @@ def verify(connection: Connection, output: str, topic: str | None, **given: Any)
     Example:
       moldau remote verify logs -c /etc/moldau/moldau.toml -b localhost:9092
     """
-    catalog = _catalog(given)
+    catalog = _catalog(options)
     logs = leader_logs(connection, topic)
     topics = _topics(catalog, topic)
     cluster_id, problems = _owner(catalog)
@@ -130,7 +130,7 @@ def verify(connection: Connection, output: str, topic: str | None, **given: Any)
 @click.option("--history", metavar="NAME", help="The kept history to print, if there are several. Implies --kept.")
 @click.option("--as-new", is_flag=True, help="Let `produce` choose partitions by key, and set new timestamps.")
 @settings_options
-def records(topic: str, topic_id: str | None, kept: bool, history: str | None, as_new: bool, **given: Any) -> int:
+def records(topic: str, topic_id: str | None, kept: bool, history: str | None, as_new: bool, **options: Any) -> int:
     """Print the records that the bucket has of TOPIC.
 
     Prints the committed records as `log records` does, so that `produce -i ndjson` keeps their partitions and times.
@@ -144,7 +144,7 @@ def records(topic: str, topic_id: str | None, kept: bool, history: str | None, a
     Example:
       moldau remote records logs --kept -c /etc/moldau/moldau.toml > kept.ndjson
     """
-    catalog = _catalog(given)
+    catalog = _catalog(options)
     stored = _chosen(list(_topics(catalog, topic)), topic_id)
     code = _report(list(stored.problems.values()))
 
@@ -191,7 +191,7 @@ def records(topic: str, topic_id: str | None, kept: bool, history: str | None, a
     metavar="SECONDS",
     help="How long to wait for the leaders.",
 )
-@click.option("-y", "--yes", is_flag=True, help="Do not ask if records would expire at once, or events be torn apart.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask if records would expire or events may be incomplete.")
 @settings_options
 @connection_options_without_x
 @output_option
@@ -204,7 +204,7 @@ def restore(
     configs: tuple[tuple[str, str], ...],
     wait_s: float,
     yes: bool,
-    **given: Any,
+    **options: Any,
 ) -> int:
     """Create TOPIC in a running cluster from the bucket alone.
 
@@ -221,7 +221,7 @@ def restore(
     """
     if fixed := [name for name, _ in configs if name in FIXED_CONFIGS]:
         raise CliError(f"--set cannot change {fixed[0]}: the restore sets it", code=Exit.USAGE)
-    catalog = _catalog(given)
+    catalog = _catalog(options)
     stored = _chosen(list(_topics(catalog, topic)), topic_id)
     if stored.problems:
         raise CliError(
@@ -233,10 +233,10 @@ def restore(
     )
 
 
-def _catalog(given: dict[str, Any]) -> Catalog:
+def _catalog(options: dict[str, Any]) -> Catalog:
     """Open the catalog of the configured bucket. The default is the bucket of this folder's platform."""
-    settings, platform = running_settings_of(**given), platform_use().platform
-    if platform is not None and not given["files"] and "moldau.remote.storage.url" not in settings:
+    settings, platform = running_settings_of(**options), platform_use().platform
+    if platform is not None and not options["files"] and "moldau.remote.storage.url" not in settings:
         settings = {**platform.remote_settings, **settings}
     return Catalog(settings)
 

@@ -38,7 +38,7 @@ class LeaderLogs:
     def note(self, uncompared: list[str]) -> str:
         """Return a note that explains why these partitions were not compared with their leaders' logs."""
         if self.failure:
-            return f"note: not compared with the brokers' logs, for which -b names the cluster: {self.failure}"
+            return f"note: not compared with the brokers' logs (select their cluster with -b): {self.failure}"
         return (
             f"note: not compared with the brokers' logs: {some_of(uncompared)}. The cluster at {self.bootstrap} has no "
             "topic with this name and id, or this user may not describe it and its configs, or no leader responds"

@@ -61,7 +61,7 @@ def serve(
     join: str | None,
     profile: str | None,
     command_config: str | None,
-    **given: Any,
+    **options: Any,
 ) -> int:
     """Run a broker until SIGTERM or Ctrl-C.
 
@@ -109,26 +109,26 @@ def serve(
     if join is not None:
         if brokers is not None or not join:
             raise CliError("--join needs HOST:PORT, and cannot be combined with --brokers", code=Exit.USAGE)
-        return _serve_joined(join, profile, command_config, given)
+        return _serve_joined(join, profile, command_config, options)
     if profile or command_config:
         raise CliError("--profile and --command-config need --join", code=Exit.USAGE)
-    settings = load_settings(**given)
+    settings = load_settings(**options)
     _warn(settings, *settings.warnings)
     return runner.serve(settings.values) if brokers is None else runner.serve_multi_broker(settings.values, brokers)
 
 
-def _serve_joined(bootstrap: str, profile: str | None, command_config: str | None, given: Mapping[str, Any]) -> int:
+def _serve_joined(bootstrap: str, profile: str | None, command_config: str | None, options: Mapping[str, Any]) -> int:
     """Run a node that joins an existing cluster. If another new node takes its id first, retry with a new id."""
     from moldau.cli.broker.serve_join import JoiningNode, join_connection
     from moldau.core.server.cluster.join_state import NodeIdTaken
     from moldau.core.server.process import runner
 
-    explicit = _merge_sources(**given)
+    explicit = _merge_sources(**options)
     connection = join_connection(bootstrap, profile, command_config)
     node = JoiningNode(connection, explicit.values, partial(_warn, explicit), partial(_inform, explicit))
     environment = dict(os.environ)
     while True:
-        settings = load_settings(**given, derived=node.settings())
+        settings = load_settings(**options, derived=node.settings())
         _warn(settings, *settings.warnings)
         node.check_listeners(settings.values)
         node.prepare()

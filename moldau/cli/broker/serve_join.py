@@ -234,7 +234,7 @@ class JoiningNode:
         if removed:
             raise CliError(
                 f"this node joined with {', '.join(f'{name}={state.settings[name]}' for name in removed)}, but its "
-                "settings no longer have that",
+                "settings no longer include that",
                 hint=f'set it again; for the default, delete it from "settings" in {self._directory}/{STATE_FILE}',
             )
 

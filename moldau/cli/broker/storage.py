@@ -45,7 +45,7 @@ def storage() -> None:
 @storage.command()
 @settings_options
 @output_option
-def info(output: str, **given: Any) -> int:
+def info(output: str, **options: Any) -> int:
     """Show the cluster and node id of each data directory.
 
     Exits with 3 if one is not formatted.
@@ -54,7 +54,7 @@ def info(output: str, **given: Any) -> int:
     Example:
       moldau storage info --data-dir data
     """
-    rows = [describe(path) for path in directories_of(running_settings_of(**given))]
+    rows = [describe(path) for path in directories_of(running_settings_of(**options))]
     emit_rows(output, COLUMNS, rows)
     return Exit.OK if all(row["state"] == FORMATTED for row in rows) else Exit.NOT_FOUND
 
@@ -91,7 +91,7 @@ def format_command(
     standalone: bool,
     initial_controllers: str,
     no_initial_controllers: bool,
-    **given: Any,
+    **options: Any,
 ) -> None:
     """Format new data directories for this node.
 
@@ -103,7 +103,7 @@ def format_command(
       moldau storage format -t "$(moldau storage random-uuid)" -X log.dirs=/a,/b
       moldau storage format --user admin -c server.properties
     """
-    settings = settings_of(**given)
+    settings = settings_of(**options)
     paths = directories_of(settings)
     taken = [path for path in paths if describe(path)["state"] == FORMATTED]
     if taken and (user or not ignore_formatted):
@@ -140,7 +140,7 @@ def recover_quorum(
     rejoin: bool,
     profile: str | None,
     command_config: str | None,
-    **given: Any,
+    **options: Any,
 ) -> None:
     """Make this stopped controller the only voter, after a majority of the controllers is lost for good.
 
@@ -162,7 +162,7 @@ def recover_quorum(
     """
     if rejoin and metadata_from:
         raise CliError("--rejoin and --metadata-from exclude each other", code=Exit.USAGE)
-    sources = {**given, "dev": False, "offline": True}
+    sources = {**options, "dev": False, "offline": True}
     derived = stored_join_settings(profile, command_config, **sources)
     configs = parse_node_config(load_settings(**sources, derived=derived).values)
     with stopped_node(OsFiles(), configs) as node:

@@ -40,7 +40,7 @@ _PROPAGATION_S = 2.0
 @click.option("--dry-run", is_flag=True, help="Validate the request and change nothing.")
 @connection_options_without_x
 @output_option
-def alter(connection: Connection, output: str, node: int | None, **given: Any) -> None:
+def alter(connection: Connection, output: str, node: int | None, **options: Any) -> None:
     """Change dynamic broker configs.
 
     Changes broker NODE, or with --default the default for all brokers. No restart is needed.
@@ -54,21 +54,21 @@ def alter(connection: Connection, output: str, node: int | None, **given: Any) -
       moldau cluster alter --default --set min.insync.replicas=2
       moldau cluster alter 1 --reset log.retention.ms
     """
-    if given["default"] == (node is not None):
+    if options["default"] == (node is not None):
         raise CliError("name either a broker or --default", code=Exit.USAGE, hint="`moldau cluster brokers` lists them")
-    setting, removing = _changes(given["file"], given["pairs"], given["removing"])
+    setting, removing = _changes(options["file"], options["pairs"], options["removing"])
     with BrokerPool(connection) as brokers:
         if node is not None and node not in brokers.nodes():
             hint = "`moldau cluster brokers` lists the running brokers"
             raise CliError(f"broker {node} is not running", code=Exit.NOT_FOUND, hint=hint)
         before = _broker_configs(brokers, brokers.nodes() if node is None else [node])
         try:
-            alter_broker_configs(brokers, node, setting, removing, validate_only=given["dry_run"])
+            alter_broker_configs(brokers, node, setting, removing, validate_only=options["dry_run"])
         except KafkaError as error:
             if error.code not in (ErrorCode.INVALID_CONFIG, ErrorCode.INVALID_REQUEST):
                 raise
             raise CliError(error.message or error.code.name, code=Exit.USAGE) from None
-        if before and not given["dry_run"]:
+        if before and not options["dry_run"]:
             _wait_until_applied(brokers, node, setting, removing)
     public = {name for configs in before.values() for name, entry in configs.items() if not entry.sensitive}.union(
         RATES
@@ -77,7 +77,7 @@ def alter(connection: Connection, output: str, node: int | None, **given: Any) -
     rows = [{"broker": "default" if node is None else node, "name": name, "value": values[name]} for name in values]
     emit_rows(output, ("name", "value", "broker"), rows)
     _warn(before, values, cluster_wide=node is None)
-    if given["dry_run"]:
+    if options["dry_run"]:
         message("nothing was changed")
 
 

@@ -198,7 +198,7 @@ def _explain_address(error: Exception, used: str, in_file: str | None, file: str
         return
     if isinstance(error, LoginFailed | TlsFailed | Unreachable) or needs_diagnosis(error):
         origin = "MOLDAU_BOOTSTRAP" if source is ParameterSource.ENVIRONMENT else "a profile or -X"
-        message(f"note: the address {used} comes from {origin}; to use that of {file}, add -b {in_file}")
+        message(f"note: the address {used} comes from {origin}; to use the address in {file}, add -b {in_file}")
 
 
 def validate_text_params(context: click.Context) -> None:

@@ -54,7 +54,7 @@ def bench() -> None:
 @_ACKS
 @connection_options
 @output_option
-def produce(connection: Connection, output: str, topic: str | None, **given: Any) -> None:
+def produce(connection: Connection, output: str, topic: str | None, **options: Any) -> None:
     """Measure producing to TOPIC, or to a temporary topic.
 
     Latency is the time until a record is acknowledged.
@@ -63,8 +63,8 @@ def produce(connection: Connection, output: str, topic: str | None, **given: Any
     Example:
       moldau bench produce -n 100000 -s 100
     """
-    with ShutdownGuard() as ending, _topic(connection, topic, given["partitions"], ending) as name:
-        measured = _produce(connection, name, given, ending.check)
+    with ShutdownGuard() as ending, _topic(connection, topic, options["partitions"], ending) as name:
+        measured = _produce(connection, name, options, ending.check)
     _show(output, measured)
 
 
@@ -96,7 +96,7 @@ def consume(connection: Connection, output: str, topic: str, count: int) -> None
 @_ACKS
 @connection_options
 @output_option
-def latency(connection: Connection, output: str, **given: Any) -> None:
+def latency(connection: Connection, output: str, **options: Any) -> None:
     """Measure end-to-end latency from producer to consumer.
 
     Sends single records at a steady rate to a temporary topic.
@@ -106,7 +106,7 @@ def latency(connection: Connection, output: str, **given: Any) -> None:
       moldau bench latency -r 500 -n 1000
     """
     with ShutdownGuard() as ending, _topic(connection, None, 1, ending) as name:
-        measured = _end_to_end(connection, name, given, ending.check)
+        measured = _end_to_end(connection, name, options, ending.check)
     _show(output, measured)
 
 
@@ -153,13 +153,13 @@ def _consume(connection: Connection, topic: str, count: int, check: Callable[[],
     return measured
 
 
-def _produce(connection: Connection, topic: str, given: dict[str, Any], check: Callable[[], None]) -> BenchResult:
+def _produce(connection: Connection, topic: str, options: dict[str, Any], check: Callable[[], None]) -> BenchResult:
     """Produce records as the options specify, and return the throughput and the acknowledgement latencies."""
-    measured, count, size, rate = BenchResult(), given["count"], given["size"], given["rate"]
+    measured, count, size, rate = BenchResult(), options["count"], options["size"], options["rate"]
     trouble = FailureWatch(connection)
     acknowledgements = AckMonitor(trouble, connection.timeout_s)
     callbacks = {"error_cb": trouble, "throttle_cb": acknowledgements.throttled}
-    producer = connection.producer({"acks": given["acks"], "queue.buffering.max.messages": 500_000, **callbacks})
+    producer = connection.producer({"acks": options["acks"], "queue.buffering.max.messages": 500_000, **callbacks})
     payload = os.urandom(max(_PAYLOAD, size))
     clock = time.perf_counter
 
@@ -200,18 +200,18 @@ def _produce(connection: Connection, topic: str, given: dict[str, Any], check: C
     return measured
 
 
-def _end_to_end(connection: Connection, topic: str, given: dict[str, Any], check: Callable[[], None]) -> BenchResult:
+def _end_to_end(connection: Connection, topic: str, options: dict[str, Any], check: Callable[[], None]) -> BenchResult:
     """Measure the latency from producer to consumer. Each record carries its send time as its key."""
     measured, clock = BenchResult(), time.perf_counter
-    producer = connection.producer({"acks": given["acks"], "linger.ms": 0})
+    producer = connection.producer({"acks": options["acks"], "linger.ms": 0})
     consumer = connection.consumer({"group.id": "moldau-bench", "enable.auto.commit": False})
     consumer.assign([TopicPartition(topic, 0, 0)])
-    filler, started, sent = b"x" * given["size"], clock(), 0
+    filler, started, sent = b"x" * options["size"], clock(), 0
     last_received = started
     try:
-        while measured.records < given["count"] and clock() - last_received < connection.timeout_s:
+        while measured.records < options["count"] and clock() - last_received < connection.timeout_s:
             check()
-            for _ in range(records_due(started, clock(), given["rate"], sent, given["count"] - sent)):
+            for _ in range(records_due(started, clock(), options["rate"], sent, options["count"] - sent)):
                 producer.produce(topic, filler, key=b"%.9f" % clock())
                 sent += 1
             producer.poll(0)

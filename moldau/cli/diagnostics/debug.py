@@ -35,7 +35,7 @@ def debug() -> None:
 @settings_options
 @connection_options_without_x
 def bundle(
-    connection: Connection, target: str | None, logs: tuple[str, ...], unit: str, metrics: str | None, **given: Any
+    connection: Connection, target: str | None, logs: tuple[str, ...], unit: str, metrics: str | None, **options: Any
 ) -> None:
     """Write an archive of diagnostics for a bug report.
 
@@ -47,7 +47,7 @@ def bundle(
     Example:
       moldau debug bundle --data-dir /var/lib/moldau --unit moldau -b localhost:9092
     """
-    settings = _settings(**given)
+    settings = _settings(**options)
     dirs = (directories_of(settings) if settings else []) or ["."]
     path = target or time.strftime("moldau-debug-%Y%m%d-%H%M%S.tar.gz")
     places = BundleSources(
@@ -72,13 +72,13 @@ def _remote_keys(settings: dict[str, str]) -> set[str]:
     return set(re.findall(r":\s*([^\s,]{8,})", settings.get("moldau.remote.storage.keys", "")))
 
 
-def _settings(**given: Any) -> dict[str, str]:
+def _settings(**options: Any) -> dict[str, str]:
     """Return the broker's settings. If they are invalid, print the error and return only the data directory.
 
     Invalid settings must not stop the command, because they may be the reason for the bug report.
     """
     try:
-        return running_settings_of(**given)
+        return running_settings_of(**options)
     except ConfigError as error:
         message(f"the settings cannot be used: {error}")
-        return {"log.dirs": given["data_dir"]} if given["data_dir"] else {}
+        return {"log.dirs": options["data_dir"]} if options["data_dir"] else {}

@@ -358,7 +358,7 @@ def hanging_transactions(connection: Connection) -> Iterator[CheckResult]:
         yield CheckResult("transactions", CheckStatus.SKIPPED, str(error))
         return
     if names := sorted({f"{txn.partition[0]}-{txn.partition[1]}" for txn in hanging}):
-        text = f"one hangs, so read_committed consumers wait, in {some_of(names)}"
+        text = f"a hanging transaction blocks read_committed consumers in {some_of(names)}"
         yield CheckResult("transactions", CheckStatus.FAIL, text, "see `moldau txn list --hanging` and `txn abort`")
 
 

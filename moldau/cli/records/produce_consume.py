@@ -97,7 +97,7 @@ def produce(
     key_format: str | None,
     value_format: str | None,
     url: str | None,
-    **given: Any,
+    **options: Any,
 ) -> None:
     """Produce each line of standard input as a record to TOPIC.
 
@@ -120,15 +120,15 @@ def produce(
     """
     from moldau.cli.records.record_writer import ProduceOptions
 
-    if given["key"] is not None and given["key_separator"] is not None:
+    if options["key"] is not None and options["key_separator"] is not None:
         raise CliError("give --key or --key-separator, not both", code=Exit.USAGE)
     if schema or key_schema or key_format or value_format:
         from moldau.cli.records.key_value_formats import input_encoder
 
-        given["encode_value"] = input_encoder(topic, value_format, schema, url, is_key=False)
-        given["encode_key"] = input_encoder(topic, key_format, key_schema, url, is_key=True)
+        options["encode_value"] = input_encoder(topic, value_format, schema, url, is_key=False)
+        options["encode_key"] = input_encoder(topic, key_format, key_schema, url, is_key=True)
     with ShutdownGuard() as ending:
-        writer = _write(connection, topic, ProduceOptions(**given), ending)
+        writer = _write(connection, topic, ProduceOptions(**options), ending)
     summary = {"topic": topic, "records": writer.records, "bytes": writer.bytes}
     if output == "table":
         message(f"{writer.records} {'record' if writer.records == 1 else 'records'} to {topic}")
@@ -188,7 +188,7 @@ def consume(
     key_format: str | None,
     value_format: str | None,
     url: str | None,
-    **given: Any,
+    **options: Any,
 ) -> None:
     """Print the records of TOPIC, and follow new ones until Ctrl-C, --exit or -n.
 
@@ -231,7 +231,7 @@ def consume(
 
     if form is not None and output != "table":
         raise CliError("give --format or --output, not both", code=Exit.USAGE)
-    if sys.__stdout__ is None and (share_group is not None or given["group"] is not None):
+    if sys.__stdout__ is None and (share_group is not None or options["group"] is not None):
         raise CliError(
             "standard output is closed, so the group would finish records that were never printed",
             code=Exit.USAGE,
@@ -240,13 +240,13 @@ def consume(
     sink = _sink(output, form)
     reader: CliConsumer | CliShareConsumer
     if share_group is None:
-        keep = compile_filters(given.pop("keys"), given.pop("values"), given.pop("headers"))
-        reader = CliConsumer(connection, topics, **given)
+        keep = compile_filters(options.pop("keys"), options.pop("values"), options.pop("headers"))
+        reader = CliConsumer(connection, topics, **options)
         reader.keep = keep
         finish_batch = reader.store_offsets
     else:
         _check_share_options(click.get_current_context())
-        reader = CliShareConsumer(connection, topics, share_group, given["count"])
+        reader = CliShareConsumer(connection, topics, share_group, options["count"])
         finish_batch = reader.accept
     ending = ShutdownGuard()
     decoding: Any = nullcontext()

@@ -39,13 +39,13 @@ from moldau.core.base.errors import MoldauError
 _BATCH = 10_000
 _POLL_S = 0.2
 _LOOKUP_S = 2.0
-_TOPIC_IDS_S = 0.2  # less than librdkafka needs to go on fetching after a topic's id has changed
+_TOPIC_IDS_S = 0.2  # shorter than librdkafka's pause before it fetches from a recreated topic
 # Errors that the client recovers from. max.poll.interval.ms is exceeded when a pager blocks the output.
 _RECOVERABLE = COORDINATOR_NOT_READY | {KafkaError._MAX_POLL_EXCEEDED}
 
 
 class CliConsumer:
-    """Yields batches of records. Use it as a context manager: exiting leaves the group."""
+    """The consumer of `moldau consume`. Use it as a context manager, which leaves the group on exit."""
 
     def __init__(
         self,
@@ -103,14 +103,14 @@ class CliConsumer:
 
         `between` is called before each poll, several times a second. It may raise to stop the loop.
         """
-        heard_s = time.monotonic()
+        last_received_s = time.monotonic()
         while self._left != 0 and (not self._stop or self._open is None or self._open):
             between()
             if self._certificates.is_outdated():
                 self._renew_certificates()
             first = self._consumer.poll(_POLL_S)
             if first is None:
-                self._check_cluster(time.monotonic() - heard_s)
+                self._check_cluster(time.monotonic() - last_received_s)
                 continue
             self._revoked.clear()
             room = _BATCH if self._left is None else min(_BATCH, self._left)
@@ -131,7 +131,7 @@ class CliConsumer:
                 yield batch
             else:
                 self.store_offsets()
-            heard_s = time.monotonic()
+            last_received_s = time.monotonic()
 
     def store_offsets(self) -> None:
         """Store the offsets of the last batch for commit, including those of records that were filtered out."""
@@ -152,6 +152,7 @@ class CliConsumer:
                 raise
 
     def _check_group_type(self) -> None:
+        """Raise CliError if --group names a share group."""
         if self._group is None or not can_log_in(self._connection.settings):
             return
         # The consumer reports an outage or a denial, with a better explanation.
@@ -160,7 +161,10 @@ class CliConsumer:
                 raise CliError(f"{self._group} is a share group", hint="use --share-group, or choose another name")
 
     def _watch_topic_ids(self) -> None:
-        """A plain read to the end is short, and is spared the second client."""
+        """Start watching the topics' ids, to notice when a topic is deleted and recreated.
+
+        This needs a second client, so it is skipped for a short read: --exit without decoding.
+        """
         if not self._stop or self.prepare is not None:
             with suppress(MoldauError, KafkaException):  # such as a limit of connections, which need not stop us
                 topic_ids = TopicIdWatch(Admin(self._connection), interval_s=_TOPIC_IDS_S)
@@ -168,12 +172,14 @@ class CliConsumer:
                 self._topic_ids = topic_ids
 
     def _note_positions(self, unprocessed: Sequence[Message] = ()) -> None:
+        """Remember the offsets at which a replacement consumer continues. With a group, its commits do that."""
         if self._group is None:
             positions = self._consumer.position([TopicPartition(*key) for key in self._nexts])
             self._nexts |= {(at.topic, at.partition): at.offset for at in positions if at.offset >= 0}
             self._nexts |= {_key(record): record.offset() or 0 for record in unprocessed[::-1] if not record.error()}
 
     def _renew_certificates(self) -> None:
+        """Replace the consumer with one that uses the changed certificate files."""
         certificates = TlsWatch(self._connection.settings)
         try:
             consumer = self._make_consumer()
@@ -184,11 +190,14 @@ class CliConsumer:
         self._continue_with(consumer)
 
     def _read_anew(self, replaced: Sequence[str], unprocessed: Sequence[Message]) -> None:
-        """The offsets and schemas of the former topics mean nothing in these, which may be another tenant's."""
+        """Read recreated topics from their start, with a new consumer. With --exit, raise CliError instead.
+
+        The old offsets and schemas do not apply to a recreated topic, which may even belong to another tenant.
+        """
         names = ", ".join(replaced)
         if self._stop:
             raise CliError(f"topic {names} was replaced by another one while it was read", hint="run the command again")
-        message(f"warning: topic {names} was replaced by another one; reading that from its start")
+        message(f"warning: topic {names} was replaced by another one; reading the new topic from its start")
         consumer = self._make_consumer()
         self._note_positions(unprocessed)
         self._nexts = {key: offset for key, offset in self._nexts.items() if key[0] not in replaced}
@@ -231,6 +240,7 @@ class CliConsumer:
         return self._connection.consumer(settings)
 
     def _begin(self) -> None:
+        """Look up the start and end offsets that the options need, and assign or subscribe the consumer."""
         keys = [key for topic in self._topics for key in self._keys(self._consumer, topic)]
         written = self._high_watermarks(keys) if self._stop and self._start.kind is StartKind.BEFORE_END else {}
         bounds = {key: self._bounds(key) for key in keys} if self._stop or self._group is None else {}
@@ -244,7 +254,10 @@ class CliConsumer:
         self._assign()
 
     def _high_watermarks(self, keys: Sequence[Key]) -> Mapping[Key, int]:
-        """Read them before the stable offsets, so that new records cannot look like an open transaction."""
+        """Return the partitions' high watermarks, or {} if they cannot be read.
+
+        Call this before reading the last stable offsets, so that new records do not look like an open transaction.
+        """
         with suppress(MoldauError, KafkaException):
             return Admin(self._connection.with_timeout_at_most(_LOOKUP_S)).offsets(keys, latest=True)
         return {}
@@ -258,6 +271,7 @@ class CliConsumer:
             self._consumer.subscribe(list(self._topics), on_assign=self._on_assign, on_revoke=self._on_revoke)
 
     def _keys(self, consumer: Consumer, topic: str) -> list[Key]:
+        """Return the topic's partitions to read. Raise NotFound if the topic or a selected partition does not exist."""
         known = consumer.list_topics(topic, timeout=self._connection.timeout_s).topics[topic]
         if known.error is not None:
             if known.error.code() in UNKNOWN_TOPIC:
@@ -269,6 +283,7 @@ class CliConsumer:
         return [(topic, partition) for partition in sorted(self._partitions or known.partitions)]
 
     def _bounds(self, key: Key) -> tuple[int, int]:
+        """Return a partition's start and end offsets."""
         try:
             bounds: tuple[int, int] = self._consumer.get_watermark_offsets(
                 TopicPartition(*key), timeout=self._connection.timeout_s
@@ -280,7 +295,7 @@ class CliConsumer:
         return bounds
 
     def _check_leader(self, topic: str, partition: int) -> None:
-        """Raise CliError for a partition without a leader: librdkafka calls it unknown and does not name it."""
+        """Raise CliError if the partition has no leader. librdkafka would only report an unknown partition."""
         known = self._consumer.list_topics(topic, timeout=self._connection.timeout_s).topics[topic].partitions
         if partition in known and known[partition].leader < 0:
             raise CliError(
@@ -290,25 +305,27 @@ class CliConsumer:
             )
 
     def _starts(self, bounds: Mapping[Key, tuple[int, int]]) -> dict[Key, int]:
+        """Return the offset at which --offset starts in each partition, given the partitions' offset ranges."""
         if self._start.kind is StartKind.BEFORE_END:
             return last_offsets(self._consumer, bounds, self._start.number, self._connection.timeout_s)
         if self._start.kind is not StartKind.TIME:
             return {key: self._start.offset(*bound) for key, bound in bounds.items()}
         asked = [TopicPartition(topic, partition, self._start.number) for topic, partition in bounds]
         try:
-            found = self._consumer.offsets_for_times(asked, timeout=self._connection.timeout_s)
+            results = self._consumer.offsets_for_times(asked, timeout=self._connection.timeout_s)
         except KafkaException as error:
             if error.args[0].code() in (KafkaError._TIMED_OUT, KafkaError.REQUEST_TIMED_OUT):
                 raise TimeSearchFailed(bounds) from None
             raise read_error(error.args[0], f"searching {', '.join(self._topics)} by time") from None
-        for at in found:
+        for at in results:
             if at.error is not None:
                 raise read_error(at.error, f"{at.topic}-{at.partition}")
         # The broker returns -1 if no record is at or after that time.
-        ats = {(at.topic, at.partition): at.offset for at in found}
-        return {key: ats[key] if ats[key] >= 0 else bounds[key][1] for key in bounds}
+        offsets = {(at.topic, at.partition): at.offset for at in results}
+        return {key: offsets[key] if offsets[key] >= 0 else bounds[key][1] for key in bounds}
 
     def _on_assign(self, consumer: Consumer, partitions: list[TopicPartition]) -> None:
+        """Track newly assigned partitions, and start those of a recreated topic at their beginning."""
         if self._nexts and partitions:
             # The former consumer may have committed offsets of a replaced topic under the new one's name.
             for at in partitions:
@@ -326,19 +343,20 @@ class CliConsumer:
         self._open = (self._open or set()) - revoked if self._keeps_partitions else None
 
     def _records(self, messages: Sequence[Message]) -> list[Message]:
+        """Return the polled records that should be printed, and handle the errors and partition ends among them."""
         records = []
         self._ended.clear()
         if self._revoked:
-            messages = [each for each in messages if _key(each) not in self._revoked]
-        for each in messages:
-            if each.error() is not None:
-                self._handle_event(each)
-            elif not self._stop or self._before_end(each):
-                records.append(each)
+            messages = [polled for polled in messages if _key(polled) not in self._revoked]
+        for polled in messages:
+            if polled.error() is not None:
+                self._handle_event(polled)
+            elif not self._stop or self._before_end(polled):
+                records.append(polled)
         return records
 
     def _before_end(self, record: Message) -> bool:
-        """Whether the record is before the end offset noted at startup. The last such record finishes its partition."""
+        """Return whether a record is before the end offset from startup. At that end, mark its partition as done."""
         key, offset = _key(record), record.offset() or 0
         end = self._ends.get(key, 0)  # a partition that was added later had no records
         if offset >= end - 1:
@@ -346,7 +364,7 @@ class CliConsumer:
         return offset < end
 
     def _handle_event(self, event: Message) -> None:
-        """Handle a partition EOF or an error. Raises KafkaException."""
+        """Handle a partition EOF or an error. Raise the error if the client cannot recover from it."""
         error, key = event.error(), _key(event)
         if error is None or (self._group is None and not affects_groupless_consumer(error)):
             return
@@ -361,6 +379,7 @@ class CliConsumer:
         self._close(key)
 
     def _close(self, key: Key) -> None:
+        """Mark a partition as read to its end."""
         if self._open is not None:
             self._open.discard(key)
 
@@ -377,6 +396,7 @@ def _parsed(start: str) -> StartOffset:
 
 
 def _check_group_use(group: str, start: StartOffset, partitions: Sequence[int]) -> None:
+    """Raise CliError if --group is empty, or is combined with options that a group does not support."""
     if not group:
         raise CliError("--group is empty", code=Exit.USAGE)
     if partitions:

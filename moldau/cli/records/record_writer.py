@@ -60,7 +60,7 @@ class InputEncoder(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class ProduceOptions:
-    """The options of `produce`. `form` is lines, or ndjson as `consume` writes it."""
+    """The options of `moldau produce`. `form` is the input format, "lines" or "ndjson"."""
 
     key: str | None = None
     key_separator: str | None = None
@@ -83,9 +83,9 @@ class InvalidLine(ValueError):
 
 
 class InputLineParser:
-    """Parses lines into records. Line numbers in errors continue across calls.
+    """Parses input lines into records. Line numbers in errors continue across calls.
 
-    `origins` marks the records that `consume` has printed as bytes, from a topic other than `topic`.
+    If a record's bytes are copied from a topic other than `topic`, `origins` may add headers that name that source.
     """
 
     def __init__(self, shape: ProduceOptions, topic: str = "", origins: OriginMarker | None = None) -> None:
@@ -101,7 +101,7 @@ class InputLineParser:
         self._has_key_schema = bool(shape.encode_key and shape.encode_key.has_schema)
         self._has_value_schema = bool(shape.encode_value and shape.encode_value.has_schema)
         self._encode_key, self._encode_value = shape.encode_key, shape.encode_value
-        # Readers prefer a schema id in a header to the one before the data, so it must not outlive its bytes.
+        # Drop the schema id header of data that is encoded again. Readers would prefer it to the new id in the data.
         self._stale_headers = {
             header_name(is_key=is_key)
             for is_key, encoder in ((True, shape.encode_key), (False, shape.encode_value))
@@ -113,9 +113,9 @@ class InputLineParser:
         self._parse: Callable[[bytes], ParsedRecord] = self._from_json if shape.form == "ndjson" else read
 
     def records(self, lines: Sequence[bytes], written: int = 0) -> Iterable[ParsedRecord]:
-        """Parse all lines, skipping blank ones that are not valid records.
+        """Parse lines into records. Blank lines that are not valid records are skipped.
 
-        Raises CliError for an invalid line; its message includes `written`, the number of records already sent.
+        Raise CliError for any other invalid line. Its message includes `written`, the number of records already sent.
         """
         if self.takes_every_line:
             return map(self._parse, lines)
@@ -143,13 +143,14 @@ class InputLineParser:
     def _from_line(self, line: bytes) -> ParsedRecord:
         key, value = self._key, line
         if self._separator is not None:
-            key, found, value = line.partition(self._separator)
-            if not found:
+            key, separator, value = line.partition(self._separator)
+            if not separator:
                 hint = _ESCAPED if self._separator.startswith(b"\\") else None  # kcat does interpret escapes
                 raise InvalidLine(f"has no {self._separator.decode()!r} in it", hint)
         return key, value if value or not self._tombstones else None, self._headers, None
 
     def _from_json(self, line: bytes) -> ParsedRecord:
+        """Parse a line of ndjson into a record. Raise InvalidLine if that is not possible."""
         try:
             item = exact_json.loads(line)
             if "value" not in item and "value_base64" not in item and not item.keys() <= _OTHER_FIELDS:
@@ -173,7 +174,10 @@ class InputLineParser:
             raise InvalidLine("is not a record", _RECORD) from None
 
     def _with_origin(self, source: object, key: bytes | None, value: bytes | None, headers: _Headers) -> _Headers:
-        """Only what is copied as bytes has an origin."""
+        """Return the headers, updated to name the topic from which the key and value were copied.
+
+        A key or value that is encoded with a schema here is not a copy, so its origin header is removed.
+        """
         if self._has_key_schema:
             key, headers = None, without_origin(headers, is_key=True)
         if self._has_value_schema:
@@ -218,13 +222,13 @@ class CliProducer:
         # A metadata request for one topic may auto-create it; a request for all topics does not.
         self._is_missing = topic not in self._producer.list_topics(timeout=connection.timeout_s).topics
         self._existed = not self._is_missing
-        if not self._is_missing or shape.form != "ndjson":  # else the first record may say how to create it
+        if not self._is_missing or shape.form != "ndjson":  # otherwise the first record may say how to create the topic
             self._check_topic()
 
     def write(self, lines: Sequence[bytes]) -> None:
         """Produce all lines, or none if one is invalid.
 
-        Raises CliError for an invalid line, and KafkaException if the cluster rejected a record.
+        Raise CliError for an invalid line, and KafkaException if the cluster has rejected a record.
         """
         records = self._parser.records(lines, self.records)
         if self._is_missing:
@@ -234,7 +238,7 @@ class CliProducer:
             if (first := records[0][3]) is not None and create_as_backed_up(self._connection, self._topic, first):
                 self._is_missing = False
             self._check_topic()
-        if self.records <= 1 < self.records + len(lines):  # a single record is spared the lookup
+        if self.records <= 1 < self.records + len(lines):  # skip this lookup until there is a second record
             self._fit_batches()
         self._renew_certificates()
         produce = self._producer.produce
@@ -256,13 +260,13 @@ class CliProducer:
         self._raise_failed()
 
     def idle(self) -> None:
-        """Call this a few times a second while there is no input. Raises if queued records cannot be delivered."""
+        """Raise an error if queued records cannot be delivered. Call this regularly while there is no input."""
         self._producer.poll(0)
         self._check(waiting=False)
         self._renew_certificates()
 
     def flush(self) -> None:
-        """Wait until every record is acknowledged or rejected. Raises KafkaException."""
+        """Wait until every record is acknowledged, and raise an error if one is rejected."""
         if self._is_missing:
             self._check_topic()
         while self._producer.flush(_WAIT_S):
@@ -270,13 +274,13 @@ class CliProducer:
         self._raise_failed()
 
     def finish(self) -> None:
-        """Call this at the end of the input. Waits like `flush`, and completes a restore."""
+        """Wait for all acknowledgements at the end of the input, and complete a restore if there is one."""
         self.flush()
         if self._restore is not None:
             self._restore.finish()
 
     def flush_after_error(self, timeout_s: float) -> None:
-        """After an error: wait up to `timeout_s` for queued records, then report the unacknowledged ones."""
+        """Wait up to `timeout_s` for queued records, and warn about any that remain unacknowledged."""
         self._producer.flush(timeout_s)
         if left := self.unacknowledged_warning():
             message(left)
@@ -287,11 +291,12 @@ class CliProducer:
             )
 
     def unacknowledged_warning(self) -> str:
-        """A warning about unacknowledged records; empty if there are none."""
+        """Return a warning about unacknowledged records, or "" if there are none."""
         left = len(self._producer)
         return f"warning: {left} records were not acknowledged; they may or may not be written" if left else ""
 
     def _fit_batches(self) -> None:
+        """Adjust the producer's batch size to the topic's size limit, if that limit can be read."""
         try:
             settings = batch_settings(Admin(self._connection), [self._topic])
         except MoldauError:  # such as a limit of connections
@@ -300,12 +305,13 @@ class CliProducer:
             self._reconfigure(settings)
 
     def _reconfigure(self, settings: Mapping[str, Any]) -> None:
+        """Flush the producer, and replace it with one that also has these settings."""
         self._settings |= settings
         self.flush()
         self._producer = self._connection.producer(self._settings)
 
     def _renew_certificates(self) -> None:
-        """Replace the producer if its files have changed. It is flushed first, which keeps the order of records."""
+        """Replace the producer if its certificate files have changed. Flushing it first keeps the records in order."""
         if not self._certificates.is_outdated():
             return
         certificates = TlsWatch(self._connection.settings)
@@ -317,7 +323,11 @@ class CliProducer:
         self._certificates, self._producer = certificates, producer
 
     def _produce_restored(self, key: bytes | None, value: bytes | None, headers: Any, origin: RecordOrigin) -> None:
-        """Keeps the record's timestamp and, without `--partition`, its partition. Only the topic limits its size."""
+        """Produce a record from a backup, with its original timestamp and partition where possible.
+
+        --partition overrides the partition. The producer's size limit is lifted, so that only the topic's limit
+        applies.
+        """
         if self._restore is None:
             self._restore = RestoreTarget(
                 self._connection, self._topic, origin, existed=self._existed, is_automatic=self._is_new_topic
@@ -333,7 +343,7 @@ class CliProducer:
         self._producer.produce(self._topic, value, key, partition, timestamp=timestamp, headers=headers)
 
     def _await_partitions(self, count: int) -> None:
-        """The producer rejects a partition that is not in its own metadata yet."""
+        """Wait until the producer's metadata has `count` partitions, because it rejects unknown partitions."""
         timeout_s = self._connection.timeout_s
         deadline = time.monotonic() + timeout_s
         while len(self._producer.list_topics(self._topic, timeout=timeout_s).topics[self._topic].partitions) < count:
@@ -342,6 +352,7 @@ class CliProducer:
             self._producer.poll(_WAIT_S)
 
     def _check_topic(self) -> None:
+        """Wait briefly for the topic to be created automatically. Raise NotFound if it or the partition is missing."""
         timeout_s, partition = self._connection.timeout_s, self._partition
         deadline = time.monotonic() + min(timeout_s, _CREATION_S)
         while True:
@@ -376,11 +387,13 @@ class CliProducer:
             self._has_rejected_keyless = True
 
     def _check(self, *, waiting: bool) -> None:
+        """Raise an error if the command was interrupted, a record was rejected, or acknowledgements have stalled."""
         self.check()
         self._raise_failed()
         self._acknowledgements.check(self.records, len(self._producer), waiting=waiting)
 
     def _raise_failed(self) -> None:
+        """Raise the first delivery error, if there was one."""
         if self._failed is None:
             return
         if self._has_rejected_keyless and self._is_compacted():
@@ -403,9 +416,10 @@ def _header(item: dict[str, Any]) -> tuple[str, bytes | None]:
 
 
 def _content(item: dict[str, Any], name: str, encoder: InputEncoder | None = None) -> bytes | None:
+    """Return the encoded bytes of the field `name` or `name`_base64 of a JSON record, or None for null."""
     if f"{name}_base64" in item:
         data = b64decode(item[f"{name}_base64"], validate=True)
-        # These are a record's own bytes. But nothing is written for a schema without being checked against it.
+        # Base64 data is sent unchanged, except with a schema: all data for a schema must be checked against it.
         return _encoded(data, name, encoder) if encoder and encoder.has_schema else data
     text = item.get(name)
     if text is None:

@@ -1,24 +1,10 @@
-"""`moldau produce` puts the output of `moldau log records` back into its partitions, with its timestamps.
+"""Prepares the topic into which `moldau produce` restores the output of `moldau log records`.
 
-Records keep their keys, values and headers, except `moldau.expect`. Offsets are new, and the timestamp 0 is replaced.
-If a restore fails, repeat it only into a new or empty topic.
+Records keep their partitions and timestamps where the topic allows that, and a warning says where it does not. A
+missing topic is created with the partition count, replication factor and settings of the backup.
 
-A missing topic is created with the partition count, replication factor and settings of the backup, except
-`min.insync.replicas` and throttles. Limits on timestamps are set after the last record. A compacted topic rejects old
-records without a key, so restore those into a topic that is not compacted. These cases give a warning:
-
-| The target topic | Result |
-|---|---|
-| Is not empty | All records are appended, also those that it already has. |
-| Has fewer replicas, or the cluster has too few brokers | The records have fewer copies. |
-| Has more partitions | Records keep their partitions, but producers may choose another one for a key. |
-| Has fewer partitions | Records are partitioned by key. |
-| Has a `message.timestamp.before.max.ms` below the records' age | They get the current time. |
-| Has a `retention.ms` below the records' age | The broker deletes them within minutes. |
-
-Implementation:
-Each line has the field `restore`, with the partition count of the backed-up topic. The first also has its settings
-and its replication factor.
+Each input line has the field `restore`, with the partition count of the backed-up topic. In the first line, it also has
+the topic's settings and replication factor.
 """
 
 from __future__ import annotations
@@ -42,16 +28,19 @@ from moldau.core.base.errors import MoldauError
 
 ANY_PARTITION = -1
 _NOW = 0  # librdkafka's timestamp for the current time
-# They name brokers, or a number of them, of the cluster as it was.
+# These settings refer to the ids or the number of the original cluster's brokers.
 _NOT_RESTORED = ("leader.replication.throttled.", "follower.replication.throttled.", "min.insync.replicas")
 _MAX_AGE = "message.timestamp.before.max.ms"
-# They would reject the topic's own records, so they are set after the last one.
+# These limits would reject the restored records, so they are set after the last record.
 _SET_LAST = (_MAX_AGE, "message.timestamp.after.max.ms")
 _DELIVERY_MS = 60_000  # a record ages until the broker checks its timestamp
 
 
 class RecordOrigin(NamedTuple):
-    """Where a record was. `partitions`, `configs` and `replicas` (0 if unknown) are its topic's."""
+    """The original partition and timestamp of a backed-up record.
+
+    `partitions`, `configs` and `replicas` describe its topic. `replicas` is 0 if it is unknown.
+    """
 
     partition: int
     timestamp: int
@@ -61,7 +50,10 @@ class RecordOrigin(NamedTuple):
 
 
 def origin_of(item: Mapping[str, Any]) -> RecordOrigin | None:
-    """The origin in a line's object; None for an ordinary record. Raises ValueError, KeyError, TypeError."""
+    """Return the origin of a JSON record that comes from a backup, or None for an ordinary record.
+
+    Raise ValueError, KeyError or TypeError if the origin's fields are invalid.
+    """
     restore = item.get("restore")
     if not isinstance(restore, dict) or "partitions" not in restore:
         return None
@@ -73,7 +65,10 @@ def origin_of(item: Mapping[str, Any]) -> RecordOrigin | None:
 
 
 def create_as_backed_up(connection: Connection, topic: str, first: RecordOrigin) -> bool:
-    """Some settings can be given only at creation. False, after a warning, if the cluster rejects the topic."""
+    """Create a topic with the backup's partitions and settings. Warn and return False if that fails.
+
+    Automatic creation is not enough, because some settings can be given only when a topic is created.
+    """
     try:
         cluster = Admin(connection)
         replicas = first.replicas if first.replicas > 1 else -1  # the cluster's default is no worse than one
@@ -97,9 +92,10 @@ def _restored_configs(first: RecordOrigin) -> dict[str, str]:
 
 
 class RestoreTarget:
-    """The topic that is restored into, as of the first record.
+    """The topic that a restore writes to. Creating this object warns where the topic differs from the backup.
 
-    `existed`: before this command. `is_automatic`: the broker created it, with its defaults.
+    `existed` means that the topic existed before this command. `is_automatic` means that the broker has just created it
+    with default settings.
     """
 
     def __init__(
@@ -152,7 +148,10 @@ class RestoreTarget:
         self.max_batch_bytes = int(configs.get("max.message.bytes") or DEFAULT_BYTES)
 
     def place(self, origin: RecordOrigin) -> tuple[int, int]:
-        """The partition and timestamp to produce with. Warns of the first record that retention will delete."""
+        """Return the partition and timestamp for a restored record.
+
+        Warn once if timestamps cannot be kept, or if retention will soon delete the records.
+        """
         partition = origin.partition if self._keeps_partitions else ANY_PARTITION
         if time.time_ns() // 1_000_000 + _DELIVERY_MS - origin.timestamp > self._max_age_ms:
             if not self._has_warned_of_age:
@@ -174,7 +173,7 @@ class RestoreTarget:
         return partition, origin.timestamp
 
     def finish(self) -> None:
-        """Call this when all records are acknowledged: sets the backup's limits on timestamps."""
+        """Apply the backup's limits on timestamps to the topic. Call this when all records are acknowledged."""
         if not self._last_configs:
             return
         try:
@@ -193,7 +192,10 @@ class RestoreTarget:
             return False
 
     def _recreate(self, first: RecordOrigin) -> None:
-        """An automatically created topic has the broker's defaults, whose retention could delete what is restored."""
+        """Give an automatically created topic the partition count and the settings of the backup.
+
+        The broker's default retention could otherwise delete the restored records.
+        """
         configs = _restored_configs(first)
         try:
             if self._partition_count() < first.partitions:

@@ -1,10 +1,10 @@
 """The consumer of `moldau consume --share-group`. It prints no records.
 
-A record is accepted only after it was printed. Every record that was acquired is printed, also beyond -n: a release
-counts as a delivery, so a few runs would exhaust records that nobody has seen. librdkafka cannot acquire less than a
-producer's batch.
+A record is accepted only after it was printed. Every acquired record is printed, even beyond -n, because librdkafka
+cannot acquire less than a producer's batch. Releasing the rest would count as a delivery, so a few runs would use up
+the delivery attempts of records that nobody has seen.
 
-A pipe's reader can stop or be slow at any time. So one batch is acquired at a time, once the last one was read.
+A pipe's reader can stop or be slow at any time, so a batch is acquired only after the previous batch was read.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ _RECOVERABLE = COORDINATOR_NOT_READY | {KafkaError._MAX_POLL_EXCEEDED}
 
 
 class CliShareConsumer:
-    """Yields batches of records. Use it as a context manager: exiting releases what was not accepted."""
+    """Reads batches from a share group. Use it as a context manager, which releases unaccepted records on exit."""
 
     def __init__(self, connection: Connection, topics: Sequence[str], group: str, count: int | None) -> None:
         if not group:
@@ -109,7 +109,7 @@ class CliShareConsumer:
             message(f"note: {printed} records were printed and accepted, because the broker delivers whole batches")
 
     def accept(self) -> None:
-        """Accept the last batch, and wait for the broker's confirmation. Raises CliError if a lock has expired."""
+        """Accept the last batch, and wait for the broker's confirmation. Raise CliError if a lock has expired."""
         for record in self._held:
             self._consumer.acknowledge(record)
         results = self._consumer.commit_sync(self._connection.timeout_s)
@@ -131,7 +131,10 @@ class CliShareConsumer:
             )
 
     def _check_group(self, cluster: Admin) -> None:
-        """Report what would leave the consumer waiting without an explanation."""
+        """Raise an error if the name cannot be used as a share group, and say if existing records will be skipped.
+
+        In these cases the consumer would otherwise wait without an explanation.
+        """
         with suppress(NotFound):
             cluster.group(self._group)
             raise CliError(f"{self._group} is a consumer group", hint="use --group, or choose another name")
@@ -145,7 +148,7 @@ class CliShareConsumer:
             self._note_start(cluster, new)
 
     def _note_start(self, cluster: Admin, topics: Sequence[str]) -> None:
-        """Say so if the group may skip the records that these topics already have."""
+        """Print a note if the group may skip the records that these topics already have."""
         try:
             if cluster.group_configs(self._group).get(OFFSET_RESET, "latest").strip().lower() != "latest":
                 return
@@ -181,6 +184,7 @@ class CliShareConsumer:
             return []
 
     def _prepare(self, batch: Sequence[Message]) -> None:
+        """Pass each record to the `prepare` callback, after reporting any topics that were recreated."""
         if self.prepare is None:
             return
         for topic in self._topic_ids.replaced():
@@ -190,6 +194,7 @@ class CliShareConsumer:
             self.prepare(record)
 
     def _renew_certificates(self) -> None:
+        """Replace the consumer with one that uses the changed certificate files."""
         certificates = TlsWatch(self._connection.settings)
         try:
             consumer = self._subscribed_consumer()

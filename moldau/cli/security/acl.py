@@ -80,7 +80,7 @@ def list_acls(connection: Connection, output: str, **options: Any) -> None:
     Example:
       moldau acl list --resource topic --name orders --match
     """
-    emit_rows(output, COLUMNS, [acl_row(each) for each in acls(connection, _filter(options))])
+    emit_rows(output, COLUMNS, [acl_row(entry) for entry in acls(connection, _filter(options))])
 
 
 @acl.command()
@@ -98,8 +98,8 @@ def create(connection: Connection, words: tuple[str, ...]) -> None:
     with usage_errors(caught=AclSyntaxError):
         # One argument is a quoted rule, as in the files of `apply`.
         wanted = (acl_text.parse(words[0]) if len(words) == 1 else []) or acl_text.entries(words)
-    for each in wanted:
-        check_own_name(connection.tenant, each.principal)
+    for entry in wanted:
+        check_own_name(connection.tenant, entry.principal)
     create_acls(connection, wanted)
     message(f"{len(wanted)} created")
 
@@ -115,16 +115,16 @@ def delete(connection: Connection, yes: bool, **options: Any) -> None:
     Example:
       moldau acl delete --principal User:alice
     """
-    meant = _filter(options)
-    if meant == AclFilter():
+    selection = _filter(options)
+    if selection == AclFilter():
         raise CliError("select the ACLs with --principal, --resource, --name, --host or --operation", code=Exit.USAGE)
-    found = acls(connection, meant)
-    for each in found:
-        message(f"- {format_acl(each)}")
-    if found:
-        confirm(f"Delete {len(found)} entries?", yes=yes)
-        delete_acls(connection, [AclFilter(*each) for each in found])
-    message(f"{len(found)} deleted")
+    matching = acls(connection, selection)
+    for entry in matching:
+        message(f"- {format_acl(entry)}")
+    if matching:
+        confirm(f"Delete {len(matching)} entries?", yes=yes)
+        delete_acls(connection, [AclFilter(*entry) for entry in matching])
+    message(f"{len(matching)} deleted")
 
 
 @acl.command()
@@ -150,33 +150,35 @@ def explain(connection: Connection, output: str, host: str, member_of: tuple[str
     with usage_errors(caught=AclSyntaxError):
         kind = value_of(asked["kind"], RESOURCE_TYPES, "resource type")
         operation = value_of(asked["operation"], OPERATIONS, "operation")
-    about = acls(connection, AclFilter(kind, asked["name"], PatternType.MATCH))
+    matching = acls(connection, AclFilter(kind, asked["name"], PatternType.MATCH))
     settings = authorizer_settings(connection)
-    groups = frozenset(each if ":" in each else f"Group:{each}" for each in member_of)
-    authorizer = settings.authorizer(about)
-    if own := _tenant_of(connection, connection.settings.get("sasl.username", "")):
-        settings = AuthorizerSettings(own.admins, allow_without_acl=False)
-        authorizer = settings.authorizer(about)
+    groups = frozenset(group if ":" in group else f"Group:{group}" for group in member_of)
+    authorizer = settings.authorizer(matching)
+    if caller_tenant := _tenant_of(connection, connection.settings.get("sasl.username", "")):
+        settings = AuthorizerSettings(caller_tenant.admins, allow_without_acl=False)
+        authorizer = settings.authorizer(matching)
     elif tenant := _tenant_of(connection, asked["principal"].partition(":")[2]):
         if kind == AclResourceType.TOPIC and asked["name"] in tenant.aliases:
-            about = acls(
+            matching = acls(
                 connection, AclFilter(kind, tenant.stored_name(tenant.aliases[asked["name"]]), PatternType.MATCH)
             )
-        authorizer = TenantAuthorizer({b"%d" % at: each for at, each in enumerate(about)}, {tenant.name: tenant})
-        groups = frozenset(each if tenant.own_principal(each) else tenant.stored_principal(each) for each in groups)
-    found = authorizer.explain(asked["principal"], host, operation, kind, asked["name"], groups)
-    rule = None if found.acl is None else format_acl(found.acl)
-    if not found.allowed and settings.super_users is None:
+        authorizer = TenantAuthorizer({b"%d" % at: entry for at, entry in enumerate(matching)}, {tenant.name: tenant})
+        groups = frozenset(group if tenant.own_principal(group) else tenant.stored_principal(group) for group in groups)
+    verdict = authorizer.explain(asked["principal"], host, operation, kind, asked["name"], groups)
+    rule = None if verdict.acl is None else format_acl(verdict.acl)
+    if not verdict.allowed and settings.super_users is None:
         message("the broker does not report super.users; super users are allowed every operation")
-    if not about and settings.allow_without_acl is None:
+    if not matching and settings.allow_without_acl is None:
         message("the broker does not report allow.everyone.if.no.acl.found")
-    row = {"allowed": found.allowed, "why": found.why, "entry": rule}
-    emit_object(output, row, lambda: [f"{'yes' if found.allowed else 'no'}: {found.why}{f': {rule}' if rule else ''}"])
-    return Exit.OK if found.allowed else Exit.DENIED
+    row = {"allowed": verdict.allowed, "why": verdict.why, "entry": rule}
+    emit_object(
+        output, row, lambda: [f"{'yes' if verdict.allowed else 'no'}: {verdict.why}{f': {rule}' if rule else ''}"]
+    )
+    return Exit.OK if verdict.allowed else Exit.DENIED
 
 
 def _tenant_of(connection: Connection, user: str) -> Tenant | None:
-    """The tenant of `TENANT/USER`; None if there is none, or the caller may not describe it."""
+    """Return the tenant of a user named TENANT/USER, or None if there is none or it cannot be described."""
     name, separator, _ = user.partition(USER_SEPARATOR)
     try:
         return describe_tenant(connection, name).tenant if separator else None
@@ -218,8 +220,8 @@ def import_acls(connection: Connection, file: str, *, exact: bool, dry_run: bool
     existing = set(acls(connection))
     added, removed = sorted(wanted - existing), sorted(existing - wanted) if exact else []
     for sign, changed in (("+", added), ("-", removed)):
-        for each in changed:
-            click.echo(f"{sign} {format_acl(each)}")
+        for entry in changed:
+            click.echo(f"{sign} {format_acl(entry)}")
     if dry_run:
         message(f"{len(added)} to create, {len(removed)} to delete, {len(wanted & existing)} unchanged")
         return
@@ -229,5 +231,5 @@ def import_acls(connection: Connection, file: str, *, exact: bool, dry_run: bool
     for chunk in batched(added, ENTRIES_PER_REQUEST):
         create_acls(connection, chunk)
     for chunk in batched(removed, ENTRIES_PER_REQUEST):
-        delete_acls(connection, [AclFilter(*each) for each in chunk])
+        delete_acls(connection, [AclFilter(*entry) for entry in chunk])
     message(f"{len(added)} created, {len(removed)} deleted")

@@ -28,7 +28,7 @@ def audit() -> None:
 
 
 class AuditHeadParam(click.ParamType):
-    """SEQUENCE:HASH on the command line."""
+    """A click parameter that identifies an entry of an audit log as SEQUENCE:HASH."""
 
     name = "SEQUENCE:HASH"
 
@@ -83,7 +83,7 @@ def verify_log(paths: tuple[str, ...], expect: KnownAuditLine | None, output: st
 @audit.command("show")
 @click.argument("paths", metavar="DIRECTORY|FILE...", nargs=-1, required=True, type=click.Path(allow_dash=True))
 @click.option("--tenant", metavar="NAME", help="Only events by this tenant's users, or about the tenant.")
-@click.option("--type", "kind", type=click.Choice([each.value for each in AuditEventType]), help="Only this type.")
+@click.option("--type", "kind", type=click.Choice([kind.value for kind in AuditEventType]), help="Only this type.")
 @output_option
 def show_log(paths: tuple[str, ...], tenant: str | None, kind: str | None, output: str) -> int:
     """Show the events of an audit log, oldest first.
@@ -105,6 +105,7 @@ def show_log(paths: tuple[str, ...], tenant: str | None, kind: str | None, outpu
 
 
 def _events(files: Iterable[tuple[str, Iterable[bytes]]]) -> Iterator[dict[str, Any]]:
+    """Yield an output row for each event in the audit files, and warn about lines that are not events."""
     for name, lines in files:
         for number, line in enumerate(lines, 1):
             try:
@@ -113,14 +114,16 @@ def _events(files: Iterable[tuple[str, Iterable[bytes]]]) -> Iterator[dict[str, 
                 what = [data.get(key) for key in ("request", "mechanism", "result", "reason")]
                 if "partition" in data:
                     what.insert(0, "{topic}-{partition} from {before} to {after}".format(**data))
-                denials = ("denied {operation} on {resource} {name}".format(**one) for one in data.get("denied", ()))
+                denials = (
+                    "denied {operation} on {resource} {name}".format(**denial) for denial in data.get("denied", ())
+                )
                 what.append("; ".join(denials))
                 row = {
                     "time": event["time"],
                     "type": event["type"].rpartition(".")[2],
                     "tenants": tenants_of(data),
                     "principal": data.get("principal"),
-                    "event": _escaped(" ".join(str(each) for each in (*what, *data.get("errors", ())) if each)),
+                    "event": _escaped(" ".join(str(word) for word in (*what, *data.get("errors", ())) if word)),
                     "data": data,
                 }
             except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
@@ -130,19 +133,19 @@ def _events(files: Iterable[tuple[str, Iterable[bytes]]]) -> Iterator[dict[str, 
 
 
 def _escaped(text: str) -> str:
-    """Clients choose the names in an event, which must neither add rows nor control the terminal."""
+    """Escape unprintable characters, so that a name chosen by a client cannot add rows or control the terminal."""
     return "".join(character if character.isprintable() else repr(character)[1:-1] for character in text)
 
 
 def _files(paths: tuple[str, ...], stack: ExitStack) -> Iterator[tuple[str, Iterable[bytes]]]:
-    """The name and lines of each file. The files of a directory come in sequence order."""
-    for given in paths:
-        path = Path(given)
-        if given == "-":
+    """Yield the name and the lines of each audit file. A directory's files are yielded in sequence order."""
+    for argument in paths:
+        path = Path(argument)
+        if argument == "-":
             yield "-", sys.stdin.buffer
             continue
-        names = sorted(each for each in path.iterdir() if first_sequence(each.name)) if path.is_dir() else [path]
+        names = sorted(file for file in path.iterdir() if first_sequence(file.name)) if path.is_dir() else [path]
         if not names:
-            raise CliError(f"{given} contains no audit log", code=Exit.NOT_FOUND)
-        for each in names:
-            yield each.name, stack.enter_context(each.open("rb"))
+            raise CliError(f"{argument} contains no audit log", code=Exit.NOT_FOUND)
+        for file in names:
+            yield file.name, stack.enter_context(file.open("rb"))

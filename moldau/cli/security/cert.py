@@ -53,10 +53,10 @@ def ca(name: str, days: int, directory: Path) -> None:
 
     if (directory / f"{AUTHORITY}.key").exists():
         raise CliError(f"{directory} already has a certificate authority: use another --dir", code=Exit.USAGE)
-    made = certificates.authority(name, datetime.now(UTC), days)
+    authority = certificates.authority(name, datetime.now(UTC), days)
     directory.mkdir(parents=True, exist_ok=True, mode=0o700)
-    _write(directory / f"{AUTHORITY}.key", made.key, 0o600)
-    _write(directory / f"{AUTHORITY}.pem", made.certificate, 0o644)
+    _write(directory / f"{AUTHORITY}.key", authority.key, 0o600)
+    _write(directory / f"{AUTHORITY}.pem", authority.certificate, 0o644)
     message(f"{directory / AUTHORITY}.pem is the CA certificate for the truststores of clients and brokers")
 
 
@@ -109,6 +109,7 @@ def rotate(names: tuple[str, ...], days: int, directory: Path) -> None:
 
 
 def _issue(directory: Path, path: Path, name: str, hosts: tuple[str, ...] | list[str], days: int) -> None:
+    """Issue a key and a certificate with the CA in `directory`, and write both to `path`."""
     _require_cryptography()
     from moldau.security.tls import certificates
 
@@ -120,13 +121,13 @@ def _issue(directory: Path, path: Path, name: str, hosts: tuple[str, ...] | list
         hint = "`moldau cert ca` creates one"
         raise CliError(f"no certificate authority in {directory}", hint=hint, code=Exit.NOT_FOUND) from None
     with usage_errors("--host", caught=certificates.InvalidHostName):
-        made = certificates.issue(authority, name, hosts, datetime.now(UTC), days)
-    _write(path, made.key + made.certificate, 0o600)
+        issued = certificates.issue(authority, name, hosts, datetime.now(UTC), days)
+    _write(path, issued.key + issued.certificate, 0o600)
     message(f"{path}: key and certificate, valid for {days} days")
 
 
 def _write(path: Path, text: bytes, mode: int) -> None:
-    """Write atomically: a broker may be reading the file that is replaced."""
+    """Write a file atomically, because a broker may be reading the file that is replaced."""
     partial = path.with_name(f".{path.name}.{os.getpid()}")
     descriptor = os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
     with open(descriptor, "wb") as file:

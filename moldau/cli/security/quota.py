@@ -26,6 +26,7 @@ def quota() -> None:
 
 
 def entity_options(command: F) -> F:
+    """Add the options --user, --client-id and --ip to a command."""
     for name, kind in reversed(_ENTITY_OPTIONS):
         text = f"The {kind} that the quota applies to; {DEFAULT} means every one without its own quota."
         command = click.option(f"--{kind}", name, metavar="NAME", help=text)(command)
@@ -39,11 +40,11 @@ def list_quotas(connection: Connection, output: str) -> None:
     """List all quotas."""
     rows = [
         {
-            **{kind: _entity_name(each.entity, kind) for _, kind in _ENTITY_OPTIONS},
-            "quota": each.key,
-            "value": each.value,
+            **{kind: _entity_name(entry.entity, kind) for _, kind in _ENTITY_OPTIONS},
+            "quota": entry.key,
+            "value": entry.value,
         }
-        for each in quotas(connection)
+        for entry in quotas(connection)
     ]
     rows.sort(key=lambda row: [str(value) for value in row.values()])
     emit_rows(output, ("user", "client-id", "ip", "quota", "value"), rows)
@@ -92,6 +93,7 @@ def delete(connection: Connection, keys: tuple[str, ...], **names: str | None) -
 
 
 def _entity(names: dict[str, str | None]) -> Entity:
+    """Return the quota entity that --user, --client-id and --ip select. None stands for <default>."""
     entity = {
         kind: None if names[name] == DEFAULT else names[name]
         for name, kind in _ENTITY_OPTIONS

@@ -43,11 +43,12 @@ role_options = option_group(
 
 def grant_from(kind: str | None, options: dict[str, Any]) -> dict[str, Any]:
     """Remove the values of `role_options` from `options`, and return them as a grant."""
-    given = {"name" if key == "program" else key: options.pop(key) for _, key, _ in _OPTIONS}
-    return {"role": kind, **{key: values for key, values in given.items() if values}}
+    by_key = {"name" if key == "program" else key: options.pop(key) for _, key, _ in _OPTIONS}
+    return {"role": kind, **{key: values for key, values in by_key.items() if values}}
 
 
 def give(connection: Connection, principal: str, wanted: Mapping[str, Any]) -> None:
+    """Grant a role to a principal, and print a confirmation."""
     check_own_name(connection.tenant, principal)
     with usage_errors(hint=GRANT_HINT):
         grant_role(connection, principal, wanted)
@@ -83,8 +84,8 @@ def grant(connection: Connection, kind: str, who: str, dry_run: bool, **options:
         give(connection, _principal(who), wanted)
         return
     with usage_errors(hint=GRANT_HINT):
-        for each in role_acls(_principal(who), wanted):
-            click.echo(format_acl(each))
+        for acl in role_acls(_principal(who), wanted):
+            click.echo(format_acl(acl))
 
 
 @role.command()
@@ -102,9 +103,9 @@ def revoke(connection: Connection, kind: str, who: str, **options: Any) -> None:
         deleted = revoke_role(connection, principal, grant_from(kind, options))
     if not deleted:
         raise CliError(f"{principal} has no such {kind} role", hint=f"moldau role list {who}", code=Exit.NOT_FOUND)
-    for each in deleted:
-        if not granted([each]):
-            message(f"- {format_acl(each)}")
+    for acl in deleted:
+        if not granted([acl]):
+            message(f"- {format_acl(acl)}")
     message(f"revoked {kind} from {principal}")
 
 
@@ -116,13 +117,13 @@ def list_granted(connection: Connection, output: str, who: str | None) -> None:
     """List roles. One is incomplete if some of its ACLs were deleted; grant it again to restore them."""
     rows = [
         {
-            "principal": each.principal,
-            "role": each.role,
-            "name": each.name,
-            "on": " ".join(f"{key}={','.join(names)}" for key, names in each.values.items()),
-            "state": "incomplete" if each.missing else "complete",
-            **each.values,
+            "principal": entry.principal,
+            "role": entry.role,
+            "name": entry.name,
+            "on": " ".join(f"{key}={','.join(names)}" for key, names in entry.values.items()),
+            "state": "incomplete" if entry.missing else "complete",
+            **entry.values,
         }
-        for each in list_roles(connection, who and _principal(who))
+        for entry in list_roles(connection, who and _principal(who))
     ]
     emit_rows(output, ("principal", "role", "name", "on", "state"), rows)

@@ -1,10 +1,4 @@
-"""The `moldau tenant` commands are for operators who have `describe-configs` and `alter-configs` on the cluster.
-
-- `create` and `delete` also need `describe` on all groups and transactional ids.
-- `--save` also needs `alter` on the cluster.
-- `delete` also needs `describe` on the cluster, and `delete` on the tenant's topics.
-- A tenant's administrator can list and describe its own tenant.
-"""
+"""`moldau tenant`: create, alter, describe, suspend and delete tenants, and share topics between them."""
 
 from __future__ import annotations
 
@@ -36,6 +30,8 @@ _IN_LIST = ("partitions", "storage", "connections", "groups")
 
 
 class _TenantGroup(click.Group):
+    """A command group that adds a hint about tenants to NotFound errors."""
+
     def invoke(self, ctx: click.Context) -> Any:
         try:
             return super().invoke(ctx)
@@ -50,7 +46,7 @@ def tenant() -> None:
 
 
 settings_options = option_group(
-    *(click.option(f"--{each.name}", metavar=each.unit, help=each.text) for each in LIMITS),
+    *(click.option(f"--{limit.name}", metavar=limit.unit, help=limit.text) for limit in LIMITS),
     *(
         pairs_option(flag, help=f"The {word} value of a topic config; may be repeated.")
         for flag, word in (("--topic-min", "lowest"), ("--topic-max", "highest"))
@@ -101,27 +97,27 @@ def create(connection: Connection, output: str, name: str, admins: tuple[str, ..
     login = _login(connection, flags)
     if names := [*admins, *([login.user] if login else [])]:
         settings[ADMINS] = admins_text(names)
-    there = None
+    existing = None
     with suppress(NotFound):
-        there = tenants.describe_tenant(connection, name)
-    if there is not None and not _is_unfinished(connection, there, settings, login):
+        existing = tenants.describe_tenant(connection, name)
+    if existing is not None and not _is_unfinished(connection, existing, settings, login):
         raise CliError(f"tenant {name} already exists", hint=f"moldau tenant alter {name} changes it")
     if login is not None:
-        login.check(connection, None if there is None else there.tenant)
-    if there is None:
+        login.check(connection, None if existing is None else existing.tenant)
+    if existing is None:
         tenants.create_tenant(connection, name, settings)
-    message(f"tenant {name} created" if there is None else f"tenant {name} exists; completing its creation")
-    made = tenants.describe_tenant(connection, name)
-    if not made.tenant.external_logins and EXTERNAL_LOGINS not in settings:
+    message(f"tenant {name} created" if existing is None else f"tenant {name} exists; completing its creation")
+    created = tenants.describe_tenant(connection, name)
+    if not created.tenant.external_logins and EXTERNAL_LOGINS not in settings:
         message(
             f"warning: an earlier tenant {name} may have left PLAIN users, OAuth tokens or certificates, so all such "
             f"logins are rejected. Revoke the old ones, then run `moldau tenant alter {name} --external-logins`"
         )
     if login is not None:
-        _save(connection, login, made)
+        _save(connection, login, created)
     elif not admins:
         message(f"it has no administrator yet: `moldau tenant alter {name} --save {name}.properties` creates one")
-    emit_object(output, _row(made), list)
+    emit_object(output, _row(created), list)
 
 
 @tenant.command()
@@ -169,15 +165,19 @@ def alter(
 @output_option
 def list_all(connection: Connection, output: str) -> None:
     """List the tenants, with their usage and limits."""
-    found = tenants.list_tenants(connection)
-    _warn_of_unapplied_limits(found)
+    descriptions = tenants.list_tenants(connection)
+    _warn_of_unapplied_limits(descriptions)
     if output != "table":
-        emit_rows(output, ["tenant"], [_row(each) for each in found])
+        emit_rows(output, ["tenant"], [_row(description) for description in descriptions])
         return
-    shown = [each for each in LIMITS if each.name in _IN_LIST]
+    shown = [limit for limit in LIMITS if limit.name in _IN_LIST]
     rows = [
-        {"tenant": each.name, "state": each.state, **{limit.name: _used_of(each, limit) for limit in shown}}
-        for each in found
+        {
+            "tenant": description.name,
+            "state": description.state,
+            **{limit.name: _used_of(description, limit) for limit in shown},
+        }
+        for description in descriptions
     ]
     emit_rows(output, ["tenant", "state", *_IN_LIST], rows)
 
@@ -188,10 +188,10 @@ def list_all(connection: Connection, output: str) -> None:
 @output_option
 def describe(connection: Connection, output: str, name: str) -> None:
     """Show a tenant's limits, usage, administrators and shares. A tenant's administrator can describe its own."""
-    found = tenants.describe_tenant(connection, name)
-    _warn_of_unapplied_limits([found])
-    row = {**_row(found), "shared_with": _readers(connection, found)}
-    emit_object(output, row, lambda: _description(found, row))
+    description = tenants.describe_tenant(connection, name)
+    _warn_of_unapplied_limits([description])
+    row = {**_row(description), "shared_with": _readers(connection, description)}
+    emit_object(output, row, lambda: _description(description, row))
 
 
 @tenant.command()
@@ -254,7 +254,7 @@ def delete(connection: Connection, output: str, name: str, keep_data: bool, dry_
     Lists all of that first. If it is interrupted, the tenant stays suspended: run the same command again.
     """
     contents = tenant_contents(connection, name).by_kind(keep_data=keep_data)
-    lines = [f"- {kind[:-1].replace('_', ' ')} {each}" for kind, names in contents.items() for each in names]
+    lines = [f"- {kind[:-1].replace('_', ' ')} {item}" for kind, names in contents.items() for item in names]
     emit_object(output, {"tenant": name, **contents}, lambda: [f"- tenant {name}", *lines])
     if dry_run:
         message("nothing was changed")
@@ -275,30 +275,32 @@ def delete(connection: Connection, output: str, name: str, keep_data: bool, dry_
 
 
 def _settings(flags: Mapping[str, Any]) -> dict[str, str | None]:
-    """The settings that the flags name; None for `unlimited`."""
-    found: dict[str, str | None] = {}
+    """Return the tenant settings that the options give. A limit of `unlimited` has the value None."""
+    settings: dict[str, str | None] = {}
     for limit in LIMITS:
         if (text := flags[limit.name.replace("-", "_")]) is not None:
-            found[limit.setting] = _number(f"--{limit.name}", text, limit.parse)
+            settings[limit.setting] = _number(f"--{limit.name}", text, limit.parse)
     for flag, prefix in (("topic-min", TOPIC_MIN), ("topic-max", TOPIC_MAX)):
         for key, text in flags[flag.replace("-", "_")]:
-            found[prefix + key] = _number(f"--{flag} {key}", text, partial(parse_bound, key))
+            settings[prefix + key] = _number(f"--{flag} {key}", text, partial(parse_bound, key))
     if flags["external_logins"] is not None:
-        found[EXTERNAL_LOGINS] = str(flags["external_logins"]).lower()
-    return found
+        settings[EXTERNAL_LOGINS] = str(flags["external_logins"]).lower()
+    return settings
 
 
 def _check_admins(name: str, admins: Sequence[str], flags: Mapping[str, Any]) -> None:
-    for each in (*admins, flags["user"] or DEFAULT_ADMIN):
-        check_own_name(name, each)
+    for admin in (*admins, flags["user"] or DEFAULT_ADMIN):
+        check_own_name(name, admin)
 
 
 def _number(flag: str, text: str, parse: Callable[[str], int]) -> str | None:
+    """Parse a limit's value and return it as the text of a number, or None for `unlimited`."""
     with usage_errors(flag, hint=f"`{UNLIMITED}` means no limit"):
         return None if text == UNLIMITED else str(parse(text))
 
 
 def _login(connection: Connection, flags: Mapping[str, Any]) -> LoginFile | None:
+    """Return the login file that --save requests, or None without that option."""
     if flags["save"] is not None:
         return login_file(connection, flags["save"], flags["user"] or DEFAULT_ADMIN, flags["address"])
     if flags["user"] or flags["address"]:
@@ -306,22 +308,25 @@ def _login(connection: Connection, flags: Mapping[str, Any]) -> LoginFile | None
     return None
 
 
-def _save(connection: Connection, login: LoginFile, of: TenantDescription) -> None:
+def _save(connection: Connection, login: LoginFile, description: TenantDescription) -> None:
     try:
-        login.save(connection, of.tenant)
+        login.save(connection, description.tenant)
     except BaseException:
-        message(f"the login of {of.name}'s administrator is not complete: run this command again")
+        message(f"the login of {description.name}'s administrator is not complete: run this command again")
         raise
 
 
 def _is_unfinished(
-    connection: Connection, there: TenantDescription, settings: Mapping[str, str], login: LoginFile | None
+    connection: Connection, existing: TenantDescription, settings: Mapping[str, str], login: LoginFile | None
 ) -> bool:
-    """Whether the tenant is what the same command leaves if it fails before it has created the user."""
-    of_controller = {key: value for key, value in there.settings.items() if key in (ID, EXTERNAL_LOGINS)}
-    if login is None or there.settings != {**of_controller, **settings}:
+    """Return whether an existing tenant was left by an interrupted run of the same `tenant create --save`.
+
+    Such a tenant has the requested settings, but its administrator's user does not exist yet.
+    """
+    of_controller = {key: value for key, value in existing.settings.items() if key in (ID, EXTERNAL_LOGINS)}
+    if login is None or existing.settings != {**of_controller, **settings}:
         return False
-    return not has_user(connection, there.tenant.stored_user(login.user))
+    return not has_user(connection, existing.tenant.stored_user(login.user))
 
 
 # -- output
@@ -332,20 +337,20 @@ def _warn_of_unapplied_limits(descriptions: Sequence[TenantDescription]) -> None
         message(f"warning: {warning}")
 
 
-def _row(each: TenantDescription) -> dict[str, Any]:
-    own = each.tenant
+def _row(description: TenantDescription) -> dict[str, Any]:
+    record = description.tenant
     return {
-        "tenant": each.name,
-        "id": own.id,
-        "state": each.state,
-        "admins": sorted(own.admins),
-        "external_logins": own.external_logins,
-        "limits": {_key(limit): _limit(each, limit) for limit in LIMITS},
-        "usage": {_key(limit): _used(each, limit) for limit in LIMITS},
+        "tenant": description.name,
+        "id": record.id,
+        "state": description.state,
+        "admins": sorted(record.admins),
+        "external_logins": record.external_logins,
+        "limits": {_key(limit): _limit(description, limit) for limit in LIMITS},
+        "usage": {_key(limit): _used(description, limit) for limit in LIMITS},
         "topic_bounds": {
-            key: {"min": low, "max": high} for key, (low, high) in sorted(own.limits.topic_bounds.items())
+            key: {"min": low, "max": high} for key, (low, high) in sorted(record.limits.topic_bounds.items())
         },
-        "shares": {alias: topic or None for alias, topic in own.shares.items()},  # a tenant is not told the owner
+        "shares": {alias: topic or None for alias, topic in record.shares.items()},  # a tenant is not told the owner
     }
 
 
@@ -353,12 +358,12 @@ def _key(limit: Limit) -> str:
     return limit.setting.removeprefix("max.").replace(".", "_")
 
 
-def _limit(each: TenantDescription, limit: Limit) -> int | None:
-    return int(each.settings[limit.setting]) if limit.setting in each.settings else None
+def _limit(description: TenantDescription, limit: Limit) -> int | None:
+    return int(description.settings[limit.setting]) if limit.setting in description.settings else None
 
 
-def _used(each: TenantDescription, limit: Limit) -> int | None:
-    text = each.usage.get(limit.setting.removeprefix("max."))
+def _used(description: TenantDescription, limit: Limit) -> int | None:
+    text = description.usage.get(limit.setting.removeprefix("max."))
     return round(float(text)) if text else None
 
 
@@ -366,29 +371,31 @@ def _shown(limit: Limit, number: int | None, missing: str) -> str:
     return missing if number is None else limit.show(number)
 
 
-def _used_of(each: TenantDescription, limit: Limit) -> str:
-    used, most = _shown(limit, _used(each, limit), "?"), _limit(each, limit)
+def _used_of(description: TenantDescription, limit: Limit) -> str:
+    """Format a tenant's usage of a resource with its limit, such as "3 of 200"."""
+    used, most = _shown(limit, _used(description, limit), "?"), _limit(description, limit)
     return used if most is None else f"{used} of {limit.show(most)}"
 
 
 def _readers(connection: Connection, owner: TenantDescription) -> list[dict[str, str]] | None:
-    """The shares of the tenant's topics; None if the caller may not list the tenants."""
+    """Return which of a tenant's topics are shared with whom, or None if the user may not list tenants."""
     try:
         everyone = tenants.list_tenants(connection)
     except KafkaError as error:
         if error.code != ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
             raise
         return None
-    own = owner.tenant
+    owning = owner.tenant
     return [
-        {"topic": topic, "with": each.name, "as": alias}
-        for each in everyone
-        for alias, stored in each.tenant.shares.items()
-        if (topic := own.own_name(stored)) is not None
+        {"topic": topic, "with": reader.name, "as": alias}
+        for reader in everyone
+        for alias, stored in reader.tenant.shares.items()
+        if (topic := owning.own_name(stored)) is not None
     ]
 
 
-def _description(each: TenantDescription, row: Mapping[str, Any]) -> Iterator[str]:
+def _description(description: TenantDescription, row: Mapping[str, Any]) -> Iterator[str]:
+    """Yield the text output of `tenant describe`."""
     yield from (f"{key:<7} {row[key]}" for key in ("tenant", "id", "state"))
     yield f"admins  {'; '.join(row['admins']) or '-'}"
     if not row["external_logins"]:
@@ -396,8 +403,8 @@ def _description(each: TenantDescription, row: Mapping[str, Any]) -> Iterator[st
     limits = [
         {
             "resource": limit.name,
-            "used": _shown(limit, _used(each, limit), "-"),
-            "limit": _shown(limit, _limit(each, limit), UNLIMITED),
+            "used": _shown(limit, _used(description, limit), "-"),
+            "limit": _shown(limit, _limit(description, limit), UNLIMITED),
         }
         for limit in LIMITS
     ]
@@ -405,7 +412,7 @@ def _description(each: TenantDescription, row: Mapping[str, Any]) -> Iterator[st
         limits,
         [{"topic_config": key, **bounds} for key, bounds in row["topic_bounds"].items()],
         [{"reads": topic, "as": alias} for alias, topic in row["shares"].items()],
-        [{"shares": one["topic"], "with": one["with"], "as": one["as"]} for one in row["shared_with"] or ()],
+        [{"shares": entry["topic"], "with": entry["with"], "as": entry["as"]} for entry in row["shared_with"] or ()],
     )
     for rows in filter(None, tables):
         yield from ("", *table(list(rows[0]), rows))

@@ -1,18 +1,10 @@
-"""`--save FILE` creates a SCRAM user with a random password, and makes it an administrator of the tenant.
+"""Implements --save of `moldau tenant`: creates an administrator's SCRAM user, and writes its login to a file.
 
-- The cluster needs a SASL listener with SCRAM.
-- The file has mode 600. It contains the login, the cluster's addresses, and the certificates that your own connection
-  trusts. It works with `--command-config`, `[client] config`, Kafka's tools and Java clients.
-- The addresses are the one that you connect to and those of the other brokers. If you connect without SASL, they are
-  those of the brokers' SASL listener. `--address SASL_SSL://HOST:PORT,...` names others.
-- Programs need one of these addresses to reconnect, so add more when a single node grows into a cluster.
-  `MOLDAU_BOOTSTRAP` and a profile's address take precedence over the file.
-- An existing file or password is not overwritten. If the file is lost, run
-  `moldau tenant alter red --save FILE --user admin2`.
+The file has mode 600. It contains the login, the cluster's addresses and the trusted certificates, under the setting
+names of Java clients.
 
-Implementation:
-The file is written before the user is created, so a password is never lost. A file whose user does not exist is the
-remnant of an interrupted run, and the only kind that is replaced.
+The file is written before the user is created, so a password is never lost. An existing file is replaced only if an
+interrupted run has left it, which means that its user does not exist.
 """
 
 from __future__ import annotations
@@ -52,7 +44,7 @@ _HINT_ADDRESS = "--address SASL_SSL://HOST:PORT names the listener for the tenan
 
 @dataclass(frozen=True, slots=True)
 class LoginFile:
-    """The file to write, and how the tenant's clients reach the cluster. `tls`: Java's settings."""
+    """The client settings file to write for a tenant's administrator. `tls` uses the setting names of Java clients."""
 
     path: Path
     user: str
@@ -62,7 +54,10 @@ class LoginFile:
     tls: dict[str, str]
 
     def check(self, connection: Connection, tenant: Tenant | None) -> None:
-        """Fail before anything is changed. `tenant` is None if it does not exist yet."""
+        """Raise CliError if the user or the file already exists, or if the file cannot be written.
+
+        Call this before changing anything. `tenant` is None if the tenant does not exist yet.
+        """
         if tenant is not None and has_user(connection, tenant.stored_user(self.user)):
             raise CliError(
                 f"user {tenant.stored_user(self.user)} already exists, and its password cannot be read",
@@ -74,6 +69,7 @@ class LoginFile:
             raise CliError(f"cannot write {self.path}: {self.path.parent} is not a writable directory")
 
     def save(self, connection: Connection, tenant: Tenant) -> None:
+        """Write the file with a new password, create the user, and warn if the login does not work."""
         user, password = tenant.stored_user(self.user), secrets.token_urlsafe(PASSWORD_BYTES)
         text = self._text(tenant, password)
         if replace := self._is_remnant(tenant):
@@ -91,6 +87,7 @@ class LoginFile:
         return f"# The administrator {self.user} of the tenant {tenant.name} ({tenant.id}). Keep this file secret.\n"
 
     def _is_remnant(self, tenant: Tenant) -> bool:
+        """Return whether an earlier run has written the file for the same user and tenant."""
         header = self._header(tenant).encode()
         if self.path.is_symlink() or not self.path.is_file():
             return False
@@ -110,20 +107,23 @@ class LoginFile:
 
 
 def login_file(connection: Connection, path: str, user: str, address: str | None) -> LoginFile:
-    """Find the SASL listener and the mechanism. By default that is the listener of `connection`, if it has SASL."""
+    """Choose the listener, SCRAM mechanism and certificates for a login file, without writing it yet.
+
+    Without `address`, the listener of `connection` is used if it has SASL, and otherwise the brokers' SASL listener.
+    """
     if not _USER.fullmatch(user):
         raise CliError(f"--user {user!r}: use up to 100 letters, digits, '.', '_', '@' and '-'", code=Exit.USAGE)
     with BrokerPool(connection) as brokers:
         configs = [
-            {each.name: each.value or "" for each in describe_broker_configs(brokers, node)}
+            {entry.name: entry.value or "" for entry in describe_broker_configs(brokers, node)}
             for node in sorted(brokers.nodes())
         ]
         addresses = [address for _, address in sorted(brokers.nodes().items())]
-    own = connection.settings.get("security.protocol", "").upper()
+    current_protocol = connection.settings.get("security.protocol", "").upper()
     if address is not None:
         protocol, bootstrap = _parse_address(address)
-    elif own in SASL_PROTOCOLS:
-        protocol, bootstrap = own, _with_all_brokers(connection.bootstrap, addresses)
+    elif current_protocol in SASL_PROTOCOLS:
+        protocol, bootstrap = current_protocol, _with_all_brokers(connection.bootstrap, addresses)
     else:
         protocol, bootstrap = _sasl_listener(configs, [host for host, _ in addresses])
     tls = _trust(connection) if protocol == "SASL_SSL" else {}
@@ -133,46 +133,52 @@ def login_file(connection: Connection, path: str, user: str, address: str | None
 
 
 def _with_all_brokers(bootstrap: str, brokers: list[tuple[str, int]]) -> str:
-    """New connections begin at a bootstrap server, so a login with one address would depend on that broker."""
+    """Add all brokers to the bootstrap servers, so that clients do not depend on a single broker."""
     if len(brokers) < 2:
         return bootstrap
-    given = [split_address(server) for server in bootstrap.split(",")]
-    return ",".join(join_address(*address) for address in dict.fromkeys([*given, *brokers]))
+    servers = [split_address(server) for server in bootstrap.split(",")]
+    return ",".join(join_address(*address) for address in dict.fromkeys([*servers, *brokers]))
 
 
 def _parse_address(address: str) -> tuple[str, str]:
     protocol, _, servers = address.partition("://")
     if protocol.upper() not in SASL_PROTOCOLS:
         raise CliError(f"--address {address}: it must start with SASL_SSL:// or SASL_PLAINTEXT://", code=Exit.USAGE)
-    return protocol.upper(), ",".join(join_address(*split_address(each)) for each in servers.split(","))
+    return protocol.upper(), ",".join(join_address(*split_address(server)) for server in servers.split(","))
 
 
 def _sasl_listener(configs: list[dict[str, str]], hosts: list[str]) -> tuple[str, str]:
-    """The brokers' only SASL listener for clients, preferably with TLS."""
-    found: dict[tuple[str, str], list[str]] = {}
+    """Return the protocol and the addresses of the brokers' SASL listener for clients, preferring TLS.
+
+    Raise CliError if there is no such listener, or if the choice is ambiguous.
+    """
+    servers: dict[tuple[str, str], list[str]] = {}
     for config, default_host in zip(configs, hosts, strict=True):
-        protocols = dict(each.upper().partition(":")[::2] for each in _items(config, "listener.security.protocol.map"))
+        protocols = dict(item.upper().partition(":")[::2] for item in _items(config, "listener.security.protocol.map"))
         listeners = (*_items(config, "listeners"), *_items(config, "advertised.listeners"))
-        for name, place in {each.partition("://")[0].upper(): each.partition("://")[2] for each in listeners}.items():
+        for name, place in {item.partition("://")[0].upper(): item.partition("://")[2] for item in listeners}.items():
             host, _, port = place.rpartition(":")
             if name not in _items(config, "controller.listener.names") and port != "0":
                 server = join_address(default_host, int(port)) if host in ("", "0.0.0.0", "[::]") else place
-                found.setdefault((protocols.get(name, name), name), []).append(server)
+                servers.setdefault((protocols.get(name, name), name), []).append(server)
     for protocol in SASL_PROTOCOLS:
-        names = sorted(name for kind, name in found if kind == protocol)
+        names = sorted(name for kind, name in servers if kind == protocol)
         if len(names) > 1:
             raise CliError(f"the brokers have several SASL listeners: {', '.join(names)}", hint=_HINT_ADDRESS)
         if names:
-            return protocol, ",".join(found[protocol, names[0]])
+            return protocol, ",".join(servers[protocol, names[0]])
     raise CliError("--save needs a SASL listener, and the brokers' settings name none", hint=_HINT_ADDRESS)
 
 
 def _items(config: dict[str, str], key: str) -> list[str]:
-    return [each.strip() for each in config.get(key, "").split(",") if each.strip()]
+    return [item.strip() for item in config.get(key, "").split(",") if item.strip()]
 
 
 def _mechanism(connection: Connection, protocol: str, bootstrap: str, config: dict[str, str]) -> ScramMechanism:
-    """Only the listener knows its own mechanisms. If it cannot be reached from here, the broker's default is used."""
+    """Return the strongest SCRAM mechanism that a listener offers. Raise CliError if it offers none.
+
+    If the listener cannot be reached from here, the broker's sasl.enabled.mechanisms is used instead.
+    """
     without_login = {**connection.settings, "security.protocol": protocol.removeprefix("SASL_")}
     try:
         address = split_address(bootstrap.partition(",")[0])
@@ -190,18 +196,21 @@ def _mechanism(connection: Connection, protocol: str, bootstrap: str, config: di
 
 
 def _trust(connection: Connection) -> dict[str, str]:
-    """The caller's trusted certificates, inline so that the file works on other machines. Never a private key."""
+    """Return Java truststore settings with the certificates that this connection trusts.
+
+    The certificates are inline, so that the settings work on other machines. Private keys are never included.
+    """
     settings = connection.settings
     pem, location = settings.get("ssl.ca.pem", ""), settings.get("ssl.ca.location", "")
     if not pem and os.path.isfile(location):
         pem = Path(location).read_text("ascii", errors="replace")
     elif not pem and os.path.isdir(location):
         message("warning: ssl.ca.location is a directory, so the file relies on the system's certificates")
-    lines = [line.strip() for each in _CERTIFICATE.findall(pem) for line in each.splitlines()]
-    found = {"ssl.truststore.type": "PEM", "ssl.truststore.certificates": " \\\n  ".join(lines)} if lines else {}
+    lines = [line.strip() for certificate in _CERTIFICATE.findall(pem) for line in certificate.splitlines()]
+    tls = {"ssl.truststore.type": "PEM", "ssl.truststore.certificates": " \\\n  ".join(lines)} if lines else {}
     if settings.get("ssl.endpoint.identification.algorithm", "").lower() == "none":
-        found["ssl.endpoint.identification.algorithm"] = ""
-    return found
+        tls["ssl.endpoint.identification.algorithm"] = ""
+    return tls
 
 
 def has_user(connection: Connection, name: str) -> bool:
@@ -212,17 +221,17 @@ def has_user(connection: Connection, name: str) -> bool:
 
 
 def _await_user(connection: Connection, name: str) -> None:
-    """The next command may log in to any broker."""
+    """Wait until every reachable broker knows the user, because the next command may log in to any of them."""
     with BrokerPool(connection) as brokers:
         servers = [join_address(*address) for address in brokers.nodes().values()]
     for server in servers:
-        there = connection.with_settings({"bootstrap.servers": server})
+        broker = connection.with_settings({"bootstrap.servers": server})
         with suppress(Unreachable):
-            read_until(partial(has_user, there, name), bool, connection.timeout_s)
+            read_until(partial(has_user, broker, name), bool, connection.timeout_s)
 
 
 def _write_private(path: Path, text: str, *, replace: bool) -> None:
-    """The file appears complete or not at all, with mode 600."""
+    """Write a file with mode 600 through a temporary file, so that it never has partial content."""
     handle, temporary = tempfile.mkstemp(prefix=f".{path.name}.", dir=path.parent)
     try:
         with open(handle, "w", encoding="utf-8") as file:

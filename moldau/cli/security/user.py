@@ -30,7 +30,7 @@ from moldau.core.base.text import LineSplitter, decode_text
 from moldau.security.roles import ROLES, role_acls
 from moldau.security.sasl.scram import ScramMechanism
 
-MECHANISMS = {each.sasl_name: each for each in ScramMechanism}
+MECHANISMS = {mechanism.sasl_name: mechanism for mechanism in ScramMechanism}
 GENERATED_BYTES = 24
 MS_PER_S = 1000
 STDIN = "-"
@@ -70,8 +70,11 @@ def list_users(connection: Connection, output: str, names: tuple[str, ...]) -> N
 
     PLAIN and OAUTHBEARER users are not listed: they are defined in the broker's settings or by an identity provider.
     """
-    found = users.users(connection, names)
-    rows = [{"user": each.name, "mechanisms": list(each.mechanisms), "iterations": each.mechanisms} for each in found]
+    accounts = users.users(connection, names)
+    rows = [
+        {"user": account.name, "mechanisms": list(account.mechanisms), "iterations": account.mechanisms}
+        for account in accounts
+    ]
     emit_rows(output, ("user", "mechanisms"), rows)
 
 
@@ -99,7 +102,7 @@ def create(connection: Connection, name: str, mechanisms: tuple[str, ...], role:
         raise CliError("the options of a role need --role", code=Exit.USAGE)
     if has_user(connection, name):
         raise CliError(f"{name} already exists", hint=f"moldau user password {name}")
-    wanted = [MECHANISMS[each] for each in mechanisms] or [ScramMechanism.SCRAM_SHA_512]
+    wanted = [MECHANISMS[mechanism] for mechanism in mechanisms] or [ScramMechanism.SCRAM_SHA_512]
     users.set_password(connection, name, password_from(name, **source), wanted)
     message(f"{name} created" + (f"; it logs in as {connection.tenant}/{name}" if connection.tenant else ""))
     if role is not None:
@@ -117,8 +120,8 @@ def password(connection: Connection, name: str, **source: Any) -> None:
     Example:
       echo new-secret | moldau user password alice --password-file -
     """
-    there = users.users(connection, [name])[0]
-    for warning in users.set_password(connection, name, password_from(name, **source), _mechanisms(there)):
+    account = users.users(connection, [name])[0]
+    for warning in users.set_password(connection, name, password_from(name, **source), _mechanisms(account)):
         message(f"warning: {warning}")
     message(f"changed the password of {name}")
 
@@ -134,9 +137,9 @@ def delete(connection: Connection, name: str, yes: bool) -> None:
     Example:
       moldau user delete alice
     """
-    there = users.users(connection, [name])[0]
+    account = users.users(connection, [name])[0]
     confirm(f"Delete {name}?", yes=yes)
-    for warning in users.delete_user(connection, name, _mechanisms(there)):
+    for warning in users.delete_user(connection, name, _mechanisms(account)):
         message(f"warning: {warning}")
     message(f"{name} deleted")
 
@@ -166,7 +169,7 @@ def lifetime_option(name: str, text: str) -> Callable[[F], F]:
 def list_tokens(connection: Connection, output: str, names: tuple[str, ...], with_secrets: bool) -> None:
     """List the tokens that you are allowed to see."""
     columns = ["token", "owner", "requester", "renewers", "expires", "longest"]
-    rows = [_row(each, with_secrets) for each in users.tokens(connection, names)]
+    rows = [_row(info, with_secrets) for info in users.tokens(connection, names)]
     emit_rows(output, [*columns, "secret"] if with_secrets else columns, rows)
 
 
@@ -210,8 +213,8 @@ def expire(connection: Connection, token_id: str) -> None:
 # -- helpers
 
 
-def _mechanisms(there: ScramUser) -> list[ScramMechanism]:
-    return [MECHANISMS[each] for each in there.mechanisms]
+def _mechanisms(account: ScramUser) -> list[ScramMechanism]:
+    return [MECHANISMS[name] for name in account.mechanisms]
 
 
 def password_from(name: str, *, password_file: str | None, generate: bool) -> str:
@@ -219,9 +222,9 @@ def password_from(name: str, *, password_file: str | None, generate: bool) -> st
     if generate and password_file:
         raise CliError("give --generate or --password-file, not both", code=Exit.USAGE)
     if generate:
-        made = secrets.token_urlsafe(GENERATED_BYTES)
-        click.echo(made)
-        return made
+        generated = secrets.token_urlsafe(GENERATED_BYTES)
+        click.echo(generated)
+        return generated
     if password_file is None and sys.stdin.isatty():
         typed: str = click.prompt(f"Password of {name}", hide_input=True, confirmation_prompt=True, err=True)
         return typed
@@ -229,27 +232,28 @@ def password_from(name: str, *, password_file: str | None, generate: bool) -> st
         text = _first_line(sys.stdin.buffer)
     else:
         text = decode_text(Path(str(password_file)).read_bytes(), str(password_file))
-    found = text.partition("\n")[0]
-    if not found:
+    line = text.partition("\n")[0]
+    if not line:
         source = "standard input" if password_file in (None, STDIN) else password_file
         raise CliError(
             f"no password: the first line of {source} is empty",
             hint="--password-file FILE reads it from a file",
             code=Exit.USAGE,
         )
-    return found
+    return line
 
 
 def _first_line(file: BinaryIO) -> str:
-    """Read only one line: the writer may keep the pipe open."""
+    """Return the first line of a stream. The rest is not read, because the writer may keep the pipe open."""
     lines = LineSplitter("standard input")
-    found: list[bytes] = []
-    while not found and (content := file.readline()):
-        found = lines.feed(content)
-    return decode_text((found or lines.end() or [b""])[0], "standard input")
+    complete: list[bytes] = []
+    while not complete and (content := file.readline()):
+        complete = lines.feed(content)
+    return decode_text((complete or lines.end() or [b""])[0], "standard input")
 
 
 def _ms(duration: str | None) -> int:
+    """Convert an ISO-8601 duration to milliseconds. None selects a token's maximum lifetime."""
     if duration is None:
         return MAX_LIFETIME
     try:
@@ -258,16 +262,16 @@ def _ms(duration: str | None) -> int:
         raise CliError(f"{duration!r} is not a duration like PT12H or P2D", code=Exit.USAGE) from None
 
 
-def _row(each: DelegationTokenInfo, with_secret: bool) -> dict[str, Any]:
+def _row(info: DelegationTokenInfo, with_secret: bool) -> dict[str, Any]:
     row: dict[str, Any] = {
-        "token": each.id,
-        "owner": each.owner,
-        "requester": each.requester,
-        "renewers": list(each.renewers),
-        "expires": _time(each.expires_ms),
-        "longest": _time(each.longest_ms),
+        "token": info.id,
+        "owner": info.owner,
+        "requester": info.requester,
+        "renewers": list(info.renewers),
+        "expires": _time(info.expires_ms),
+        "longest": _time(info.longest_ms),
     }
-    return {**row, "secret": base64.b64encode(each.secret).decode()} if with_secret else row
+    return {**row, "secret": base64.b64encode(info.secret).decode()} if with_secret else row
 
 
 def _time(ms: int) -> str:

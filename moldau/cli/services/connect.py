@@ -75,18 +75,18 @@ def run(files: tuple[str, ...], connection: Connection, security: ListenerSecuri
     keep_freed_memory()
     reduce_gc_frequency()
     contents = {name: Path(name).read_bytes() for name in files}
-    found = config_files.read(contents)
-    settings = WorkerSettings(found.worker)
+    configs = config_files.read(contents)
+    settings = WorkerSettings(configs.worker)
     if settings.ignored:
         message(f"ignored worker settings: {', '.join(settings.ignored)}")
-    validated_connectors(found.connectors, settings)
+    validated_connectors(configs.connectors, settings)
     connection = worker_connection(settings, connection)
     if settings.config_topic and not once:
         from moldau.connect.cluster.admission import reason_to_stay_alone
 
-        if reason := reason_to_stay_alone(settings, connection, [each["name"] for each in found.connectors]):
+        if reason := reason_to_stay_alone(settings, connection, [config["name"] for config in configs.connectors]):
             message(f"warning: this worker runs alone, and ignores config.storage.topic: {reason}")
-            settings = WorkerSettings({**found.worker, "config.storage.topic": ""})
+            settings = WorkerSettings({**configs.worker, "config.storage.topic": ""})
     is_alone = not once and not settings.config_topic
     kept = _connector_file(settings, connection, contents) if is_alone else None
     worker = ConnectWorker(settings, connection, once=once, file=kept)
@@ -103,10 +103,10 @@ def run(files: tuple[str, ...], connection: Connection, security: ListenerSecuri
     with shutdown_on_signals(stopping), _stop_sources_on_signal(worker, cluster):
         try:
             if cluster is not None:
-                cluster.join([each["name"] for each in found.connectors], stopping.wait)
-            # Before the first request, which must not find a connector missing, or take its name.
-            for each in found.connectors:
-                worker.create(each)
+                cluster.join([config["name"] for config in configs.connectors], stopping.wait)
+            # Create the connectors before the REST API starts, so that no request misses one or takes its name.
+            for config in configs.connectors:
+                worker.create(config)
             worker.restore()
             listener.start()
             names = ", ".join(worker.views()) or "none yet"
@@ -134,7 +134,11 @@ def run(files: tuple[str, ...], connection: Connection, security: ListenerSecuri
 
 
 def _start_progress(worker: ConnectWorker, *, is_overdue: bool) -> StartProgress:
-    """Name the connectors that do not work yet. A listener's task runs only once its port is open."""
+    """Return which of the worker's connectors are still starting, and which have a problem.
+
+    With `is_overdue`, a connector that is still starting counts as a problem. A connector that listens on a port is
+    starting until that port is open.
+    """
     from moldau.cli.common.readiness import StartProgress
     from moldau.connect.runtime.tasks import TaskState
 
@@ -155,7 +159,10 @@ def _print_counts(worker: ConnectWorker) -> None:
 
 
 def _stop_sources_on_signal(worker: ConnectWorker, cluster: ClusterMember | None) -> AbstractContextManager[None]:
-    """SIGUSR1 stops the sources, so that the rest of a pipeline can drain. `moldau up` waits for the notification."""
+    """Return a context in which SIGUSR1 stops the source connectors, and then notifies `moldau up`.
+
+    This lets the rest of a pipeline catch up before a shutdown.
+    """
     from moldau.cli.common.readiness import SOURCES_STOPPED, service_manager
 
     def stop() -> None:
@@ -184,22 +191,25 @@ def _first_failure(failures: list[tuple[str, BaseException]], redactors: Mapping
 def _connector_file(
     settings: WorkerSettings, connection: Connection, files: Mapping[str, bytes]
 ) -> ConnectorFile | None:
-    """The loaded file of a worker alone. Raises ConfigError."""
+    """Load the file in which a standalone worker stores the connectors created through its REST API.
+
+    Return None if that file is disabled. Raise ConfigError if it is invalid.
+    """
     from moldau.connect.runtime import config_files
     from moldau.connect.runtime.connector_file import NO_FILE, SETTING, ConnectorFile, default_path
     from moldau.connect.runtime.views import StorageUnavailable
 
     if settings.connectors_file == NO_FILE:
         return None
-    # A pipe has another name in each run.
-    own = (name for name in files if os.path.isfile(name) and config_files.read({name: files[name]}).worker)
+    # Only regular files identify the worker, because a pipe has a different name in each run.
+    worker_files = (name for name in files if os.path.isfile(name) and config_files.read({name: files[name]}).worker)
     worker = {
-        "location": os.path.abspath(next(own, ".")),
+        "location": os.path.abspath(next(worker_files, ".")),
         "listeners": settings.listeners,
         "group.id": settings.group,
-        "bootstrap.servers": ",".join(sorted(each.strip() for each in connection.bootstrap.split(","))),
+        "bootstrap.servers": ",".join(sorted(server.strip() for server in connection.bootstrap.split(","))),
     }
-    # A file from before tenants stays in use: a login with a slash need not be a tenant's.
+    # Keep using a file from a release without tenants: a user name with a slash need not belong to a tenant.
     if connection.tenant and not os.path.exists(default_path(worker, os.environ)):
         worker["tenant"] = connection.tenant
     chosen = os.path.expanduser(settings.connectors_file)
@@ -218,7 +228,7 @@ def _connector_file(
 
 
 def _worker_id(settings: WorkerSettings, address: str) -> str:
-    """In a cluster, a wildcard address would name every worker."""
+    """Return the worker's id as HOST:PORT. In a cluster, the host name replaces a wildcard, to keep ids unique."""
     host, _, port = address.rpartition(":")
     if settings.config_topic and host in ("0.0.0.0", "[::]"):
         host = socket.gethostname()
@@ -226,6 +236,7 @@ def _worker_id(settings: WorkerSettings, address: str) -> str:
 
 
 def _listener(api: RestApi, worker: ConnectWorker, security: ListenerSecurity) -> RestServer:
+    """Open the server for the worker's REST API, at the address in the setting `listeners`."""
     from moldau.worker.listener import open_listener
 
     name = worker.settings.listeners

@@ -19,7 +19,7 @@ from moldau.core.base.errors import ConfigError
 if TYPE_CHECKING:
     from moldau.connect.runtime.config_files import ConfigFiles
 
-# A converter is valid only with an address, even if it is never used. The default port may be another registry's.
+# A converter needs a registry URL to be valid, even if it never runs. The default URL could reach another registry.
 _STOPPED_REGISTRY = "http://the-registry-is-not-running.invalid"
 
 files_argument = click.argument("files", nargs=-1, type=click.Path(exists=True, dir_okay=False), metavar="[FILE]...")
@@ -29,7 +29,7 @@ connector_option = click.option(
 
 
 def read_connectors(files: Sequence[str], names: Sequence[str]) -> ConfigFiles:
-    """Return the worker's settings and the named connectors, or all. Raises CliError and ConfigError.
+    """Return the worker's settings and the named connectors, by default all connectors.
 
     With a platform file, the rest of the command runs in its folder and with its registry, as its worker would.
     """
@@ -52,6 +52,7 @@ def read_connectors(files: Sequence[str], names: Sequence[str]) -> ConfigFiles:
 
 
 def _is_platform(path: Path) -> bool:
+    """Return whether a file is a platform file with a [connect] section."""
     from moldau.cli.platform.platform_file import read_document
 
     try:
@@ -62,6 +63,7 @@ def _is_platform(path: Path) -> bool:
 
 
 def _enter_platform(path: Path) -> ConfigFiles:
+    """Return a platform's worker settings and connectors, and switch the command to its folder and registry."""
     from moldau.cli.platform.platform_file import parse_platform, read_document
     from moldau.connect.runtime.config_files import ConfigFiles
 

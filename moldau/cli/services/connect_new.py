@@ -61,7 +61,7 @@ def new(kind: str, name: str, directory: Path | None) -> None:
 
 
 def _require_free(module: str, class_name: str) -> None:
-    """Raises CliError."""
+    """Raise CliError if a built-in connector has the class name, or an installed module has the module name."""
     from moldau.connect.runtime.plugins import BUILT_IN
 
     if any(class_name in (plugin.name, *plugin.aliases) for plugin in BUILT_IN):

@@ -50,11 +50,11 @@ def preview(
     """
     from moldau.connect.runtime.worker_settings import WorkerSettings
 
-    found = read_connectors(files, names)
-    if not found.connectors:
+    declared = read_connectors(files, names)
+    if not declared.connectors:
         raise CliError("no file has a connector.class", code=Exit.USAGE)
-    settings = WorkerSettings(found.worker)
-    configs = validated_connectors(found.connectors, settings)
+    settings = WorkerSettings(declared.worker)
+    configs = validated_connectors(declared.connectors, settings)
     if not all(config.is_source for config in configs):
         connection = worker_connection(settings, connection)
     rows = []
@@ -73,23 +73,23 @@ def preview(
 
 
 def validated_connectors(connectors: list[dict[str, str]], settings: WorkerSettings) -> list[ConnectorConfig]:
-    """Validate all connectors before any starts. Raises CliError with every problem."""
+    """Validate all connectors and return their configs. Raise one CliError that lists every problem."""
     from moldau.connect import BadSettings
     from moldau.connect.runtime.config import validate_config
 
     configs, wrong = [], []
-    for each in connectors:
+    for connector in connectors:
         try:
-            configs.append(validate_config(each, settings))
+            configs.append(validate_config(connector, settings))
         except BadSettings as bad:
-            wrong += [f"connector {each['name']}: {name}: {why}" for name, why in bad.problems.items()]
+            wrong += [f"connector {connector['name']}: {name}: {why}" for name, why in bad.problems.items()]
     if wrong:
         raise CliError("\n       ".join(wrong), code=Exit.USAGE)
     return configs
 
 
 def worker_connection(settings: WorkerSettings, connection: Connection) -> Connection:
-    """Add the client settings of the worker's file. The command line and the profile take precedence."""
+    """Return the connection with the worker file's client settings added. Options and the profile take precedence."""
     from moldau.client.config import from_java, with_hosts
 
     with usage_errors("the worker's settings"):
@@ -98,13 +98,14 @@ def worker_connection(settings: WorkerSettings, connection: Connection) -> Conne
     if "bootstrap.servers" in settings.client and not (context.params["bootstrap"] or context.params["profile"]):
         merged["bootstrap.servers"] = with_hosts(settings.client["bootstrap.servers"])
     connection = replace(connection, bootstrap=merged["bootstrap.servers"], settings=merged)
-    # A connector may name any cluster or registry, which would get the worker's login.
+    # Withhold the platform's login, because a connector could send it to any cluster or registry that it names.
     return connection if names_cluster(settings.client) else platform_connection(connection, lends_login=False)
 
 
 def _traces(
     config: ConnectorConfig, settings: WorkerSettings, connection: Connection, count: int, wait_s: float
 ) -> list[Trace]:
+    """Run a connector's first records through its transforms, and return each record's intermediate results."""
     from moldau.connect.runtime.preview import preview as trace_records
     from moldau.connect.runtime.tasks import summary
 
@@ -123,7 +124,7 @@ def _trace_row(connector: str, trace: Trace, redact: Callable[[str], str]) -> di
         {
             "name": step.name,
             "type": step.type,
-            "records": [_record_row(each, redact) for each in step.records],
+            "records": [_record_row(result, redact) for result in step.records],
             "error": _readable(step.error, redact),
         }
         for step in trace.steps
@@ -146,22 +147,25 @@ def _record_row(record: Record, redact: Callable[[str], str]) -> dict[str, Any]:
 
 
 def _readable(value: Any, redact: Callable[[str], str]) -> Any:
-    """JSON for people: bytes, decimals and times are text. A transform may have copied a secret into any text."""
+    """Convert a value to JSON for display, with bytes, decimals and times as text.
+
+    Every text is redacted, because a transform may have copied a secret into it.
+    """
     import msgspec
 
     if isinstance(value, msgspec.Raw):
         value = json.loads(bytes(value))
     if isinstance(value, dict):
-        return {str(name): _readable(each, redact) for name, each in value.items()}
+        return {str(name): _readable(item, redact) for name, item in value.items()}
     if isinstance(value, list | tuple):
-        return [_readable(each, redact) for each in value]
+        return [_readable(item, redact) for item in value]
     if isinstance(value, int | None) or (isinstance(value, float) and math.isfinite(value)):
         return value
     return redact(value.decode(errors="backslashreplace") if isinstance(value, bytes) else str(value))
 
 
 def _lines(number: int, row: Mapping[str, Any]) -> Iterator[str]:
-    """After a step, only what it changed is shown."""
+    """Yield the text preview of one record: its input, and then what each transform has changed."""
     yield f"{row['connector']}, record {number}"
     before = [row["input"]]
     yield from _changes(row["input"], {"headers": []} | dict.fromkeys(("partition", "offset", "timestamp")), False)
@@ -182,6 +186,7 @@ def _lines(number: int, row: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _changes(record: Mapping[str, Any], before: Mapping[str, Any], after_step: bool) -> Iterator[str]:
+    """Yield a line for each field of a previewed record that differs from `before`."""
     for name, value in record.items():
         if name in before and json.dumps(before[name]) == json.dumps(value):
             continue
@@ -193,10 +198,10 @@ def _changes(record: Mapping[str, Any], before: Mapping[str, Any], after_step: b
 
 
 def _outline(schema: Mapping[str, Any]) -> str:
-    """A schema on one line, without the fields of nested structs."""
+    """Format a schema on one line, without the fields of nested structs."""
     if "fields" not in schema:
         return _type_name(schema)
-    fields = ", ".join(f"{each['field']}: {_type_name(each)}" for each in schema["fields"])
+    fields = ", ".join(f"{field['field']}: {_type_name(field)}" for field in schema["fields"])
     return f"{schema.get('name', 'struct')} {{{fields}}}"
 
 

@@ -89,7 +89,7 @@ def verify(
             verification = Verification(source, sink, limits, progress)
         try:
             report = verification.run()
-        except Exception as error:  # noqa: BLE001 - the usual exit code of an error means a difference here
+        except Exception as error:  # noqa: BLE001 - an error must not exit with 1, which means "different"
             if os.environ.get(TRACEBACK):
                 sys.excepthook(type(error), error, error.__traceback__)
             raise CliError(
@@ -118,6 +118,7 @@ def verify(
 def _connectors(
     files: tuple[str, ...], names: tuple[str, ...]
 ) -> tuple[WorkerSettings, ConnectorConfig, ConnectorConfig]:
+    """Return the worker's settings, the source and the sink. Raise CliError without exactly one of each."""
     from moldau.connect.runtime.worker_settings import WorkerSettings
 
     with usage_errors(caught=(ConfigError, OSError)):
@@ -136,6 +137,7 @@ def _connectors(
 
 
 def _lines(report: Report) -> Iterator[str]:
+    """Yield the text output of `connect verify`: the differing keys, a summary for each table, and notes."""
     keys = [
         {"table": checked.target, "row": verdict.value, "key": _key_text(key), "columns": columns}
         for checked in report.tables
@@ -177,7 +179,7 @@ def _key_text(key: Mapping[str, Any]) -> str:
 
 
 class _ProgressBar:
-    """A bar on a terminal, and else a line every few seconds. Both go to standard error."""
+    """Shows progress on standard error: as a bar on a terminal, and otherwise as a line every few seconds."""
 
     def __init__(self) -> None:
         self._is_terminal = sys.stderr.isatty()

@@ -43,7 +43,7 @@ def connector() -> None:
 
 @contextmanager
 def _worker_client(login: RestLogin) -> Iterator[ConnectClient]:
-    """A client of the worker, whose errors become messages and exit codes."""
+    """Yield a client for a Connect worker, and convert its errors to CliError."""
     client = ConnectClient(*rest_target(login, "connect", DEFAULT_URL), login.timeout_s)
     client.on_warning = lambda text: message(f"warning: {text}")
     try:
@@ -80,15 +80,15 @@ def list_connectors(client: ConnectClient, output: str) -> None:
     """List the connectors and their states."""
     rows = [
         {
-            "name": each.name,
-            "type": each.kind,
-            "state": each.state,
-            "tasks": len(each.tasks),
-            "running": sum(task.state == "RUNNING" for task in each.tasks),
-            "failed": sum(task.state == "FAILED" for task in each.tasks),
-            "class": each.config.get("connector.class"),
+            "name": info.name,
+            "type": info.kind,
+            "state": info.state,
+            "tasks": len(info.tasks),
+            "running": sum(task.state == "RUNNING" for task in info.tasks),
+            "failed": sum(task.state == "FAILED" for task in info.tasks),
+            "class": info.config.get("connector.class"),
         }
-        for each in client.connectors()
+        for info in client.connectors()
     ]
     emit_rows(output, ("name", "type", "state", "tasks", "running", "failed", "class"), rows)
 
@@ -109,17 +109,17 @@ def create(client: ConnectClient, files: tuple[str, ...], replace: bool, stopped
     """
     from moldau.connect.runtime import config_files
 
-    found = config_files.read({name: _content(name) for name in files})
-    if found.worker or not found.connectors:
+    declared = config_files.read({name: _content(name) for name in files})
+    if declared.worker or not declared.connectors:
         raise CliError("a file has settings without connector.class; only connectors can be created", code=Exit.USAGE)
     existing = set(client.names())
-    if not replace and (taken := [each["name"] for each in found.connectors if each["name"] in existing]):
+    if not replace and (taken := [config["name"] for config in declared.connectors if config["name"] in existing]):
         raise CliError(
             f"already exists: {', '.join(taken)}; nothing was changed", hint="--replace replaces the settings"
         )
-    if len(found.connectors) > 1:
-        _validate(client, found.connectors)
-    for config in found.connectors:
+    if len(declared.connectors) > 1:
+        _validate(client, declared.connectors)
+    for config in declared.connectors:
         name = config["name"]
         if name in existing:
             client.change(name, config)
@@ -130,7 +130,7 @@ def create(client: ConnectClient, files: tuple[str, ...], replace: bool, stopped
 
 
 def _validate(client: ConnectClient, configs: list[dict[str, str]]) -> None:
-    """One invalid connector must not leave half of a pipeline running. Raises CliError."""
+    """Raise CliError if the worker finds any connector invalid, so that a pipeline is not half created."""
     wrong = [
         f"connector {config['name']}: {check.name}: {why}"
         for config in configs
@@ -151,18 +151,18 @@ def _content(name: str) -> bytes:
 @connect_options
 def status(client: ConnectClient, name: str, output: str) -> int:
     """Show a connector's tasks, their workers and their errors. Exits with 6 if any has failed."""
-    found = client.connector(name)
-    tasks = [{"task": each.id, "state": each.state, "worker": each.worker, "trace": each.trace} for each in found.tasks]
-    shown = {"name": name, "type": found.kind, "state": found.state, "worker": found.worker, "trace": found.trace}
-    emit_object(output, {**shown, "tasks": tasks}, lambda: _status_lines(found, tasks))
-    return Exit.CHECK_FAILED if found.failed else Exit.OK
+    info = client.connector(name)
+    tasks = [{"task": task.id, "state": task.state, "worker": task.worker, "trace": task.trace} for task in info.tasks]
+    shown = {"name": name, "type": info.kind, "state": info.state, "worker": info.worker, "trace": info.trace}
+    emit_object(output, {**shown, "tasks": tasks}, lambda: _status_lines(info, tasks))
+    return Exit.CHECK_FAILED if info.failed else Exit.OK
 
 
-def _status_lines(found: ConnectorStatus, tasks: list[dict[str, Any]]) -> Iterator[str]:
-    yield f"{found.kind} connector {found.name} is {found.state}"
+def _status_lines(info: ConnectorStatus, tasks: list[dict[str, Any]]) -> Iterator[str]:
+    yield f"{info.kind} connector {info.name} is {info.state}"
     if tasks:
         yield from ("", *table(("task", "state", "worker"), tasks))
-    for who, trace in [("the connector", found.trace), *((f"task {each.id}", each.trace) for each in found.tasks)]:
+    for who, trace in [("the connector", info.trace), *((f"task {task.id}", task.trace) for task in info.tasks)]:
         if trace:
             yield from ("", f"{who}:", *(f"  {line}" for line in trace.rstrip().splitlines()))
 
@@ -249,16 +249,18 @@ def offsets(client: ConnectClient, name: str, file: str | None, reset: bool, yes
 
 
 def _offsets_in(file: str) -> list[dict[str, Any]]:
-    """A list of offsets, or the REST API's response with one. Raises CliError."""
+    """Read connector offsets from a JSON file, which has either a list or a response of the REST API."""
     with usage_errors(f"{file} is not valid JSON"):
-        found = load_struct(decode_text(_content(file), file), object)
-    found = found.get("offsets") if isinstance(found, dict) else found
+        entries = load_struct(decode_text(_content(file), file), object)
+    entries = entries.get("offsets") if isinstance(entries, dict) else entries
     fields = {"partition", "offset"}
     if not (
-        found and isinstance(found, list) and all(isinstance(each, dict) and each.keys() == fields for each in found)
+        entries
+        and isinstance(entries, list)
+        and all(isinstance(entry, dict) and entry.keys() == fields for entry in entries)
     ):
         raise CliError(f"{file} is not a list of objects with partition and offset", code=Exit.USAGE)
-    return found
+    return entries
 
 
 @connector.command()
@@ -267,7 +269,7 @@ def _offsets_in(file: str) -> list[dict[str, Any]]:
 @connect_options
 def delete(client: ConnectClient, name: str, yes: bool) -> None:
     """Delete a connector. Its offsets and topics remain."""
-    client.connector(name)  # do not ask about one that does not exist
+    client.connector(name)  # fail before the question if the connector does not exist
     confirm(f"Delete connector {name} and its settings?", yes=yes)
     client.delete(name)
     message(f"deleted connector {name}; a new connector with this name continues from its offsets")

@@ -77,7 +77,7 @@ _LOOPBACK = frozenset({"127.0.0.1", "::1", "localhost"})
 )
 @click.option("--with-parent", type=int, default=0, hidden=True, help="Exit when the parent process exits.")
 @connection_options
-def console(connection: Connection, listen: str, url: str, masking: str | None, idle_min: float, **given: Any) -> None:
+def console(connection: Connection, listen: str, url: str, masking: str | None, idle_min: float, **flags: Any) -> None:
     """Run the web console for topics, records, consumer groups and configs.
 
     Without -b or --profile it shows all clusters in `moldau profile list`, or localhost:9092 if there are none. If a
@@ -99,7 +99,7 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
     from moldau.console.site import ConsoleOptions, TenantServices
     from moldau.console.sql.messages import SqlLimits
 
-    if given["with_parent"] and not signal_when_orphaned(given["with_parent"]):
+    if flags["with_parent"] and not signal_when_orphaned(flags["with_parent"]):
         sys.exit(Exit.ERROR)
     host, port = _address(listen)
     public = urlsplit(url)
@@ -109,58 +109,63 @@ def console(connection: Connection, listen: str, url: str, masking: str | None, 
         root=public.path.rstrip("/"),
         public=public.netloc,
         secure=public.scheme == "https",
-        registry=given["registry"].rstrip("/") or platform_url("registry") or "",
-        connect=given["connect"].rstrip("/") or platform_url("connect") or "",
-        programs=[part_address("--program", each) for each in given["programs"]],
-        projections=[part_address("--projection", each) for each in given["projections"]],
-        tenant_services=_tenant_services(given["tenant_services"]),
-        health_timeout_ms=int(given["health_timeout"] * 1000),
+        registry=flags["registry"].rstrip("/") or platform_url("registry") or "",
+        connect=flags["connect"].rstrip("/") or platform_url("connect") or "",
+        programs=[part_address("--program", text) for text in flags["programs"]],
+        projections=[part_address("--projection", text) for text in flags["projections"]],
+        tenant_services=_tenant_services(flags["tenant_services"]),
+        health_timeout_ms=int(flags["health_timeout"] * 1000),
         idle_s=idle_min * 60,
-        shown_characters_max=given["max_characters"],
-        map_nodes_max=given["max_map_nodes"],
+        shown_characters_max=flags["max_characters"],
+        map_nodes_max=flags["max_map_nodes"],
         login_always=host not in _LOOPBACK,
         masking=read_masking(masking) if masking else MaskingRules(),
-        sql=SqlLimits(given["sql_timeout"], given["sql_memory"] << 20, given["sql_max_rows"], given["sql_max_queries"]),
+        sql=SqlLimits(flags["sql_timeout"], flags["sql_memory"] << 20, flags["sql_max_rows"], flags["sql_max_queries"]),
     )
     # A tenant that runs its own console needs no --tenant-service.
     tenant, separator, _ = connection.settings.get("sasl.username", "").partition("/")
     if separator:
-        own = TenantServices(options.connect, options.programs, options.projections)
-        options = replace(options, own_tenant=tenant, tenant_services={tenant: own, **options.tenant_services})
-    targets = [ConsoleCluster(*each) for each in clusters(connection)]
+        services = TenantServices(options.connect, options.programs, options.projections)
+        options = replace(options, own_tenant=tenant, tenant_services={tenant: services, **options.tenant_services})
+    targets = [ConsoleCluster(*cluster) for cluster in clusters(connection)]
     run(targets, host, port, options, message, notify_ready)
 
 
 def clusters(given: Connection) -> list[tuple[str, Connection, str]]:
-    """(name, connection, registry URL) for -b or --profile; otherwise for all profiles, or the default address."""
+    """Return the name, connection and registry URL of each cluster that the console shows.
+
+    With -b, --profile or a running platform, that is one cluster. Otherwise it is the cluster of each profile, or the
+    default address if there are no profiles.
+    """
     context = click.get_current_context()
     known = all_profiles(Path.cwd())
     named = context.params.get("profile")
     if context.params.get("bootstrap") or named or platform_url("bootstrap"):
         return [(named or given.bootstrap, given, known.get(named).registry if named else "")]
-    found = [(name, _connection(name, each, given), each.registry) for name, each in known.named.items()]
-    return found or [(given.bootstrap, given, "")]
+    profiles = [(name, _connection(name, profile, given), profile.registry) for name, profile in known.named.items()]
+    return profiles or [(given.bootstrap, given, "")]
 
 
-def _connection(name: str, profile: Profile, given: Connection) -> Connection:
+def _connection(name: str, profile: Profile, default: Connection) -> Connection:
+    """Return the connection that a profile describes."""
     from moldau.client.config import Connection, follow_settings_file, properties_text
 
     with usage_errors(f"profile {name}", caught=(OSError, ValueError)):
         path = profile.command_config
         file = properties_text(path)
-        built = Connection.build(profile.bootstrap, given.bootstrap, file, profile.settings, given.timeout_s)
+        built = Connection.build(profile.bootstrap, default.bootstrap, file, profile.settings, default.timeout_s)
         if path:
             follow_settings_file(path)
     return built
 
 
-def _tenant_services(given: tuple[str, ...]) -> dict[str, TenantServices]:
-    """Raises CliError, ConfigError."""
+def _tenant_services(arguments: tuple[str, ...]) -> dict[str, TenantServices]:
+    """Parse the --tenant-service options into the services of each tenant."""
     from moldau.console.site import TenantServices
     from moldau.security.tenants.tenant import tenant_name_problem
 
-    found: dict[str, TenantServices] = {}
-    for text in given:
+    by_tenant: dict[str, TenantServices] = {}
+    for text in arguments:
         target, _, url = text.partition("=")
         tenant, _, kind = target.partition(":")
         if kind not in ("connect", "program", "projection") or tenant_name_problem(tenant):
@@ -168,16 +173,16 @@ def _tenant_services(given: tuple[str, ...]) -> dict[str, TenantServices]:
                 "--tenant-service needs TENANT:connect=URL, TENANT:program=[NAME=]URL or TENANT:projection=[NAME=]URL",
                 code=Exit.USAGE,
             )
-        own, address = found.get(tenant, TenantServices()), part_address("--tenant-service", url)
+        services, address = by_tenant.get(tenant, TenantServices()), part_address("--tenant-service", url)
         if kind == "program":
-            found[tenant] = replace(own, programs=[*own.programs, address])
+            by_tenant[tenant] = replace(services, programs=[*services.programs, address])
         elif kind == "projection":
-            found[tenant] = replace(own, projections=[*own.projections, address])
-        elif own.connect:
+            by_tenant[tenant] = replace(services, projections=[*services.projections, address])
+        elif services.connect:
             raise CliError(f"--tenant-service names two Connect workers for {tenant}; give one", code=Exit.USAGE)
         else:
-            found[tenant] = replace(own, connect=address.url.rstrip("/"))
-    return found
+            by_tenant[tenant] = replace(services, connect=address.url.rstrip("/"))
+    return by_tenant
 
 
 def _address(listen: str) -> tuple[str, int]:

@@ -45,6 +45,7 @@ def eventstore() -> None:
 
 
 def _with_log(log: TopicLog, work: Callable[[EventLog], Awaitable[T]]) -> T:
+    """Open the event log, run `work` on it, and return the result. Ctrl-C cancels the work."""
     return run_until_signal(log.run(work))
 
 
@@ -73,9 +74,9 @@ def create(connection: Connection, topic: str, partitions: int, replication_fact
     async def work(log: EventLog) -> int:
         return log.partitions
 
-    there = _with_log(TopicLog(connection, topic, partitions, replication_factor=replication_factor), work)
-    if there != partitions:
-        raise CliError(f"{topic} already exists with {there} partitions; that cannot be changed")
+    actual = _with_log(TopicLog(connection, topic, partitions, replication_factor=replication_factor), work)
+    if actual != partitions:
+        raise CliError(f"{topic} already exists with {actual} partitions; that cannot be changed")
     factor = replication_factor and Admin(connection).new_topics([topic])[0].replication_factor
     if factor != replication_factor:
         raise CliError(f"{topic} already exists with replication factor {factor}; reassign its partitions to change it")
@@ -107,47 +108,53 @@ def read(
             return await _read_all(log, after, limit + 1, modes["receipts"])
         return await _read_stream(log, stream, after, limit + 1, modes["backwards"])
 
-    found = _with_log(TopicLog(connection, topic, partitions=0, operations="read"), work)
-    shown = found[:limit]
+    events = _with_log(TopicLog(connection, topic, partitions=0, operations="read"), work)
+    shown = events[:limit]
     columns = (*COLUMNS, "metadata") if any(event.metadata for event in shown) else COLUMNS
     emit_rows(output, columns, [_row(event) for event in shown])
-    if len(found) > limit:
+    if len(events) > limit:
         message(f"there are more than {limit:,} events: raise --limit to see them")
 
 
 async def _read_stream(log: EventLog, stream: str, after: int, limit: int, backwards: bool) -> list[StoredEvent]:
-    found: list[StoredEvent] = []
+    """Return up to `limit` events of a stream after version `after`. Raise StreamDeleted if it is deleted."""
+    events: list[StoredEvent] = []
     upto: int | None = None
-    while len(found) < limit and (upto is None or after < upto):
-        (page,) = await log.read_streams([StreamQuery(stream, after, upto, min(limit - len(found), PAGE), backwards)])
+    while len(events) < limit and (upto is None or after < upto):
+        (page,) = await log.read_streams([StreamQuery(stream, after, upto, min(limit - len(events), PAGE), backwards)])
         if page.version == DELETED_VERSION:
             raise StreamDeleted(stream)
         if not page.events:
             break
-        found += page.events
+        events += page.events
         if backwards:
-            upto = found[-1].version - 1
+            upto = events[-1].version - 1
         else:
-            after, upto = found[-1].version, upto or page.version
-    return found
+            after, upto = events[-1].version, upto or page.version
+    return events
 
 
 async def _read_all(log: EventLog, after: int, limit: int, receipts: bool) -> list[StoredEvent]:
-    found: list[StoredEvent] = []
+    """Return up to `limit` events of all streams, partition by partition.
+
+    Of a deleted stream, only the deletion marker is returned. `receipts` includes the records that remember command
+    ids.
+    """
+    events: list[StoredEvent] = []
     for partition in range(log.partitions):
         offset, end = 0, await log.end(partition)
         deleted = (await log.deleted_since(partition, 0)).streams
-        while offset < end and len(found) < limit:
+        while offset < end and len(events) < limit:
             page = await log.fetch(partition, offset)
             offset = page.next_offset
-            found += [
+            events += [
                 event
                 for event in page.events
                 if event.version > after
                 and (receipts or not event.stream.startswith(RECEIPT_PREFIX))
                 and (event.stream not in deleted or event.version == DELETED_VERSION)
             ]
-    return found[:limit]
+    return events[:limit]
 
 
 def _row(event: StoredEvent) -> dict[str, Any]:
@@ -179,6 +186,7 @@ def _json_or_text(data: bytes) -> Any:
 
 
 def _exact_number(digits: str) -> float | Decimal:
+    """Parse a JSON number as a float, or as a Decimal if a float would lose digits."""
     return float(digits) if Decimal(repr(float(digits))) == Decimal(digits) else Decimal(digits)
 
 
@@ -195,7 +203,7 @@ def streams(
 ) -> None:
     """List the most recently written streams, newest first."""
     scan_bytes = SCAN_BYTES * max(scan, SCAN_OFFSETS) // SCAN_OFFSETS
-    found = _with_log(
+    recent = _with_log(
         TopicLog(connection, topic, partitions=0, operations="read"),
         lambda log: recent_streams(
             log, limit, prefix=prefix, receipts=receipts, scan_offsets=scan, scan_bytes=scan_bytes
@@ -210,12 +218,12 @@ def streams(
             "partition": partition,
             "offset": offset,
         }
-        for name, version, time_ms, type, partition, offset in found.streams
+        for name, version, time_ms, type, partition, offset in recent.streams
     ]
     emit_rows(output, ("stream", "version", "time", "type"), rows)
-    if found.has_more:
+    if recent.has_more:
         message(f"there are more than {limit:,} streams: raise --limit to see them")
-    if found.scan_limited:
+    if recent.scan_limited:
         message("only the latest records were searched: raise --scan to find older streams")
 
 
@@ -282,14 +290,18 @@ def delete(connection: Connection, topic: str, stream: str, expected: int) -> No
 
 
 def _payload(text: str) -> EncodedEvent:
-    event, data = _json_object(text, 'a JSON object with a "type"', lambda found: isinstance(found.get("type"), str))
+    """Convert an EVENT argument, a JSON object with a "type", to the event to store."""
+    event, data = _json_object(text, 'a JSON object with a "type"', lambda fields: isinstance(fields.get("type"), str))
     if event["type"] == DELETED_TYPE:
         raise CliError(f"the type {DELETED_TYPE} is reserved", hint="use `moldau eventstore delete`", code=Exit.USAGE)
     return EncodedEvent(event["type"], data)
 
 
 def _json_object(text: str, wanted: str, fits: Callable[[dict[str, Any]], bool]) -> tuple[dict[str, Any], bytes]:
-    """The object, and its text as typed, so that long numbers keep their digits. Raises CliError if it is invalid."""
+    """Parse a JSON object, and return it with its original bytes, so that long numbers keep their digits.
+
+    Raise CliError if it is invalid or `fits` rejects it. `wanted` describes the expected value in that error.
+    """
     data = text.strip().encode()
     try:
         event = msgspec.json.decode(data)  # as strict as a store: no NaN, no lone surrogates

@@ -81,12 +81,13 @@ def project(
     status = ProjectionStatus(view.name, topics[0], [str(table.name) for table in view.tables], topics[1:])
     status.last_failure = last_failure
     tracer = tracer_from_environment("moldau-eventstore")
-    told = _ProgressPrinter()
-    if not (logger := logging.getLogger("moldau.eventstore")).hasHandlers():  # it says when a new version is live
+    printer = _ProgressPrinter()
+    if not (logger := logging.getLogger("moldau.eventstore")).hasHandlers():  # it logs when a new version goes live
         logger.addHandler(logging.StreamHandler())
         logger.setLevel(logging.INFO)
 
     async def work() -> None:
+        """Open the stores and run the projection. Report a handler's exception as a CliError."""
         async with AsyncExitStack() as opened:
             for events in stores:
                 events.tracer = tracer
@@ -95,7 +96,7 @@ def project(
             notify_ready()
             following = asyncio.create_task(status.follow_end(*stores)) if http else None
             try:
-                await view.run(stores, database, progress=told, status=status, **modes)
+                await view.run(stores, database, progress=printer, status=status, **modes)
             except MoldauError:
                 raise
             except Exception as error:  # noqa: BLE001 - raised by the user's handler
@@ -178,6 +179,7 @@ def discard(projection: str, database: str, stream: str | None, topic: str | Non
 
 
 def _report_request(view: Projection, action: str, stream: str | None, count: int) -> None:
+    """Print how many parked events will be replayed or discarded. Raise CliError if a named stream has none."""
     if count:
         events = "1 event" if count == 1 else f"{count:,} events"
         message(f"{view.name} will {action} {events}, now or when it runs next")

@@ -26,32 +26,39 @@ from moldau.worker.tracing import tracer_from_environment
 
 
 def find_subscription(name: str) -> Subscription | ProcessManager[Any]:
-    """Raises CliError."""
-    found = find_object(name, object)
-    if not isinstance(found, Subscription | ProcessManager):
-        raise CliError(f"{name} is of type {type(found).__name__}, not Subscription or ProcessManager", code=Exit.USAGE)
-    return found
+    """Import the subscription or process manager that MODULE:NAME names. Raise CliError for any other object."""
+    imported = find_object(name, object)
+    if not isinstance(imported, Subscription | ProcessManager):
+        raise CliError(
+            f"{name} is of type {type(imported).__name__}, not Subscription or ProcessManager", code=Exit.USAGE
+        )
+    return imported
 
 
 def find_store(name: str, connection: Connection | None = None) -> Store:
-    """The named `Store`, or a new one like the named `SyncStore`, which handlers may still use. Raises CliError."""
-    found = find_object(name, object)
-    if not isinstance(found, Store | SyncStore):
-        raise CliError(f"{name} is of type {type(found).__name__}, not Store or SyncStore", code=Exit.USAGE)
+    """Import the event store that MODULE:NAME names, and point it at `connection` if one is given.
+
+    For a SyncStore, return a new Store with the same configuration, because handlers may still use the original. Raise
+    CliError if the object is not a store.
+    """
+    store = find_object(name, object)
+    if not isinstance(store, Store | SyncStore):
+        raise CliError(f"{name} is of type {type(store).__name__}, not Store or SyncStore", code=Exit.USAGE)
     if connection is not None:
         if not platform_use().is_overridden:
-            _warn_of_replaced_address(name, found if isinstance(found, Store) else found._recipe.build(), connection)
+            _warn_of_replaced_address(name, store if isinstance(store, Store) else store._recipe.build(), connection)
         try:
-            found.connect(connection)
+            store.connect(connection)
         except RuntimeError:
             raise CliError(f"{name} was opened by its module's import", hint="move that code into a function") from None
-    return found if isinstance(found, Store) else found._recipe.build()
+    return store if isinstance(store, Store) else store._recipe.build()
 
 
 def _warn_of_replaced_address(name: str, store: Store, used: Connection) -> None:
-    own = getattr(store.parts.log, "connection", used).bootstrap
-    if not is_same_cluster(own, f"{used.bootstrap},{DEFAULT_BOOTSTRAP}"):
-        message(f"warning: this command uses {used.bootstrap}, not the address in {name}; -b {own} selects that")
+    """Warn if the command uses a different cluster than the one that the store's code names."""
+    in_code = getattr(store.parts.log, "connection", used).bootstrap
+    if not is_same_cluster(in_code, f"{used.bootstrap},{DEFAULT_BOOTSTRAP}"):
+        message(f"warning: this command uses {used.bootstrap}, not the address in {name}; -b {in_code} selects that")
 
 
 @click.command()
@@ -86,41 +93,41 @@ def subscribe(
 
     if not http and (security.certificate or security.login or security.names):
         raise CliError("--certificate, --login and --name need --http HOST:PORT", code=Exit.USAGE)
-    it = find_subscription(subscription)
-    if target and not isinstance(it, ProcessManager):
+    subscriber = find_subscription(subscription)
+    if target and not isinstance(subscriber, ProcessManager):
         raise CliError(f"--target is for process managers, and {subscription} is a subscription", code=Exit.USAGE)
-    stores = list(dict.fromkeys(find_store(each, connection) for each in (store, *target)))
+    stores = list(dict.fromkeys(find_store(name, connection) for name in (store, *target)))
     with usage_errors():
-        it.check_types(stores[0])
-    status = SubscriptionStatus(it.name, stores[0].topic)
+        subscriber.check_types(stores[0])
+    status = SubscriptionStatus(subscriber.name, stores[0].topic)
 
     async def work() -> None:
         async with AsyncExitStack() as opened:
             source, *targets = [await opened.enter_async_context(events) for events in stores]
             notify_until_running(status.report)
             notify_ready()
-            if isinstance(it, ProcessManager):
-                await it.run(source, targets=targets, once=once, skip_deleted=skip_deleted, status=status)
+            if isinstance(subscriber, ProcessManager):
+                await subscriber.run(source, targets=targets, once=once, skip_deleted=skip_deleted, status=status)
             else:
-                await it.run(source, once=once, skip_deleted=skip_deleted, status=status)
+                await subscriber.run(source, once=once, skip_deleted=skip_deleted, status=status)
 
     with ExitStack() as stack:
         if (tracer := tracer_from_environment("moldau-eventstore")) is not None:
             stack.callback(tracer.close)
-        for each in stores:
-            each.tracer = tracer
+        for event_store in stores:
+            event_store.tracer = tracer
         if http:
             exposure = "read the subscription's status and errors"
             listener = open_listener(*split_address(http), status.routes(), connection, security, exposure=exposure)
             stack.callback(listener.close)
             listener.start()
-            message(f"{it.name} reports its status at {listener.url}/status")
+            message(f"{subscriber.name} reports its status at {listener.url}/status")
         run_until_signal(work())
-    message(f"{it.name}: events handled {status.events}")
+    message(f"{subscriber.name}: events handled {status.events}")
     if status.newly_parked:
-        hint = f"moldau eventstore parked {stores[0].topic} {it.name} lists them"
-        raise CliError(f"{it.name} has reached the end; parked events: {status.newly_parked:,}", hint=hint)
-    message(f"{it.name} is up to date")
+        hint = f"moldau eventstore parked {stores[0].topic} {subscriber.name} lists them"
+        raise CliError(f"{subscriber.name} has reached the end; parked events: {status.newly_parked:,}", hint=hint)
+    message(f"{subscriber.name} is up to date")
 
 
 @click.command()
@@ -129,7 +136,7 @@ def subscribe(
 @connection_options
 def subscriptions(connection: Connection, topic: str, output: str) -> None:
     """List the subscriptions and process managers of a store, with their lag."""
-    rows = [each._asdict() for each in subscriptions_of(connection, topic, count_records=True)]
+    rows = [summary._asdict() for summary in subscriptions_of(connection, topic, count_records=True)]
     emit_rows(output, ("name", "kind", "members", "lag", "parked"), rows)
     if bounded := [row["name"] for row in rows if row["lag"] and not row["lag_is_exact"]]:
         message(f"the lag of {', '.join(bounded)} is an upper bound: offsets that were not read count as records")
@@ -142,7 +149,7 @@ def subscriptions(connection: Connection, topic: str, output: str) -> None:
 @connection_options
 def parked(connection: Connection, topic: str, name: str, output: str) -> None:
     """List the parked events of the subscription or process manager NAME."""
-    rows = [_row(each) for each in parked_events(connection, topic, name)]
+    rows = [_row(event) for event in parked_events(connection, topic, name)]
     emit_rows(output, ("stream", "version", "type", "time", "attempts", "requested", "error"), rows)
 
 
@@ -187,6 +194,7 @@ def discard(
 def _request(
     connection: Connection, topic: str, name: str, action: Request, stream: str | None, version: int | None
 ) -> None:
+    """Ask a subscription to replay or discard parked events, and print how many are affected."""
     if version is not None and stream is None:
         raise CliError("--version needs a STREAM", code=Exit.USAGE)
     count = request_parked(connection, topic, name, action, stream, version)

@@ -21,15 +21,15 @@ if TYPE_CHECKING:
 
 
 def is_faust_app(program: str) -> bool:
-    """Imports MODULE:NAME. Raises CliError."""
+    """Import the program MODULE:NAME, and return whether it is a Faust app."""
     if is_sql_file(program):
         return False
-    found = find_object(program, object)
-    return "faust" in sys.modules and isinstance(found, sys.modules["faust"].App)
+    app = find_object(program, object)
+    return "faust" in sys.modules and isinstance(app, sys.modules["faust"].App)
 
 
 def check_faust(program: str, settings: Mapping[str, str], *, once: bool) -> tuple[list[str], str]:
-    """The topics that its agents read, and its id. Raises CliError, ConfigError."""
+    """Check that a Faust app can run with these options, and return its input topics and its id."""
     from moldau.streams.faust_apps.runner import check_settings
     from moldau.streams.faust_apps.status import input_topics
 
@@ -41,6 +41,7 @@ def check_faust(program: str, settings: Mapping[str, str], *, once: bool) -> tup
 
 
 def run_faust(program: str, connection: Connection, http: str | None, security: ListenerSecurity, *, once: bool) -> int:
+    """Run a Faust app until it is stopped, on the selected cluster or else on the broker in its code."""
     from moldau.cli.common.readiness import notify_ready
     from moldau.streams.faust_apps.runner import run_faust_app
 

@@ -17,7 +17,7 @@ certificate_option = click.option(
 
 
 def listener_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Turns --certificate, --login and --name into `security`, a ListenerSecurity."""
+    """Add --certificate, --login and --name to a command, which receives them as `security`."""
 
     @certificate_option
     @click.option("--login", is_flag=True, help="HTTP callers log in as users of the cluster, and its ACLs apply.")

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 @watch_options
 @part_option("subscription", "a subscription")
 @connection_options
-def monitor(connection: Connection, listen: str, errors: bool, **given: Any) -> None:
+def monitor(connection: Connection, listen: str, errors: bool, **options: Any) -> None:
     """Watch a cluster's groups and the given parts, and serve their health as /metrics.
 
     It logs each part that becomes blocked or degraded, or recovers. Give it the URL of every worker and program:
@@ -40,12 +40,12 @@ def monitor(connection: Connection, listen: str, errors: bool, **given: Any) -> 
     from moldau.worker.shutdown import ShutdownFlag, shutdown_on_signals
 
     programs, projections, subscriptions = (
-        [part_address(f"--{kind}", text) for text in given[f"{kind}s"]]
+        [part_address(f"--{kind}", text) for text in options[f"{kind}s"]]
         for kind in ("program", "projection", "subscription")
     )
-    timeout_ms = int(given["health_timeout"] * 1000)
+    timeout_ms = int(options["health_timeout"] * 1000)
     pipeline = PipelineMonitor(
-        connection, given["connect"], programs, projections, subscriptions, health_timeout_ms=timeout_ms
+        connection, options["connect"], programs, projections, subscriptions, health_timeout_ms=timeout_ms
     )
     exporter, stopping = HealthExporter(message, with_errors=errors), ShutdownFlag()
     problems: tuple[str, ...] = ()
@@ -53,10 +53,11 @@ def monitor(connection: Connection, listen: str, errors: bool, **given: Any) -> 
         notify_ready()
         while not stopping.is_requested:
             began_s = time.monotonic()
-            # A monitor that cannot read the cluster or the worker knows no parts, so it reports itself.
+            # Report the monitor as a part too: if it cannot read the cluster or the worker, no other part would show
+            # that.
             causes = tuple(map(PipelineError, problems))
-            own = PipelineNode(NodeKind.SERVICE, "monitor", errors=causes, is_waiting=bool(problems))
-            graph = pipeline.sample([own])
+            own_node = PipelineNode(NodeKind.SERVICE, "monitor", errors=causes, is_waiting=bool(problems))
+            graph = pipeline.sample([own_node])
             exporter.update(graph)
             problems = graph.problems
             stopping.wait(pause_s(timeout_ms, time.monotonic() - began_s))

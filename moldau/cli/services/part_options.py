@@ -18,7 +18,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 def part_option(kind: str, title: str) -> Callable[[F], F]:
-    """Return the repeatable option `--KIND`, whose values the command gets as `KINDs`."""
+    """Return a repeatable option for the URLs of one kind of part. For example, --program becomes `programs`."""
     text = f"The HTTP listener of {title}; may be repeated."
     return click.option(f"--{kind}", f"{kind}s", multiple=True, metavar="[NAME=]URL", help=text)
 

@@ -17,10 +17,10 @@ if TYPE_CHECKING:
 
 
 def program_connection(chosen: Connection, servers: str | None, settings: Mapping[str, str]) -> Connection | None:
-    """Return the connection to the platform, or None. `servers` and `settings` are those in the program's code.
+    """Return a stream program's connection to this folder's platform, or None if it should not use the platform.
 
-    `moldau up` replaces the address of the programs in its file, so their state is in the platform's broker. Any other
-    program keeps an address of its own.
+    `servers` and `settings` come from the program's code. A program in the platform file always uses the platform,
+    because `moldau up` keeps its state there. Any other program keeps the address in its code, if it has one.
     """
     platform = running_platform(servers or chosen.bootstrap)
     if platform is None:

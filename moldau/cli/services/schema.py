@@ -52,7 +52,7 @@ def schema() -> None:
 
 @contextmanager
 def registry_client(login: RestLogin) -> Iterator[RegistryClient]:
-    """A client of the registry, whose errors become messages and exit codes."""
+    """Yield a client for the schema registry, and convert its errors to CliError."""
     with closing(client_of(login)) as client:
         try:
             yield client
@@ -73,7 +73,7 @@ registry_options = rest_options(_url_option, registry_client, "A profile with a 
 
 
 def client_of(login: RestLogin) -> RegistryClient:
-    """A client for the registry that the options or the profile select."""
+    """Return a client for the registry that the options, the profile or this folder's platform select."""
     url, settings = rest_target(login, "registry", DEFAULT_URL)
     user, password = settings.get("sasl.username", ""), settings.get("sasl.password", "")
     token = ""
@@ -90,7 +90,7 @@ def client_of(login: RestLogin) -> RegistryClient:
 
 
 def registry_error(error: Any) -> CliError:
-    """The message, hint and exit code for a registry's error response."""
+    """Return the message, hint and exit code for a registry's error response."""
     if error.status == _NOT_FOUND:
         return CliError(str(error), code=Exit.NOT_FOUND, hint="`moldau schema list` lists the subjects")
     if error.status in _DENIED:
@@ -125,19 +125,19 @@ schema_options = option_group(
 
 
 def schema_type_of(file: str, kind: str | None = None) -> str:
-    """The schema type (AVRO, JSON or PROTOBUF): `kind`, or by file extension. Raises CliError."""
-    found = kind or KINDS.get(Path(file).suffix.lower())
-    if found is None:
+    """Return the schema type (AVRO, JSON or PROTOBUF) from `kind`, or else from the file's extension."""
+    schema_type = kind or KINDS.get(Path(file).suffix.lower())
+    if schema_type is None:
         raise CliError(f"{file}: unknown schema type", hint="--type AVRO, JSON or PROTOBUF", code=Exit.USAGE)
-    return found.upper()
+    return schema_type.upper()
 
 
 def _schema_in(file: str, kind: str | None, references: tuple[tuple[str, str], ...]) -> dict[str, Any]:
-    """The schema in a file, as keyword arguments for the registry client."""
+    """Read a schema file, and return it as keyword arguments for the registry client."""
     content = sys.stdin.buffer.read() if file == "-" else Path(file).read_bytes()
-    found = schema_type_of(file, kind)
+    schema_type = schema_type_of(file, kind)
     text = decode_text(content, file)
-    return {"text": text, "kind": found, "references": [_reference(*each) for each in references]}
+    return {"text": text, "kind": schema_type, "references": [_reference(*pair) for pair in references]}
 
 
 def _reference(name: str, place: str) -> SchemaReference:
@@ -160,14 +160,14 @@ def list_schemas(client: RegistryClient, output: str, prefix: str | None, delete
     prefix = prefix or ""
     others = [] if prefix.startswith(":") else [name for name in client.contexts() if name != "."]
     query = {"latestOnly": "true", "deleted": str(deleted).lower()}
-    found = [
-        each
+    versions = [
+        entry
         for start in (prefix, *(f":{name}:{prefix}" for name in others))
-        for each in client.request("GET", "/schemas", query={**query, "subjectPrefix": start})
+        for entry in client.request("GET", "/schemas", query={**query, "subjectPrefix": start})
     ]
     rows = [
-        {"subject": each["subject"], "version": each["version"], "id": each["id"], "type": _kind(each)}
-        for each in found
+        {"subject": entry["subject"], "version": entry["version"], "id": entry["id"], "type": _kind(entry)}
+        for entry in versions
     ]
     emit_rows(output, ("subject", "version", "id", "type"), rows)
 
@@ -198,21 +198,21 @@ def get(
     if (subject is None) == (schema_id is None):
         raise CliError("give a SUBJECT or an --id", code=Exit.USAGE)
     if schema_id is not None:
-        found = client.schema(schema_id)
+        registered = client.schema(schema_id)
     else:
         assert subject is not None
-        found = client.version(subject, version, deleted=deleted)
-    emit_object(output, dict(found.fields), lambda: _pretty(found))
+        registered = client.version(subject, version, deleted=deleted)
+    emit_object(output, dict(registered.fields), lambda: _pretty(registered))
 
 
-def _pretty(found: RegisteredSchema) -> list[str]:
-    """The schema's lines, with JSON indented."""
-    if found.kind != "PROTOBUF":
+def _pretty(registered: RegisteredSchema) -> list[str]:
+    """Return the lines of a schema's text, with JSON indented."""
+    if registered.kind != "PROTOBUF":
         try:
-            return json.dumps(json.loads(found.text), indent=2, ensure_ascii=False).splitlines()
+            return json.dumps(json.loads(registered.text), indent=2, ensure_ascii=False).splitlines()
         except ValueError:
             pass  # Avro's short form of a name
-    return found.text.splitlines()
+    return registered.text.splitlines()
 
 
 @schema.command()
@@ -221,7 +221,7 @@ def _pretty(found: RegisteredSchema) -> list[str]:
 @click.option("--normalize", is_flag=True, help="Treat schemas that differ only in formatting as equal.")
 @registry_options
 @output_option
-def register(client: RegistryClient, output: str, subject: str, normalize: bool, **given: Any) -> None:
+def register(client: RegistryClient, output: str, subject: str, normalize: bool, **options: Any) -> None:
     """Register the schema in FILE under SUBJECT.
 
     If it is already registered, no new version is created.
@@ -232,16 +232,16 @@ def register(client: RegistryClient, output: str, subject: str, normalize: bool,
     """
     from moldau.serialization.compatibility import explain_rejection
 
-    wanted = _schema_in(**given)
+    wanted = _schema_in(**options)
     try:
         schema_id = client.register(subject, normalize=normalize, **wanted)
     except RegistryRejected as error:
         if error.status != _INCOMPATIBLE:
             raise
         raise _incompatible(" ".join(explain_rejection(client, [str(error)], subject, **wanted))) from None
-    found = client.find(subject, normalize=normalize, **wanted)
-    item = {"id": schema_id, "subject": subject, "version": found.version}
-    emit_object(output, item, lambda: [f"{subject} version {found.version} has id {schema_id}"])
+    registered = client.find(subject, normalize=normalize, **wanted)
+    item = {"id": schema_id, "subject": subject, "version": registered.version}
+    emit_object(output, item, lambda: [f"{subject} version {registered.version} has id {schema_id}"])
 
 
 @schema.command()
@@ -250,14 +250,14 @@ def register(client: RegistryClient, output: str, subject: str, normalize: bool,
 @click.option("--version", metavar="VERSION", help="Compare with this version only: a number, or latest.")
 @registry_options
 @output_option
-def check(client: RegistryClient, output: str, subject: str, version: str | None, **given: Any) -> int:
+def check(client: RegistryClient, output: str, subject: str, version: str | None, **options: Any) -> int:
     """Check whether the schema in FILE is compatible with SUBJECT.
 
     Exits with 6 if `register` would reject it.
     """
     from moldau.serialization.compatibility import explain_rejection, plain_lines
 
-    wanted = _schema_in(**given)
+    wanted = _schema_in(**options)
     messages = client.check(subject, version=version, **wanted)
     sentences = explain_rejection(client, messages, subject, version=version, **wanted)
     item = {"compatible": not messages, "reasons": plain_lines(messages), "explanations": sentences}
@@ -300,7 +300,7 @@ def diff(client: RegistryClient, subject: str, old: str | None, new: str, file: 
 
 
 def _before(client: RegistryClient, subject: str, version: int) -> int:
-    """The previous version number, or `version` itself if it is the first."""
+    """Return the subject's version before `version`, or `version` itself if it is the first."""
     return max((number for number in client.versions(subject) if number < version), default=version)
 
 
@@ -342,8 +342,8 @@ def compat(client: RegistryClient, output: str, subject: str | None, level: str 
     _one_of(level, unset=unset)
     if level or unset:
         client.set_level(level, subject)
-    found = client.level(subject)
-    emit_object(output, {"subject": subject, "level": found}, lambda: [str(found)])
+    current = client.level(subject)
+    emit_object(output, {"subject": subject, "level": current}, lambda: [str(current)])
 
 
 @schema.command()
@@ -361,8 +361,8 @@ def mode(client: RegistryClient, output: str, subject: str | None, mode: str | N
     _one_of(mode, unset=unset)
     if mode or unset:
         client.set_mode(mode, subject, force=force)
-    found = client.mode(subject)
-    emit_object(output, {"subject": subject, "mode": found}, lambda: [str(found)])
+    current = client.mode(subject)
+    emit_object(output, {"subject": subject, "mode": current}, lambda: [str(current)])
 
 
 def _one_of(value: str | None, *, unset: bool) -> None:

@@ -1,4 +1,7 @@
-"""A further process of `moldau streams run --processes N`. Arguments: PROGRAM, and the socket to its parent."""
+"""The entry point of each additional process of `moldau streams run --processes N`.
+
+Its arguments are the program, and the descriptor of the socket to its parent.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +10,8 @@ import sys
 
 
 def main(program: str, descriptor: str) -> int:
-    signal.signal(signal.SIGINT, signal.SIG_IGN)  # until it runs; the parent gets a Ctrl-C too, and stops it
+    """Load and run the stream program with the parent's settings, and report any failure to the parent."""
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # during startup; the parent handles Ctrl-C and stops this process
     from moldau.cli.common.errors import describe_error
     from moldau.cli.services.streams import load
     from moldau.cli.sql.files import is_sql_file

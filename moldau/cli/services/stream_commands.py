@@ -1,4 +1,4 @@
-"""The complete commands that the errors of an edited stream program advise."""
+"""Builds the commands that are suggested when an edited stream program no longer matches its stored state."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ _NOT_REPEATED = ("rebuild", "rebuild_all", "keep_state")
 
 
 def edit_commands(section: str = "") -> dict[str, str]:
-    """Return them by their general forms, with the running command's options. `section`: that of `moldau up`."""
+    """Map the generic rebuild, keep-state and reset commands in messages to commands that a user can paste.
+
+    The commands repeat the running command's options. Under `moldau up`, `section` is the program's section.
+    """
     from moldau.streams.editing.errors import KEEP_STATE, REBUILD, RESET
 
     context = click.get_current_context()
@@ -30,10 +33,13 @@ def edit_commands(section: str = "") -> dict[str, str]:
 
 
 def _given_options(context: click.Context) -> dict[str, list[str]]:
-    """Secrets are hidden, because errors reach logs and the console."""
+    """Return the words of each option on the current command line, by the option's name.
+
+    Secrets are hidden, because the result appears in errors, which reach logs and the console.
+    """
     from moldau.client.connector_secrets import is_secret_setting
 
-    found: dict[str, list[str]] = {}
+    words: dict[str, list[str]] = {}
     for option in context.command.params:
         name = option.name or ""
         is_given = context.get_parameter_source(name) is ParameterSource.COMMANDLINE
@@ -44,5 +50,5 @@ def _given_options(context: click.Context) -> dict[str, list[str]]:
             if isinstance(value, tuple):
                 key, setting = value
                 text = f"{key}={'...' if is_secret_setting(key) or '@' in setting else setting}"
-            found.setdefault(name, []).extend([option.opts[0]] if option.is_flag else [option.opts[0], text])
-    return found
+            words.setdefault(name, []).extend([option.opts[0]] if option.is_flag else [option.opts[0], text])
+    return words

@@ -129,7 +129,7 @@ def run(
         ):
             notify_interrupted()
     except Exception as error:
-        if describe_error(error) is None and user_failure(error):  # as in a lifespan
+        if describe_error(error) is None and user_failure(error):  # for example, in the program's lifespan function
             raise CliError(describe_failure(error)) from error
         raise
     return Exit.OK
@@ -218,7 +218,11 @@ def reset(program: str, connection: Connection, yes: bool) -> int:
 
 
 def load_connected(program: str, chosen: Connection, *, waits: bool = False) -> tuple[App, Connection]:
-    """Return the App and its connection. Python code may name the cluster, while SQL may need its registry first."""
+    """Load a stream program, and return its App and its connection.
+
+    A SQL program needs the connection first, to reach the registry; with `waits`, it waits for missing schemas. A
+    Python program is loaded first, because its code may name the cluster.
+    """
     if is_sql_file(program):
         connection = program_connection(chosen, None, {}) or chosen
         return (load_when_registered if waits else load_sql)(program, connection.settings), connection
@@ -230,18 +234,18 @@ def app_connection(app: App, chosen: Connection) -> Connection:
     """Merge the program's connection settings with the command line's, which take precedence."""
     from moldau.client.config import from_java
 
-    own = from_java(app.settings)
-    if connection := program_connection(chosen, app.bootstrap_servers, own):
+    in_code = from_java(app.settings)
+    if connection := program_connection(chosen, app.bootstrap_servers, in_code):
         return connection
     servers = chosen.bootstrap
     if servers == DEFAULT_BOOTSTRAP and click.get_current_context().params.get("bootstrap") is None:
         servers = app.bootstrap_servers or servers
-    settings = {**own, **chosen.settings, "bootstrap.servers": servers}
+    settings = {**in_code, **chosen.settings, "bootstrap.servers": servers}
     return replace(chosen, bootstrap=servers, settings=settings)
 
 
 def load(program: str) -> App:
-    """The App that MODULE:NAME means. Raises CliError."""
+    """Import the App that MODULE:NAME names. Raise CliError if there is none."""
     from moldau.streams import App
 
     return find_object(program, App)

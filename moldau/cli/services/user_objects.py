@@ -18,7 +18,10 @@ T = TypeVar("T")
 
 
 def find_object(name: str, kind: type[T]) -> T:
-    """Import the object and check its type. The current directory is searched too. Raises CliError."""
+    """Import the object that MODULE:NAME names. Raise CliError if that fails or the object is not a `kind`.
+
+    The current directory is added to the module search path.
+    """
     module, _, path = name.partition(":")
     if not module or not path:
         raise CliError(f"{name!r} is not MODULE:NAME, such as pages:app", code=Exit.USAGE)
@@ -27,7 +30,7 @@ def find_object(name: str, kind: type[T]) -> T:
         sys.path.insert(0, here)
     try:
         with importing_user_code():
-            found: Any = import_module(module)
+            target: Any = import_module(module)
     except ModuleNotFoundError as error:
         if error.name is None or not f"{module}.".startswith(f"{error.name}."):
             hint = install_command("faust") if error.name == "faust" else None
@@ -41,9 +44,9 @@ def find_object(name: str, kind: type[T]) -> T:
             traceback.print_exception(error)
         raise CliError(describe_user_error(error), hint=f"{TRACEBACK}=1 shows more", code=Exit.USAGE) from None
     for part in path.split("."):
-        if not hasattr(found, part):
+        if not hasattr(target, part):
             raise CliError(f"{module} has no {path}", code=Exit.USAGE)
-        found = getattr(found, part)
-    if not isinstance(found, kind):
-        raise CliError(f"{name} is of type {type(found).__name__}, not {kind.__name__}", code=Exit.USAGE)
-    return found
+        target = getattr(target, part)
+    if not isinstance(target, kind):
+        raise CliError(f"{name} is of type {type(target).__name__}, not {kind.__name__}", code=Exit.USAGE)
+    return target

@@ -36,7 +36,7 @@ _STDIN = "standard input"
 
 class _SqlCommand(click.Command):
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """A query that starts with a comment is not an option."""
+        """Parse the arguments, without mistaking a query that starts with a `--` comment for an option."""
         return super().parse_args(ctx, [f" {text}" if _COMMENT_LINE.match(text) else text for text in args])
 
 
@@ -135,24 +135,25 @@ def sql(
 
 
 def _script(file: str) -> tuple[str, str]:
-    """Return its text, and its name for messages."""
+    """Read a SQL file, or standard input for "-". Return the text, and a name for it in messages."""
     return (decode_script(sys.stdin.buffer.read(), _STDIN), _STDIN) if file == "-" else (read_script(file), file)
 
 
 @contextmanager
 def _database(connection: Connection, url: str | None, programs: Sequence[str]) -> Iterator[Database]:
+    """Yield a SQL database over the cluster's topics, with the schema registry and stream programs to use."""
     from moldau.serialization.settings import SerializerSettings, is_serializer_setting
     from moldau.sql import Database
 
-    own = {key: value for key, value in connection.settings.items() if is_serializer_setting(key)}
-    client = {key: value for key, value in connection.settings.items() if key not in own}
+    serializer = {key: value for key, value in connection.settings.items() if is_serializer_setting(key)}
+    client = {key: value for key, value in connection.settings.items() if key not in serializer}
     options = click.get_current_context().params
     with ExitStack() as stack:
         registry = None
         chosen = url or profile_for(options["bootstrap"], options["profile"]).registry
         default = chosen or _platform_addresses(connection).get("registry", "")
-        if own or (default and not chosen):
-            settings = SerializerSettings.parse(own, client, {REGISTRY_VARIABLE: default})
+        if serializer or (default and not chosen):
+            settings = SerializerSettings.parse(serializer, client, {REGISTRY_VARIABLE: default})
             registry = stack.enter_context(closing(settings.clients()[0]))
         elif chosen:
             from moldau.cli.records.key_value_formats import registry_login
@@ -164,15 +165,16 @@ def _database(connection: Connection, url: str | None, programs: Sequence[str]) 
         )
 
 
-def _programs(given: Sequence[str], connection: Connection) -> list[PartAddress]:
+def _programs(urls: Sequence[str], connection: Connection) -> list[PartAddress]:
+    """Return the addresses of the stream programs from --program, or by default from this folder's platform."""
     sections = _platform_addresses(connection).items()
-    if not given and not sections:  # the imports are slow
+    if not urls and not sections:  # the imports are slow
         return []
     from moldau.cli.services.part_options import part_address
     from moldau.client.pipeline.parts import PartAddress
 
-    if given:
-        return [part_address("--program", text) for text in given]
+    if urls:
+        return [part_address("--program", text) for text in urls]
     return [PartAddress(name.removeprefix("streams."), url) for name, url in sections if name.startswith("streams.")]
 
 

@@ -19,14 +19,14 @@ _TABLE_FUNCTIONS = ("events(", "hop(", "latest(", "program_table(", "session(", 
 
 
 class Completer:
-    """It asks the cluster once, so use a new one after each statement."""
+    """Completes table, column and function names. It caches them, so use a new instance for each statement."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
         self._columns = cache(database.column_names)
 
     def matches(self, before: str, word: str, after: str) -> list[str]:
-        """Return replacements for `word`. Columns are those of the tables that the statement names anywhere."""
+        """Return the completions of `word`. Columns are offered for every table that the statement names."""
         if before.endswith("'"):
             return _starting(word, self._tables)
         if _BEFORE_TABLE.search(before):
@@ -46,7 +46,7 @@ class Completer:
         return [qualifier + dot + match for match in matches]
 
     def _names(self, word: str, names: Iterable[str]) -> list[str]:
-        """If one needs quotes, all get them, so that they keep their common beginning."""
+        """Return the names that start with `word`. If one needs quotes, all are quoted, to keep a common prefix."""
         matches = _starting(word.removeprefix('"'), names)
         is_plain = all(name.isidentifier() and not self._keywords.get(name.lower()) for name in matches)
         return matches if is_plain and not word.startswith('"') else list(map(quoted, matches))
@@ -59,7 +59,7 @@ class Completer:
 
     @cached_property
     def _keywords(self) -> dict[str, bool]:
-        """With whether they are reserved."""
+        """DuckDB's keywords, each mapped to whether it is reserved."""
         query = "SELECT keyword_name, keyword_category IN ('reserved', 'type_function') FROM duckdb_keywords()"
         return dict(self._database.duckdb.execute(query).fetchall())
 

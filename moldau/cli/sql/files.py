@@ -11,17 +11,17 @@ from moldau.core.base.text import decode_text
 
 
 def is_sql_file(program: str) -> bool:
-    """Whether PROGRAM is a file. The MODULE:NAME of a Python program may end with `.sql` too."""
+    """Return whether a PROGRAM argument names a SQL file. A Python MODULE:NAME may end with `.sql` too."""
     return program.lower().endswith(".sql") and (":" not in program or os.path.isfile(program))
 
 
 def program_id(program: str) -> str:
-    """Return one text for all spellings of a PROGRAM, from whichever folder."""
+    """Return a program's identity independent of the current folder: an absolute SQL path, or MODULE:NAME."""
     return os.path.abspath(program) if is_sql_file(program) else program
 
 
 def read_script(path: str) -> str:
-    """Return the text of a file, and let its CREATE FUNCTION import the modules beside it. Raises CliError."""
+    """Return the text of a SQL file, and make the modules beside it importable for CREATE FUNCTION."""
     try:
         content = Path(path).read_bytes()
     except OSError as error:
@@ -36,7 +36,10 @@ def decode_script(content: bytes, name: str) -> str:
 
 
 def search_modules_in(*folders: str) -> None:
-    """They come last, so that a file such as `numbers.py` cannot replace a module that DuckDB imports later."""
+    """Append folders to `sys.path`.
+
+    They come last, so that a file such as `numbers.py` cannot replace a module that DuckDB imports later.
+    """
     for folder in map(os.path.abspath, folders):
         if folder not in sys.path:
             sys.path.append(folder)

@@ -36,6 +36,7 @@ def copy_escaped(path: str, target: BinaryIO) -> None:
 
 
 def _formula_offsets(path: str) -> Iterator[int]:
+    """Yield the byte offset of each cell in a CSV or TSV file that a spreadsheet would run as a formula."""
     separator = _SEPARATORS.get(os.path.splitext(path)[1].lower())
     if separator and os.path.isfile(path) and os.path.getsize(path):
         with open(path, "rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:

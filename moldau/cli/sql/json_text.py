@@ -1,4 +1,4 @@
-"""SQL expressions that give a value as JSON text.
+"""Builds DuckDB expressions that format values as JSON text.
 
 DuckDB's `to_json` writes NaN without quotes, which is not JSON, and times with a space, which is not ISO 8601.
 """
@@ -15,7 +15,7 @@ from moldau.sql.declarations.tokens import literal
 
 
 def json_object(members: Iterable[tuple[str, str, DuckDBPyType]]) -> str:
-    """`members` have a name, an expression and its type."""
+    """Return a SQL expression for the text of a JSON object. Each member is a name, an expression and its type."""
     pairs = (
         f"{literal(json.dumps(name, ensure_ascii=False) + ':')}, {_json(value, kind)}" for name, value, kind in members
     )
@@ -27,6 +27,7 @@ def _json(value: str, kind: DuckDBPyType) -> str:
 
 
 def _not_null(value: str, kind: Any) -> str:
+    """Return a SQL expression that formats a non-null value of the DuckDB type `kind` as JSON text."""
     text = f"CAST({value} AS VARCHAR)"
     match kind.id:
         case "float" | "double":
@@ -49,4 +50,5 @@ def _not_null(value: str, kind: Any) -> str:
 
 
 def _joined(items: str, text_of_item: str) -> str:
+    """Return a SQL expression that formats each `item` of a list, and joins the results with commas."""
     return f"coalesce(array_to_string(list_transform({items}, lambda item: {text_of_item}), ','), '')"

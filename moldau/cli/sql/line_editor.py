@@ -20,7 +20,7 @@ _SECRET = re.compile(r"\bsecret\b|password|secret_access|://[^/\s]*:[^/\s]*@", r
 
 
 class History:
-    """A file with one JSON string for each statement, which may have several lines. Shells can share it."""
+    """The SQL shell's history file, with one JSON string for each statement. Several shells can share it."""
 
     def __init__(self) -> None:
         state = os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")
@@ -28,6 +28,7 @@ class History:
         self._path = Path(os.environ.get(HISTORY_VARIABLE, default) or os.devnull)
 
     def load(self) -> list[str]:
+        """Return the most recent statements, and trim the file if it has grown too long."""
         statements = []
         with suppress(OSError):
             lines = self._path.read_bytes().splitlines(keepends=True)
@@ -39,6 +40,7 @@ class History:
         return statements
 
     def append(self, statement: str) -> None:
+        """Save a statement, unless it starts with a space or may contain a secret."""
         if statement.startswith(" ") or _SECRET.search(statement):
             return
         with suppress(OSError):  # the shell also works in a read-only container
@@ -48,7 +50,10 @@ class History:
 
 
 class LineEditor:
-    """Sets up `input`. `complete` gets the text before the word at the cursor, the word, and the text after it."""
+    """Adds history and tab completion to `input`.
+
+    `complete` is called with the text before the word at the cursor, the word, and the text after it.
+    """
 
     def __init__(self, complete: Callable[[str, str, str], list[str]]) -> None:
         self._complete = complete
@@ -77,6 +82,7 @@ class LineEditor:
             self._history.append(statement)
 
     def _match(self, word: str, index: int) -> str | None:
+        """Return the completion of `word` at `index`, or None after the last one, as readline expects."""
         if index == 0:
             line = self._readline.get_line_buffer()
             self._matches = self._complete(

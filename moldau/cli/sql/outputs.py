@@ -31,7 +31,7 @@ _TYPE_WORD = re.compile(r""""[^"]*"|'[^']*'|\w+""")
 def write_result(
     result: Result, output: str, file: BinaryIO, zone: str, rows_max: int | None, *, escape_formulas: bool
 ) -> None:
-    """Raises CliError if the format cannot hold a value."""
+    """Write a query's result to a file in the format `output`. Raise CliError if the format cannot hold a value."""
     with duckdb.connect(config={"threads": 1}) as connection:
         connection.execute(f"SET TimeZone = {literal(zone)}; SET enable_progress_bar = false")
         try:
@@ -54,7 +54,7 @@ def write_result(
 
 
 def _relation(connection: duckdb.DuckDBPyConnection, result: Result, *, is_parquet: bool) -> duckdb.DuckDBPyRelation:
-    """Casts restore the types that Arrow lacks, such as JSON."""
+    """Return a query's result as a DuckDB relation. Casts restore the types that Arrow lacks, such as JSON."""
     names, types = _unique(result.columns), result.types
     if is_parquet:
         types = [_TYPE_WORD.sub(lambda word: _PARQUET_TYPES.get(word[0], word[0]), kind) for kind in types]
@@ -65,16 +65,17 @@ def _relation(connection: duckdb.DuckDBPyConnection, result: Result, *, is_parqu
 
 
 def _unique(names: Sequence[str]) -> list[str]:
-    """A second `id` becomes `id_1`, so that it does not replace the first in a JSON object."""
-    given, unique = {name.lower() for name in names}, dict[str, str]()
+    """Make column names unique. A second `id` becomes `id_1`, so that it does not replace the first in JSON."""
+    original, unique = {name.lower() for name in names}, dict[str, str]()
     for name in names:
-        numbered = (f"{name}_{number}" for number in count(1) if f"{name.lower()}_{number}" not in given)
+        numbered = (f"{name}_{number}" for number in count(1) if f"{name.lower()}_{number}" not in original)
         chosen = name if name.lower() not in unique else next(new for new in numbered if new.lower() not in unique)
         unique[chosen.lower()] = chosen
     return list(unique.values())
 
 
 def _copy(rows: duckdb.DuckDBPyRelation, output: str, file: BinaryIO, *, escape_formulas: bool) -> None:
+    """Write rows to `file` as CSV or Parquet, by way of a temporary file."""
     with tempfile.TemporaryDirectory(prefix="moldau-sql-") as folder:
         path = os.path.join(folder, f"result.{output}")
         if output == "csv":
@@ -101,7 +102,10 @@ def _json(rows: duckdb.DuckDBPyRelation, *, is_array: bool) -> Iterator[str]:
 
 
 def _table(rows: duckdb.DuckDBPyRelation, result: Result) -> Iterator[str]:
-    """Columns widen from page to page. A very long cell is printed whole, and does not widen its column."""
+    """Yield the rows as an aligned text table, one page at a time.
+
+    Columns can widen from page to page. A very long cell is printed whole, and does not widen its column.
+    """
     if list(result.columns) == ["explain_key", "explain_value"]:
         yield from (f"{printable(line)}\n" for _, plan in rows.fetchall() for line in (plan or "").splitlines())
         return

@@ -1,7 +1,7 @@
 """Turns a SQL file into a stream program.
 
-The program has the file's name without `.sql`, also under `moldau up`. So `run`, `diff` and `reset` mean the same state
-whether or not the platform runs.
+The program is named after its file, without `.sql`, even under `moldau up`. So `run`, `diff` and `reset` work on the
+same state whether or not the platform is running.
 """
 
 from __future__ import annotations
@@ -32,7 +32,10 @@ def program_name(path: str) -> str:
 
 
 def load_sql(path: str, settings: Mapping[str, str], *, quiet: bool = False) -> App:
-    """Build the program, and print its warnings unless `quiet`. `settings` locate the registry. Raises CliError."""
+    """Build a stream program from a SQL file, and print its warnings unless `quiet` is set.
+
+    `settings` locate the schema registry. Raise CliError if the file is not a valid program.
+    """
     from moldau.streams import App
     from moldau.streams.errors import require_sql_extra
     from moldau.streams.sql.topics.errors import SchemaUnavailable
@@ -61,7 +64,10 @@ def load_sql(path: str, settings: Mapping[str, str], *, quiet: bool = False) -> 
 
 
 def load_when_registered(path: str, settings: Mapping[str, str]) -> App:
-    """Wait for schemas as a running program waits for its input topics: their producer may start later."""
+    """Build a stream program from a SQL file, waiting until the registry has the schemas of its tables.
+
+    The producer that registers a schema may start later than the program.
+    """
     from moldau.cli.common.readiness import notify_problem, notify_ready
     from moldau.worker.shutdown import ShutdownFlag, shutdown_on_signals
 
@@ -83,7 +89,7 @@ def load_when_registered(path: str, settings: Mapping[str, str]) -> App:
 
 
 def declared_topics(text: str) -> tuple[list[str], list[str]]:
-    """Return the topics of a script's tables, and those of its materialized views. This needs no registry."""
+    """Return the topics of a script's tables, and the topics of its materialized views. This needs no registry."""
     from moldau.streams.sql.syntax.script import parse_script
     from moldau.streams.sql.syntax.statements import CreateTable, CreateView
 

@@ -24,7 +24,7 @@ _WITH_ONE_RESULT = ("json", "csv", "parquet")
 
 
 class ScriptRunner:
-    """With `strict`, a result that lacks unreadable or deleted records is an error."""
+    """Runs SQL statements and writes their results. With `strict`, an unreadable or deleted record is an error."""
 
     def __init__(self, database: Database, output: str, *, strict: bool = False, escape_formulas: bool = False) -> None:
         self.database = database
@@ -33,7 +33,7 @@ class ScriptRunner:
         self._escape_formulas = escape_formulas
 
     def results(self, text: str, file: str = "") -> Iterator[Result]:
-        """Yield the result of each query, after printing its warnings. The caller closes it."""
+        """Run the statements, print their warnings, and yield each query's result. The caller closes the results."""
         for statement in split_statements(text):
             try:
                 result = query_with_progress(self.database, statement)
@@ -59,7 +59,11 @@ class ScriptRunner:
         file.flush()
 
     def run_all(self, scripts: Sequence[tuple[str, str]], path: str | None) -> None:
-        """`scripts` are texts with their file names. Nothing is written unless all statements succeed."""
+        """Run scripts, given as pairs of text and file name, and write their results to `path` or standard output.
+
+        If the scripts have no query, their materialized views are written. Nothing is written unless all statements
+        succeed.
+        """
         snapshot = self.database.snapshot("\n".join(text for text, _ in scripts))
         with _destination(path) as file, snapshot, ExitStack() as stack:
             results = [stack.enter_context(closing(result)) for script in scripts for result in self.results(*script)]
@@ -79,7 +83,10 @@ class ScriptRunner:
 
 
 def _with_place(reason: str, statement: str, file: str) -> str:
-    """A reason may quote records, which must not control the terminal."""
+    """Prefix an error message with the statement's file and line.
+
+    Control characters are escaped, because the message may quote records.
+    """
     reason = "\n".join(map(printable, reason.replace("\t", " ").split("\n")))
     if not file:
         return reason
@@ -89,7 +96,7 @@ def _with_place(reason: str, statement: str, file: str) -> str:
 
 @contextmanager
 def _destination(path: str | None) -> Iterator[BinaryIO]:
-    """An existing file is replaced only by a complete result."""
+    """Yield the stream for the results. A regular file is replaced only if the block succeeds."""
     if path is None or path == "-":
         yield sys.stdout.buffer
     elif os.path.exists(path) and not os.path.isfile(path):  # a pipe or a device

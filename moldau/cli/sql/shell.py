@@ -33,6 +33,8 @@ A statement ends with a semicolon. Tab completes names, and Ctrl-C cancels.
 
 
 class Shell:
+    """Reads SQL statements and dot commands from the terminal, and runs them."""
+
     def __init__(self, runner: ScriptRunner) -> None:
         self._runner = runner
         self._completer = Completer(runner.database)
@@ -58,7 +60,7 @@ class Shell:
                 _report(error)
 
     def _read(self) -> str | None:
-        """Return None at the end of the input."""
+        """Read lines until a statement or a shell command is complete. Return None at the end of the input."""
         self._lines, self._completer = [], Completer(self._runner.database)
         while True:
             prompt = "...> " if self._lines else "sql> "
@@ -67,7 +69,8 @@ class Shell:
                 prompt = ""
             try:
                 self._lines.append(input(prompt))
-            except (EOFError, OSError, ValueError, RuntimeError) as error:  # the others mean that the input is closed
+            # These usually mean that the input is closed.
+            except (EOFError, OSError, ValueError, RuntimeError) as error:
                 if isinstance(error, UnicodeDecodeError):
                     raise CliError("the line is not UTF-8 text; set the terminal's encoding to UTF-8") from None
                 message("\nthe last statement was not run: it has no semicolon" if self._lines else "")

@@ -347,7 +347,7 @@ def _service(spec: PartSpec) -> tuple[CheckResult, PartRunner]:
             os.execvp(command[0], command)
         except (OSError, ValueError) as error:
             is_script = isinstance(error, OSError) and error.errno == errno.ENOEXEC
-            reason = "it is no program, and has no first line such as #!/bin/sh" if is_script else error
+            reason = "it is not a binary, and has no first line such as #!/bin/sh" if is_script else error
             click.echo(f"error: cannot run {program}: {reason}", err=True)
             return 1
 
