@@ -1,8 +1,8 @@
-"""The offset up to which a replica knows its metadata log to be committed, also after a restart.
+"""Remembers, across restarts, the offset up to which a replica's metadata log is committed.
 
-Raft lets a follower truncate whatever the leader lacks, because a majority never forgets. Voters that lost their disks
-do forget: they start another log, with the same epochs and offsets. So a follower compares its last committed batch
-with that of each new leader, and never truncates below it.
+Raft lets a follower truncate whatever the leader lacks, because a majority never forgets. But voters that lost their
+disks do forget, and start another log with the same epochs and offsets. So a follower checks that each new leader has
+its last committed batch, and never truncates below that batch.
 
 The file `committed-offset` beside the log holds "OFFSET EPOCH": the committed end offset and the epoch of its last
 batch. Crash safety: it is replaced atomically, at most once a second. It is a lower bound, and is ignored if it is
@@ -62,9 +62,10 @@ class CommittedOffsetFile:
         return max(self._loaded, self._owner.raft.high_watermark)
 
     def scan(self, batch: bytes) -> None:
-        """Examine a stored batch, in log order. This covers directories without the file, such as backups.
+        """Infer the committed offset from a stored batch. Call this for each batch, in log order.
 
-        A leader of several voters appends data only after the batch that opens its epoch is committed.
+        A leader of several voters appends data only after the batch that opens its epoch is committed. This gives a
+        lower bound even where the file is missing, as in a backup.
         """
         view = RecordBatch(batch)
         if not view.is_control:
@@ -78,7 +79,8 @@ class CommittedOffsetFile:
                     self._epoch_opened = 0
 
     def load(self) -> None:
-        own = self._owner.log
+        """Read the committed offset from its file, ignoring a file that is unreadable or does not match the log."""
+        metadata_log = self._owner.log
         try:
             offset, epoch = map(int, self._owner.host.files.read_file(self._path).split())
         except FileNotFoundError:
@@ -86,12 +88,15 @@ class CommittedOffsetFile:
         except (OSError, ValueError) as error:
             log.warning("%s is ignored: %s", self._path, error)
             return
-        if own.start_offset < offset <= own.end_offset and own.leader_epochs.epoch_at(offset - 1) == epoch:
+        if (
+            metadata_log.start_offset < offset <= metadata_log.end_offset
+            and metadata_log.leader_epochs.epoch_at(offset - 1) == epoch
+        ):
             self._loaded = max(self._loaded, offset)
             self._written = offset
 
     def advanced(self) -> None:
-        """Save the new high watermark. The only voter never follows, so it needs no file."""
+        """Save the new high watermark in the background. A sole voter skips this, because it never follows a leader."""
         owner = self._owner
         offset = min(owner.raft.high_watermark, owner.log.synced_offset)
         if self._writing or owner.retired or owner.raft.alone:
@@ -104,6 +109,7 @@ class CommittedOffsetFile:
         owner.host.worker.submit(write, partial(self._done, offset))
 
     def _done(self, offset: int, _result: None, error: BaseException | None) -> None:
+        """Record that the file was written, and schedule the next write after a pause."""
         if error is not None:
             log.warning("%s cannot be written: %s", self._path, error)
         self._written = offset  # after a failure the next commit tries again
@@ -114,17 +120,20 @@ class CommittedOffsetFile:
         self.advanced()
 
     def anchor(self) -> CommittedBatch | None:
-        """The last committed batch; None if only a snapshot has it. Raises CorruptData, OSError."""
+        """Return the last committed batch, for comparison with a new leader's log, or None if it is unavailable.
+
+        Raise CorruptData or OSError if the log cannot be read.
+        """
         owner = self._owner
-        own, offset = owner.log, self.offset
-        if not own.start_offset < offset <= own.end_offset:
+        local, offset = owner.log, self.offset
+        if not local.start_offset < offset <= local.end_offset:
             return None
-        batch = next(iter(own.batches(offset - 1, offset)), None)
+        batch = next(iter(local.batches(offset - 1, offset)), None)
         if batch is None:
             return None
         base = RecordBatch(batch).base_offset
-        epoch_before = own.leader_epochs.epoch_at(base - 1)  # unknown for batches that a snapshot has replaced
-        if base > own.start_offset and epoch_before >= 0:
+        epoch_before = local.leader_epochs.epoch_at(base - 1)  # unknown for batches that a snapshot has replaced
+        if base > local.start_offset and epoch_before >= 0:
             return CommittedBatch(LogEnd(epoch_before, base), bytes(batch))
         if base == 0:
             return CommittedBatch(LogEnd(0, 0), bytes(batch))

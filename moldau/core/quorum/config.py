@@ -83,10 +83,10 @@ class QuorumConfig:
     )
 
     def log_config(self) -> LogConfig:
-        """The config of the metadata log: only snapshots shorten it, never retention."""
+        """Return the config of the metadata log. Retention is off, because only snapshots may shorten this log."""
         return LogConfig(segment_bytes=self.segment_bytes, retention_ms=-1, retention_bytes=-1)
 
     def timing(self) -> RaftTimeouts:
-        """The quorum's timeouts. Kafka allows 0, which would cause busy loops, so they have a minimum."""
+        """Return the quorum's timeouts, raised to a minimum. Kafka allows 0, which would cause busy loops."""
         waits = (self.election_timeout_ms, self.fetch_timeout_ms, self.election_backoff_max_ms, self.retry_backoff_ms)
         return RaftTimeouts(*(max(wait_ms, LEAST_WAIT_MS) for wait_ms in waits))

@@ -1,7 +1,7 @@
 """Does the I/O of the Raft state machine: the `__cluster_metadata` log, its snapshots and `quorum-state`.
 
-Loads the log, leads, commits and takes snapshots. The `StateMachine` interprets the entries, and sees only those below
-the high watermark, which a majority of the voters has on disk.
+The driver loads the log, leads, commits and takes snapshots. The `StateMachine` interprets the entries. It sees only
+entries below the high watermark, which a majority of the voters has on disk.
 """
 
 from __future__ import annotations
@@ -70,9 +70,10 @@ class QuorumDriver(QuorumReplica):
     # --- start -------------------------------------------------------------------------------------------------------
 
     def load(self, machine: StateMachine) -> None:
-        """Replay what is stored and known to be committed; for the only voter, that is everything.
+        """Load the stored state, and replay into `machine` what is known to be committed.
 
-        Raises StorageError for an unusable directory, and whatever the state machine raises.
+        That is the newest snapshot, and for a sole voter also the whole log. Raise StorageError if the directory is
+        unusable. Errors of the state machine propagate.
         """
         self._machine = machine
         self._load_self_formatted()
@@ -91,9 +92,9 @@ class QuorumDriver(QuorumReplica):
             self._snapshot_generator.replayed(size)
 
     def recover(self) -> Iterator[LogEntry]:
-        """Everything stored, in order: the newest snapshot, then the log after it.
+        """Yield all stored entries in order: the newest snapshot, then the log after it.
 
-        A snapshot's entries all carry the snapshot's offset and epoch. Raises StorageError for an unusable directory.
+        A snapshot's entries all carry the snapshot's offset and epoch. Raise StorageError if the directory is unusable.
         """
         self.snapshot = self.snapshots.newest()
         if self.snapshot is not None:
@@ -101,7 +102,7 @@ class QuorumDriver(QuorumReplica):
         yield from self._stored_log()
 
     def start(self) -> None:
-        """Join the quorum; the only voter is leader when this returns. Raises StorageError if it cannot vote."""
+        """Join the quorum. A sole voter becomes leader at once. Raise StorageError if the vote cannot be stored."""
         self.log.listen(self)
         self._sync_voters()
         self.raft.start(self._now_ms())
@@ -112,7 +113,7 @@ class QuorumDriver(QuorumReplica):
         self.process_ready()
 
     def up_to_date_ms(self) -> int:
-        """The latest monotonic time at which this node is known to have had all committed metadata."""
+        """Return the latest monotonic time at which this node is known to have had all committed metadata."""
         fetched_ms, progress = self._fetcher.up_to_date_ms, self.raft.progress
         return fetched_ms if progress is None else max(fetched_ms, progress.confirmed_ms(self.voters, self._now_ms()))
 
@@ -131,7 +132,7 @@ class QuorumDriver(QuorumReplica):
         return self._append(data_batch(values, 0, self.epoch, self.host.clock.wall_ms()), len(values))
 
     def retire(self) -> None:
-        """Before shutdown: resign, and from now on only respond to requests."""
+        """Resign before a shutdown, and from now on only respond to requests."""
         self.resign()
         self.retired = True
 
@@ -156,6 +157,7 @@ class QuorumDriver(QuorumReplica):
         self._snapshot_generator.take(id, self.history.at(id.offset), values, timestamp_ms)
 
     def _snapshot_taken(self, id: SnapshotId) -> None:
+        """Adopt a snapshot that this node has written, and delete the snapshots and log that nobody needs any more."""
         if self.snapshot is not None and self.snapshot.offset >= id.offset:
             self.snapshots.forget_before(self.snapshot)  # a newer one came from the leader meanwhile
             return
@@ -168,6 +170,7 @@ class QuorumDriver(QuorumReplica):
         log.info("snapshot %s written", id.file)
 
     def install_snapshot(self, id: SnapshotId, content: bytes) -> None:
+        """Replace the log, the voters and the state machine's state with the leader's snapshot."""
         renew = self.host.renew
         if renew is None:
             raise InvariantBroken("this node cannot recreate its metadata log")
@@ -193,7 +196,7 @@ class QuorumDriver(QuorumReplica):
     # --- LogListener -------------------------------------------------------------------------------------------------
 
     def on_written(self) -> None:
-        """Followers may fetch it before it is synced here."""
+        """Answer waiting fetches. Followers may read new entries before this node has synced them."""
         self._request_handler.complete_delayed_fetches()
 
     def on_synced(self) -> None:
@@ -203,10 +206,13 @@ class QuorumDriver(QuorumReplica):
         self.process_ready()
 
     def on_start_moved(self) -> None:
-        """Only this driver moves it, after a snapshot."""
+        """Do nothing, because only this driver moves the log start offset."""
 
     def on_failed(self, error: ErrorCode) -> None:
-        """Continue from what the log still holds. No replica has seen the rest: only written batches are served."""
+        """Drop the state of entries that could not be written, and resign if this node can no longer lead.
+
+        No other replica has seen these entries, because only written batches are served.
+        """
         log.error("the metadata log failed: %s", error.name)
         self._uncommitted.clear()
         self.truncated()
@@ -220,7 +226,7 @@ class QuorumDriver(QuorumReplica):
         self.process_ready()
 
     def _cannot_lead(self) -> None:
-        """The batch that opens this epoch could not be written; another voter may be able to lead."""
+        """Resign after a write failure, so that another voter can lead. A sole voter tries again later instead."""
         if not self.voters.is_alone(self.me):
             self.resign()
         elif not self._leading:
@@ -229,6 +235,7 @@ class QuorumDriver(QuorumReplica):
     # --- the Raft state machine's output -----------------------------------------------------------------------------
 
     def process_ready(self) -> None:
+        """Execute Raft's pending actions, then fetch and set the timer. Stop the node if a vote cannot be stored."""
         if self.halted:
             return
         try:
@@ -245,7 +252,7 @@ class QuorumDriver(QuorumReplica):
         self._set_timer()
 
     def _execute(self, ready: RaftActions) -> None:
-        """In the order that `moldau.core.quorum.raft` requires."""
+        """Perform Raft's actions in the required order: store the vote, open the epoch, commit, and send."""
         if ready.election is not None:
             self.host.files.make_directory(self._directory)
             self.host.files.write_file(f"{self._directory}/{quorum_state.FILE}", quorum_state.encode(ready.election))
@@ -260,19 +267,21 @@ class QuorumDriver(QuorumReplica):
             self._send(sending)
 
     def _roles_changed(self) -> None:
+        """Tell the state machine, the request handlers and the fetcher that the role, epoch or leader has changed."""
         raft = self.raft
         self._sync_voters()
         if raft.role is not RaftRole.LEADER:
             self._leading = False
-            told = QuorumLeadership(raft.epoch, raft.leader_id if raft.role is RaftRole.FOLLOWER else -1)
-            if told != self._reported_leadership and self._machine is not None:
-                self._reported_leadership = told
-                self._machine.follow(told.epoch, told.leader_id)
+            leadership = QuorumLeadership(raft.epoch, raft.leader_id if raft.role is RaftRole.FOLLOWER else -1)
+            if leadership != self._reported_leadership and self._machine is not None:
+                self._reported_leadership = leadership
+                self._machine.follow(leadership.epoch, leadership.leader_id)
         self.membership.role_changed()
         self._request_handler.complete_delayed_fetches()
         self._fetcher.role_changed()
 
     def _commit(self, high_watermark: int) -> None:
+        """Pass a new high watermark on to the state machine, pending voter changes and waiting fetches."""
         self._time_commits(high_watermark)
         self.committed.advanced()
         if self._leading:
@@ -307,6 +316,7 @@ class QuorumDriver(QuorumReplica):
             self._activate_state_machine()
 
     def _next_committed(self) -> list[LogEntry]:
+        """Read the next slice of committed entries that the state machine has not applied yet."""
         entries: list[LogEntry] = []
         size = 0
         for batch in self.log.batches(self._applied, self.high_watermark):
@@ -319,7 +329,8 @@ class QuorumDriver(QuorumReplica):
     def _activate_state_machine(self) -> None:
         """Let the state machine lead once it has replayed everything that earlier leaders committed.
 
-        For the only voter that is all it has stored. Others know it once the first batch of their epoch is committed.
+        For a sole voter, everything stored is committed. Any other leader must wait until the first batch of its epoch
+        is committed.
         """
         progress = self.raft.progress
         if self._leading or progress is None or self._machine is None:
@@ -331,7 +342,7 @@ class QuorumDriver(QuorumReplica):
             self._machine.lead(self.epoch)
 
     def _time_commits(self, high_watermark: int) -> None:
-        """As in Kafka, entries of one append share their latency."""
+        """Record the commit latency of the appends below `high_watermark`, divided by their entry count as in Kafka."""
         now_ms = self._now_ms()
         while self._uncommitted and self._uncommitted[0][0] <= high_watermark:
             _, count, begun_ms = self._uncommitted.popleft()
@@ -367,12 +378,13 @@ class QuorumDriver(QuorumReplica):
     # --- other nodes -------------------------------------------------------------------------------------------------
 
     def handle(self, request: Any, version: int, listener: str = "") -> Any:
-        """The response to another replica's request, or a `Pending`."""
+        """Return the response to another replica's request, or a `Pending` if it must wait."""
         listener = listener or self.nodes.listener
         change = self.membership.kinds.get(type(request))
         return self._request_handler.answer(request, version, listener) if change is None else change(request, listener)
 
     def _send(self, sending: RaftRequest) -> None:
+        """Send an election request to another voter, or report it as failed if the voter has no address."""
         address = self.address_of(sending.to.endpoints)
         links = self.host.links
         if links is None or address is None:
@@ -383,20 +395,21 @@ class QuorumDriver(QuorumReplica):
         )
         links.send(address, request, partial(self._on_response, sending), self.config.request_timeout_ms, "votes")
 
-    def _on_response(self, sending: RaftRequest, answer: Any) -> None:
+    def _on_response(self, sending: RaftRequest, response: Any) -> None:
+        """Pass the response to a Vote, BeginQuorumEpoch or EndQuorumEpoch request, or its failure, to Raft."""
         now_ms = self._now_ms()
         raft = self.raft
-        leads = None
-        if not isinstance(answer, RequestFailure) and not answer.error_code:
-            leads = raft_messages.leadership_of(answer, self.nodes.listener)
-        if leads is None:
-            unknown = answer is RequestFailure.UNSUPPORTED or (
-                not isinstance(answer, RequestFailure) and answer.error_code == ErrorCode.UNSUPPORTED_VERSION
+        leadership = None
+        if not isinstance(response, RequestFailure) and not response.error_code:
+            leadership = raft_messages.leadership_of(response, self.nodes.listener)
+        if leadership is None:
+            unknown = response is RequestFailure.UNSUPPORTED or (
+                not isinstance(response, RequestFailure) and response.error_code == ErrorCode.UNSUPPORTED_VERSION
             )
             raft.on_request_failed(sending, now_ms, knows=not unknown)
         else:
-            raft.observe_leader(*leads, now_ms)
-            partition = raft_messages.partition_of(answer)
+            raft.observe_leader(*leadership, now_ms)
+            partition = raft_messages.partition_of(response)
             if partition.error_code in (ErrorCode.UNKNOWN_LEADER_EPOCH, ErrorCode.BROKER_NOT_AVAILABLE):
                 raft.on_request_failed(sending, now_ms)
             elif hasattr(partition, "vote_granted"):
@@ -408,6 +421,7 @@ class QuorumDriver(QuorumReplica):
     # --- time --------------------------------------------------------------------------------------------------------
 
     def _set_timer(self) -> None:
+        """Set the timer for the earliest deadline of Raft, a waiting fetch or a voter change."""
         raft = self.raft
         if (
             raft.alone
@@ -434,6 +448,7 @@ class QuorumDriver(QuorumReplica):
     # --- loading -----------------------------------------------------------------------------------------------------
 
     def _load_self_formatted(self) -> None:
+        """Read whether this node formatted its own directory. Raise StorageError if another cluster has claimed it."""
         path = f"{self._directory}/{self_formatted.FILE}"
         try:
             self.self_formatted = self.host.files.exists(path)
@@ -444,7 +459,7 @@ class QuorumDriver(QuorumReplica):
             raise StorageError(self_formatted.claimed_message(self._directory, self.me.id, claimed_by))
 
     def _scan_storage(self) -> int:
-        """Scan the snapshot and log for voter sets and sizes. Returns the size of the newest snapshot."""
+        """Scan the newest snapshot and the log for voter sets and committed offsets. Return the snapshot's size."""
         self.snapshot = newest = self.snapshots.newest()
         self.oldest = min((id for id in self.snapshots.ids() if id.offset >= self.log.start_offset), default=newest)
         size = 0
@@ -470,12 +485,14 @@ class QuorumDriver(QuorumReplica):
         return size
 
     def _is_superseded_by(self, id: SnapshotId) -> bool:
-        """Whether the snapshot supersedes the log: the log ends before it, or has only older epochs."""
-        own = self.log
-        return own.end_offset < id.offset or (own.start_offset < own.end_offset and own.leader_epochs.latest < id.epoch)
+        """Return whether the snapshot supersedes the log, because the log ends earlier or has only older epochs."""
+        local = self.log
+        return local.end_offset < id.offset or (
+            local.start_offset < local.end_offset and local.leader_epochs.latest < id.epoch
+        )
 
     def _came_from_outside(self, id: SnapshotId) -> bool:
-        """Whether a snapshot may be a recovery's, or the leader's whose installation a crash interrupted."""
+        """Return whether a snapshot may have come from the leader or a quorum recovery, rather than from this log."""
         recovery = self._snapshot_generator.recovery
         return not self.voters.is_alone(self.me) or (recovery is not None and recovery.epoch == id.epoch)
 
@@ -511,13 +528,14 @@ class QuorumDriver(QuorumReplica):
             raise StorageError(f"{self._directory}: {error}") from error
 
     def _check_no_gap(self, offset: int) -> None:
-        """The log must continue from the snapshot without a gap."""
+        """Raise CorruptData if the log does not continue at `offset`, where the newest snapshot ends."""
         if self.log.start_offset > offset:
             raise CorruptData(f"the log starts at {self.log.start_offset}, but the newest snapshot ends at {offset}")
         if self.log.end_offset < offset:
             raise CorruptData(f"the log ends at {self.log.end_offset}, before the newest snapshot ends, at {offset}")
 
     def _check_voters(self) -> None:
+        """Raise StorageError if this node is not the sole voter and has no way to reach the other voters."""
         voters, me = self.voters, self.me
         others = [voter for voter in voters.voters if voter.key.id != me.id]
         # The first node of a grown cluster has no addresses in its settings, but its log has them.
@@ -537,6 +555,6 @@ class QuorumDriver(QuorumReplica):
 
 
 def _entries_of(id: SnapshotId, content: bytes) -> Iterator[LogEntry]:
-    """A snapshot's entries, each with the snapshot's offset and epoch."""
+    """Yield the entries of a snapshot, each with the snapshot's last offset and epoch."""
     for entry in snapshot.decode(content, id.file):
         yield entry._replace(last_offset=id.offset - 1, epoch=id.epoch)

@@ -27,7 +27,7 @@ _VERSION = 0  # every message of a control record is written in this version
 
 
 class ControlType(IntEnum):
-    """Kinds of control records that the quorum writes; Kafka's numbers (0 and 1 end transactions)."""
+    """The types of the quorum's control records, numbered as in Kafka. Types 0 and 1 are transaction markers."""
 
     LEADER_CHANGE = 2
     SNAPSHOT_HEADER = 3
@@ -55,7 +55,7 @@ class LogEntry(NamedTuple):
     control: Sequence[tuple[ControlType, Any]]
 
     def has(self, kind: ControlType) -> bool:
-        return any(found is kind for found, _ in self.control)
+        return any(present is kind for present, _ in self.control)
 
 
 def data_batch(values: Sequence[bytes], base_offset: int, epoch: int, now_ms: int) -> bytes:
@@ -72,14 +72,15 @@ def control_batch(records: Sequence[tuple[ControlType, Any]], base_offset: int, 
 
 
 def read_entries(stored: bytes) -> Iterator[LogEntry]:
-    """The entries of whole stored batches, checksums checked. Raises CorruptData."""
+    """Yield an entry for each batch in `stored`. Raise CorruptData if a batch is damaged."""
     for batch in read_batches(stored):
         yield _read(batch)
 
 
 def _read(batch: RecordBatch) -> LogEntry:
+    """Decode one batch of the metadata log into its values or its control records."""
     if batch.is_control:
-        control = [found for record in batch.records() if (found := _control(record)) is not None]
+        control = [decoded for record in batch.records() if (decoded := _control(record)) is not None]
         return LogEntry(batch.last_offset, batch.epoch, batch.max_timestamp, (), control)
     values: list[bytes] = []
     for record in batch.records():
@@ -90,7 +91,7 @@ def _read(batch: RecordBatch) -> LogEntry:
 
 
 def _control(record: Record) -> tuple[ControlType, Any] | None:
-    """None for a type that the quorum does not write."""
+    """Decode a control record into its type and message. Return None for a type that the quorum does not use."""
     key, value = record.key, record.value
     if key is None or value is None or len(key) < _KEY.size:
         raise CorruptData(f"control record {record.offset} of the metadata has no kind")

@@ -18,7 +18,7 @@ log = logging.getLogger("moldau.quorum")
 
 
 def _no_timer(_after_ms: int, _call: Callable[[], None]) -> None:
-    """A single-node quorum needs no timers."""
+    """Do nothing, because a single-node quorum needs no timers."""
 
 
 def _no_choice(_count: int) -> int:
@@ -26,11 +26,11 @@ def _no_choice(_count: int) -> int:
 
 
 class QuorumEnvironment(NamedTuple):
-    """I/O, time and randomness. `defer` runs a call in the next loop iteration.
+    """Provides a quorum replica with I/O, time and randomness. `defer` runs a call in the next loop iteration.
 
-    The rest is for a quorum of several nodes. `after` runs a call after some milliseconds. `random(n)` returns 0 to n -
-    1. `renew` replaces the metadata log with an empty one that starts at an offset. `fail` stops the node with a
-    message.
+    The fields with defaults are needed only in a quorum of several nodes. `after` runs a call after some milliseconds.
+    `random(n)` returns a number in `range(n)`. `renew` replaces the metadata log with an empty log that starts at a
+    given offset. `fail` stops the node with a message.
     """
 
     files: Files
@@ -47,8 +47,9 @@ class QuorumEnvironment(NamedTuple):
 class QuorumNodes(NamedTuple):
     """The quorum as this node's configuration describes it.
 
-    `voters`: `controller.quorum.voters`, without directory ids. `bootstrap`: where else to ask for the leader.
-    `endpoints`: this node's controller listeners. `listener`: the listener name for connections to controllers.
+    `voters` comes from `controller.quorum.voters`, and has no directory ids. `bootstrap` lists further addresses to ask
+    for the leader. `endpoints` are this node's controller listeners. `listener` is the listener name for connections to
+    controllers.
     """
 
     cluster_id: str | None = None
@@ -62,19 +63,22 @@ class StateMachine(Protocol):
     """Consumes the log. It gets each committed entry once, through `restore`, `replay` or `committed`."""
 
     def restore(self, entries: Iterator[LogEntry]) -> None:
-        """A snapshot replaces everything so far."""
+        """Replace the whole state with the entries of a snapshot."""
 
     def replay(self, entries: Iterable[LogEntry]) -> None:
         """Apply, in order, entries that were committed under another leader or in an earlier epoch."""
 
     def lead(self, epoch: int) -> None:
-        """This node leads, and everything committed before was replayed: `append` may be called from now on."""
+        """Start leading `epoch`. All earlier entries have been replayed, and `append` may be called from now on."""
 
     def follow(self, epoch: int, leader_id: int) -> None:
-        """Another node leads, or none (-1). Roll back uncommitted appends; `replay` delivers any that do commit."""
+        """Start following `leader_id`, or nobody if it is -1, and roll back uncommitted appends.
+
+        If some of these appends are committed after all, `replay` delivers them again.
+        """
 
     def committed(self, offset: int) -> None:
-        """On the leader: its appends below `offset` are committed."""
+        """Handle the commit of this leader's appends below `offset`."""
 
     def failed(self, end_offset: int) -> None:
-        """Entries from `end_offset` on will never be committed: they could not be written, or not be synced."""
+        """Roll back the entries from `end_offset` on, because they could not be written or synced."""

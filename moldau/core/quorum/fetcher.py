@@ -36,7 +36,7 @@ MAX_WAIT_MS = 500
 # The minimum backoff after a failed fetch.
 RETRY_MS = 50
 
-# The interval of the warnings of a controller that asks in vain to become a voter.
+# How often a controller warns that it has still not been accepted as a voter.
 JOIN_WARNING_MS = 30_000
 
 
@@ -52,7 +52,7 @@ class _SnapshotDownload:
 
 
 class QuorumFetcher:
-    """Call `poll` whenever something may have changed."""
+    """Keeps a follower's metadata log up to date. Call `poll` whenever the replica's state may have changed."""
 
     def __init__(self, quorum: QuorumReplica) -> None:
         self._quorum = quorum
@@ -67,8 +67,8 @@ class QuorumFetcher:
         self._warnings = LogLimiter(log)
         self._verified = False  # the leader's log has this replica's committed records
         self._anchor: CommittedBatch | None = None  # the batch that the current request fetches, to compare it
-        self._sent_ms = LONG_AGO_MS  # of the last request
-        self._watermark = -1  # the leader's high watermark in the response to it
+        self._sent_ms = LONG_AGO_MS  # when the last request was sent
+        self._watermark = -1  # the leader's high watermark in the last response
         self.up_to_date_ms = LONG_AGO_MS  # this replica has all that the leader had committed at that time
 
     def role_changed(self) -> None:
@@ -100,7 +100,7 @@ class QuorumFetcher:
         ):
             return
         if quorum.log.offline or quorum.log.synced_offset < quorum.log.end_offset:
-            return  # `on_synced` comes back here
+            return  # `on_synced` polls again
         address = self._address()
         if address is None:
             return
@@ -112,37 +112,38 @@ class QuorumFetcher:
         links.send(address, request, partial(self._on_response, self._round, address), timeout_ms, "metadata")
 
     def _address(self) -> NodeAddress | None:
-        """The leader's address; if it is unknown or failing, the other voters and bootstrap servers in turn."""
+        """Return where to send the next fetch: to the leader, or to other known nodes if it is unknown or failing."""
         quorum = self._quorum
         leader = quorum.address_of(quorum.raft.leader_endpoints)
         if leader is not None and self._failures % 2 == 0:
             return leader
         voters = [quorum.address_of(voter.endpoints) for voter in quorum.voters.voters if voter.key != quorum.me]
-        others = [each for each in dict.fromkeys([*voters, *quorum.nodes.bootstrap]) if each not in (None, leader)]
+        others = [other for other in dict.fromkeys([*voters, *quorum.nodes.bootstrap]) if other not in (None, leader)]
         return others[self._failures // 2 % len(others)] if others else leader
 
     def _request(self) -> Any:
+        """Build the next request: a snapshot download, a check of a new leader's log, a voter change or a fetch."""
         quorum = self._quorum
-        epoch, config, name = quorum.epoch, quorum.config, quorum.nodes.cluster_id
+        epoch, config, cluster_id = quorum.epoch, quorum.config, quorum.nodes.cluster_id
         if self._snapshot is not None:
             id, position = self._snapshot.id, len(self._snapshot.content)
             return raft_messages.fetch_snapshot_request(
-                name, quorum.me, epoch, id, position, config.fetch_snapshot_max_bytes
+                cluster_id, quorum.me, epoch, id, position, config.fetch_snapshot_max_bytes
             )
         self._anchor = None if self._verified else self._last_committed()
         if self._anchor is not None:
             # Without a replica id, so that the leader does not take this offset for the end of this log.
             anonymous, before = quorum.me._replace(id=-1), self._anchor.before
-            return raft_messages.fetch_request(name, anonymous, epoch, before, -1, -1, max_wait_ms=0, max_bytes=1)
+            return raft_messages.fetch_request(cluster_id, anonymous, epoch, before, -1, -1, max_wait_ms=0, max_bytes=1)
         self._verified = True
         now_ms = quorum.host.clock.monotonic_ms()
         if quorum.raft.role is RaftRole.FOLLOWER and quorum.nodes.endpoints and now_ms >= self._update_due_ms:
             self._update_due_ms = now_ms + config.fetch_timeout_ms
-            news = self._voter_request(Voter(quorum.me, quorum.nodes.endpoints))
-            if news is not None:
-                return news
+            voter_request = self._voter_request(Voter(quorum.me, quorum.nodes.endpoints))
+            if voter_request is not None:
+                return voter_request
         return raft_messages.fetch_request(
-            name,
+            cluster_id,
             quorum.me,
             epoch,
             quorum.log_end(),
@@ -160,15 +161,15 @@ class QuorumFetcher:
             return None
 
     def _voter_request(self, mine: Voter) -> Any | None:
-        """The UpdateRaftVoter, AddRaftVoter or RemoveRaftVoter request that this controller needs, if any."""
+        """Return the UpdateRaftVoter, AddRaftVoter or RemoveRaftVoter request that this controller needs, or None."""
         quorum = self._quorum
-        voters, name = quorum.voters, quorum.nodes.cluster_id
+        voters, cluster_id = quorum.voters, quorum.nodes.cluster_id
         known = voters.find(mine.key.id)
         is_logged = voters.kraft_version >= DYNAMIC_VOTERS
         if quorum.raft.votes:
             self._join_warning_due_ms, self._join_problem = None, ""
             is_known = known == mine if is_logged else self._introduced
-            return None if is_known else raft_messages.update_voter_request(name, quorum.epoch, mine)
+            return None if is_known else raft_messages.update_voter_request(cluster_id, quorum.epoch, mine)
         if not is_logged or not quorum.config.auto_join:
             if is_logged and known is not None:
                 self._warn_about_new_directory()
@@ -178,9 +179,9 @@ class QuorumFetcher:
             return None
         self._warn_if_join_is_late()
         if known is not None:  # an earlier directory of this node
-            return RemoveRaftVoterRequest(name, *known.key)
+            return RemoveRaftVoterRequest(cluster_id, *known.key)
         listeners = [Listener(*endpoint) for endpoint in mine.endpoints]
-        return AddRaftVoterRequest(name, quorum.config.request_timeout_ms, *mine.key, listeners, False)
+        return AddRaftVoterRequest(cluster_id, quorum.config.request_timeout_ms, *mine.key, listeners, False)
 
     def _warn_about_new_directory(self) -> None:
         self._warnings.warn(
@@ -189,7 +190,10 @@ class QuorumFetcher:
         )
 
     def _warn_if_join_is_late(self) -> None:
-        """The first rejections are normal: the node is catching up, or the leader is adding another voter."""
+        """Warn periodically while this controller is not accepted as a voter.
+
+        The first warning is delayed, because rejections are normal while the node catches up or another voter is added.
+        """
         now_ms = self._quorum.host.clock.monotonic_ms()
         if self._join_warning_due_ms is not None:
             if now_ms < self._join_warning_due_ms:
@@ -201,13 +205,14 @@ class QuorumFetcher:
             )
         self._join_warning_due_ms = now_ms + JOIN_WARNING_MS
 
-    def _on_response(self, round: int, address: NodeAddress, answer: Any) -> None:
+    def _on_response(self, round: int, address: NodeAddress, response: Any) -> None:
+        """Handle a response or failure, and back off after a failure. Responses from an earlier role are ignored."""
         if round != self._round:
             return
         quorum = self._quorum
         now_ms = quorum.host.clock.monotonic_ms()
-        if isinstance(answer, RequestFailure) or not self._take(answer, address, now_ms):
-            if answer is RequestFailure.REFUSED and address == quorum.address_of(quorum.raft.leader_endpoints):
+        if isinstance(response, RequestFailure) or not self._take(response, address, now_ms):
+            if response is RequestFailure.REFUSED and address == quorum.address_of(quorum.raft.leader_endpoints):
                 quorum.raft.on_leader_exited(now_ms)
             self._failures += 1
             quorum.host.after(max(RETRY_MS, quorum.config.retry_backoff_ms), partial(self._try_again, round))
@@ -221,32 +226,32 @@ class QuorumFetcher:
             self._busy = False
             self.poll()
 
-    def _take(self, answer: Any, address: NodeAddress, now_ms: int) -> bool:
-        """Process a response; False means back off."""
+    def _take(self, response: Any, address: NodeAddress, now_ms: int) -> bool:
+        """Apply a response to the Raft state and the log. Return False if the fetcher should back off."""
         quorum = self._quorum
         raft = quorum.raft
-        if isinstance(answer, AddRaftVoterResponse | RemoveRaftVoterResponse):
-            if answer.error_code:
-                self._join_problem = answer.error_message or ErrorCode(answer.error_code).name
+        if isinstance(response, AddRaftVoterResponse | RemoveRaftVoterResponse):
+            if response.error_code:
+                self._join_problem = response.error_message or ErrorCode(response.error_code).name
                 log.info("not a voter yet: %s", self._join_problem)
             return True
-        if isinstance(answer, UpdateRaftVoterResponse):  # the next fetch says more
-            self._introduced = answer.error_code in (ErrorCode.NONE, ErrorCode.UNSUPPORTED_VERSION)
-            if answer.error_code == ErrorCode.REQUEST_TIMED_OUT:  # the leader is busy with another change
+        if isinstance(response, UpdateRaftVoterResponse):  # the next fetch says more
+            self._introduced = response.error_code in (ErrorCode.NONE, ErrorCode.UNSUPPORTED_VERSION)
+            if response.error_code == ErrorCode.REQUEST_TIMED_OUT:  # the leader is busy with another change
                 self._update_due_ms = now_ms + RETRY_MS
             return True
-        leads = None if answer.error_code else raft_messages.leadership_of(answer, quorum.nodes.listener)
-        if leads is None:
+        leadership = None if response.error_code else raft_messages.leadership_of(response, quorum.nodes.listener)
+        if leadership is None:
             if not self._failures:
-                code = ErrorCode(answer.error_code)
+                code = ErrorCode(response.error_code)
                 log.warning("%s:%d rejects metadata fetches: %s", address.host, address.port, code.name)
             return False
-        if not raft.observe_leader(*leads, now_ms):
+        if not raft.observe_leader(*leadership, now_ms):
             if quorum.committed.offset:  # only voters that forgot an epoch can give it a second leader
-                quorum.halt_diverged(leads.leader_id)
+                quorum.halt_diverged(leadership.leader_id)
             return False
-        partition = raft_messages.partition_of(answer)
-        if leads.epoch != quorum.epoch or raft.role is not RaftRole.FOLLOWER:
+        partition = raft_messages.partition_of(response)
+        if leadership.epoch != quorum.epoch or raft.role is not RaftRole.FOLLOWER:
             return False
         try:
             if hasattr(partition, "unaligned_records"):
@@ -260,14 +265,17 @@ class QuorumFetcher:
                 self._watermark = partition.high_watermark
         except (CorruptData, OSError) as error:
             if not self._failures:  # retried many times a second
-                log.error("the metadata that node %d sent cannot be appended: %s", leads.leader_id, error)
+                log.error("the metadata that node %d sent cannot be appended: %s", leadership.leader_id, error)
             self._snapshot = None
             return False
         raft.fetched(now_ms)
         return True
 
     def _compare(self, anchor: CommittedBatch, partition: PartitionData) -> None:
-        """Stop unless the leader has this committed batch. A snapshot in its place cannot be compared."""
+        """Halt this node if the leader's response shows that it lacks the committed batch `anchor`.
+
+        If the leader has replaced that offset by a snapshot, nothing can be compared and the leader is accepted.
+        """
         theirs = next(iter(read_batches(bytes(partition.records or b""), cut_tail=True)), None)
         same = theirs is not None and bytes(theirs.data()) == anchor.batch
         if same or partition.snapshot_id.end_offset > 0:
@@ -278,6 +286,7 @@ class QuorumFetcher:
             self._quorum.halt_diverged(self._quorum.leader_id)
 
     def _take_records(self, partition: PartitionData) -> None:
+        """Apply a Fetch response: truncate a diverging log, start a snapshot download, or append the records."""
         quorum = self._quorum
         diverging, snapshot = partition.diverging_epoch, partition.snapshot_id
         if diverging.epoch >= 0:
@@ -295,32 +304,33 @@ class QuorumFetcher:
     def _truncate(self, epoch: int, end_offset: int) -> None:
         """Truncate to where this log diverges from the leader's, in which `epoch` ends at `end_offset`."""
         quorum = self._quorum
-        own = quorum.log
-        known, end = own.leader_epochs.end_offset_for(epoch, own.end_offset)
+        local = quorum.log
+        known, end = local.leader_epochs.end_offset_for(epoch, local.end_offset)
         if epoch > quorum.log_end().epoch:  # a leader whose log is only a snapshot can name no older epoch
-            known, end = epoch, own.end_offset
+            known, end = epoch, local.end_offset
         at = min(end, end_offset) if known == epoch or end < 0 else end
         if at < quorum.committed.offset:
             quorum.halt_diverged(quorum.leader_id)
-        elif at < own.end_offset:
-            log.info("truncating the metadata log from offset %d to %d, to match the leader", own.end_offset, at)
-            own.truncate_to(at)
+        elif at < local.end_offset:
+            log.info("truncating the metadata log from offset %d to %d, to match the leader", local.end_offset, at)
+            local.truncate_to(at)
             quorum.truncated()
 
     # --- FetchSnapshot, when the leader's log no longer has the missing offsets --------------------------------------
 
     def _take_snapshot(self, piece: PartitionSnapshot) -> None:
-        asked = self._snapshot
-        if asked is None:
+        """Add a downloaded piece to the leader's snapshot, and start storing the snapshot once it is complete."""
+        download = self._snapshot
+        if download is None:
             return
         id = SnapshotId(piece.snapshot_id.end_offset, piece.snapshot_id.epoch)
-        if piece.error_code or id != asked.id or piece.position != len(asked.content):
+        if piece.error_code or id != download.id or piece.position != len(download.content):
             self._snapshot = None  # the leader has a newer one: the next fetch names it
             return
-        asked.content += piece.unaligned_records
-        asked.size = piece.size
-        if asked.is_whole:
-            whole = bytes(asked.content)
+        download.content += piece.unaligned_records
+        download.size = piece.size
+        if download.is_whole:
+            whole = bytes(download.content)
             self._quorum.halt_if_ahead_of_recovery(id, whole)
             if self._quorum.halted:
                 return
@@ -329,12 +339,13 @@ class QuorumFetcher:
             )
 
     def _store(self, id: SnapshotId, content: bytes) -> None:
-        """Runs on the worker. Raises OSError, or CorruptData for a snapshot that would break the next start."""
+        """Verify a downloaded snapshot and write it, on the worker thread. Raise CorruptData if it is damaged."""
         for _ in read_batches(content):
             pass  # reading verifies the checksums
         self._quorum.snapshots.write(id, content)
 
     def _written(self, round: int, id: SnapshotId, content: bytes, _none: None, error: BaseException | None) -> None:
+        """Install the leader's snapshot after it was written to the disk, or back off if that failed."""
         if round != self._round:
             return
         self._snapshot = None

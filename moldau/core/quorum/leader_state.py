@@ -1,4 +1,4 @@
-"""The quorum leader's view of the replicas: end offsets, fetch times and the high watermark. Pure.
+"""Tracks the quorum leader's view of the replicas: end offsets, fetch times and the high watermark.
 
 A replica has everything below its fetch offset on disk. The high watermark is the offset that a majority of the voters
 has. It never moves back, and advances only to offsets of the leader's own epoch: earlier records are committed together
@@ -59,19 +59,19 @@ class LeaderState:
         return self.me if key == self.me.key else self._others.get(key)
 
     def voter(self, key: ReplicaKey) -> QuorumReplicaState:
-        """The voter with this key. A static voter has no directory id, so the directory that fetched last counts."""
+        """Return the state of the voter `key`. If `key` has no directory id, use the directory that fetched last."""
         if key.matches(self.me.key):
             return self.me
-        found = [known for known in self._others.values() if key.matches(known.key)]
-        return max(found, key=_last_heard, default=None) or QuorumReplicaState(key)
+        matches = [known for known in self._others.values() if key.matches(known.key)]
+        return max(matches, key=_last_heard, default=None) or QuorumReplicaState(key)
 
     def observers(self, voters: VoterSet, now_ms: int) -> list[QuorumReplicaState]:
-        """The replicas that fetch but do not vote. Drops those whose session has expired."""
+        """Return the replicas that fetch but do not vote, after dropping observers whose session has expired."""
         for key, replica in list(self._others.items()):
             if now_ms - replica.fetched_ms >= OBSERVER_SESSION_MS and not voters.includes(key):
                 del self._others[key]
-        found = [replica for key, replica in self._others.items() if not voters.includes(key)]
-        return found if voters.includes(self.me.key) else [self.me, *found]
+        observers = [replica for key, replica in self._others.items() if not voters.includes(key)]
+        return observers if voters.includes(self.me.key) else [self.me, *observers]
 
     def fetched(self, key: ReplicaKey, offset: int, leader_end: int, now_ms: int) -> None:
         """Record a replica's fetch from `offset`."""
@@ -91,7 +91,7 @@ class LeaderState:
             self.quorum_heard_ms = now_ms
 
     def confirmed_ms(self, voters: VoterSet, now_ms: int) -> int:
-        """The latest time at which a majority is known to have followed this leader."""
+        """Return the latest time at which a majority is known to have followed this leader."""
         if self.high_watermark is None:
             return LONG_AGO_MS
         replicas = [self.voter(voter.key) for voter in voters.voters]
@@ -99,22 +99,23 @@ class LeaderState:
         return times[-voters.majority]
 
     def update_high_watermark(self, voters: VoterSet) -> bool:
-        """Recompute the high watermark; True if it moved."""
+        """Recompute the high watermark from the voters' end offsets, and return whether it has advanced."""
         ends = {voter.key.id: self.voter(voter.key).end_offset for voter in voters.voters}
         return self._commit(voters.majority_offset(ends))
 
     def update_high_watermark_alone(self) -> bool:
-        """The same for the only voter."""
+        """Advance a sole voter's high watermark to its own end offset, and return whether it has moved."""
         return self._commit(self.me.end_offset)
 
     def _commit(self, agreed: int) -> bool:
+        """Advance the high watermark to `agreed` if that commits new records of this epoch. Return whether it did."""
         if agreed <= self.epoch_start or (self.high_watermark is not None and agreed <= self.high_watermark):
             return False
         self.high_watermark = agreed
         return True
 
     def successors_by_log_end(self, voters: VoterSet) -> list[ReplicaKey]:
-        """The other voters, those with the longest logs first."""
+        """Return the other voters, longest log first."""
         others = [voter.key for voter in voters.voters if not voter.key.matches(self.me.key)]
         return sorted(others, key=lambda key: (-self.voter(key).end_offset, key))
 

@@ -44,7 +44,7 @@ def encode(state: ElectionState) -> bytes:
 
 
 def decode(content: bytes) -> ElectionState:
-    """Raises CorruptData for invalid content or a newer version."""
+    """Decode the file `quorum-state`. Raise CorruptData if it is invalid or has an unknown version."""
     try:
         values: Any = load_document(json.loads, content)
         if values["data_version"] not in _VERSIONS:

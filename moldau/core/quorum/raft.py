@@ -47,7 +47,7 @@ class RaftRole(Enum):
 
 
 class LogEnd(NamedTuple):
-    """The end of a log. Of two logs, the one with the greater end has everything that can be committed."""
+    """The last epoch and end offset of a log. In an election, the greater value is the more up-to-date log."""
 
     epoch: int
     offset: int
@@ -80,7 +80,7 @@ class RaftRequest(NamedTuple):
 
 @dataclass(slots=True)
 class RaftActions:
-    """What to do now, in the order of the fields."""
+    """The work that the driver must do for Raft, in the order of the fields."""
 
     election: ElectionState | None = None
     opening: tuple[int, ...] | None = None  # append the LeaderChange batch, with these granting voters
@@ -90,7 +90,7 @@ class RaftActions:
 
 
 class Raft:
-    """One replica's Raft state. `random(n)` returns 0 to n - 1."""
+    """The Raft state machine of one replica. `random(n)` must return a number in `range(n)`."""
 
     __slots__ = (
         "_asked",
@@ -132,11 +132,11 @@ class Raft:
         endpoints: tuple[VoterEndpoint, ...] = (),
     ) -> None:
         self.me = me
-        self.voters = voters  # the newest ones, committed or not
+        self.voters = voters  # the latest voter set, committed or not
         self.votes = voters.includes(me)
         self.alone = voters.is_alone(me)  # there is no other voter
-        # Whether this replica may become a candidate. A voter whose removal is uncommitted may: its log may be the only
-        # one with that record. Its own vote does not count then.
+        # Whether this replica may become a candidate. A voter may still do so while its removal is uncommitted, because
+        # its log may be the only one with that record. Its own vote does not count then.
         self.may_be_candidate = self.votes
         self.election = election
         self.role = RaftRole.UNATTACHED
@@ -167,7 +167,7 @@ class Raft:
 
     @property
     def leader_id(self) -> int:
-        """This epoch's leader, or -1. Still set after it resigned: no other node can lead the epoch."""
+        """The id of this epoch's leader, or -1. It stays set after a resignation, because an epoch has one leader."""
         return self.election.leader_id
 
     def take(self) -> RaftActions:
@@ -178,7 +178,7 @@ class Raft:
     # --- time --------------------------------------------------------------------------------------------------------
 
     def start(self, now_ms: int) -> None:
-        """Resume from the stored state. The only voter leads a new epoch at once."""
+        """Resume from the stored election state. A sole voter becomes the leader of a new epoch at once."""
         election, end = self.election, self._log_end()
         if self.alone:
             self.election = election._replace(epoch=max(election.epoch, end.epoch))
@@ -197,7 +197,7 @@ class Raft:
 
     @property
     def deadline_ms(self) -> int:
-        """When `tick` next has work, unless another event comes first."""
+        """The time at which `tick` must be called next."""
         if self.role is RaftRole.LEADER:
             return NEVER_MS if self.alone else min(self._quorum_lost_ms, self._next_retry_ms)
         if self.role is RaftRole.FOLLOWER or self.role is RaftRole.UNATTACHED:
@@ -210,6 +210,7 @@ class Raft:
 
     @property
     def _quorum_lost_ms(self) -> int:
+        """The time at which this leader must resign if no majority has fetched by then."""
         if self.progress is None or self.alone:
             return NEVER_MS
         return self.progress.quorum_heard_ms + self._timing.fetch_timeout_ms * 3 // 2
@@ -225,6 +226,7 @@ class Raft:
         self._send_again(now_ms)
 
     def _on_timeout(self, now_ms: int) -> None:
+        """Change the role after the election or fetch timeout has expired, usually by starting an election."""
         if self.role is RaftRole.RESIGNED:
             self._become_unattached(self.epoch + 1, now_ms)
         elif not self.may_be_candidate or self._has_missed_recovery:
@@ -238,10 +240,11 @@ class Raft:
 
     @property
     def _has_missed_recovery(self) -> bool:
-        """Whether the quorum was recovered after this log's end. Its voters are then no longer the quorum."""
+        """Whether the quorum was forcibly recovered after this log's end, which makes the log's voter set obsolete."""
         return recovered_between(self._log_end().epoch, self.epoch)
 
     def _send_again(self, now_ms: int) -> None:
+        """Resend the requests to voters whose retry time has come."""
         due = [id for id, retry_ms in self._retry_ms.items() if retry_ms <= now_ms]
         for id in due:
             del self._retry_ms[id]
@@ -257,6 +260,7 @@ class Raft:
     # --- transitions -------------------------------------------------------------------------------------------------
 
     def _enter(self, role: RaftRole, election: ElectionState) -> None:
+        """Switch to `role` with this election state, and drop the pending work of the previous role."""
         if election != self.election:
             self.election = self._ready.election = election
         self.role = role
@@ -268,6 +272,7 @@ class Raft:
         self._retry_ms.clear()
 
     def _become_unattached(self, epoch: int, now_ms: int) -> None:
+        """Enter `epoch` without a known leader, and make sure that an election timer is running."""
         keeps_time = (
             self.role in (RaftRole.UNATTACHED, RaftRole.CANDIDATE, RaftRole.RESIGNED) and self._deadline_ms < NEVER_MS
         )
@@ -290,7 +295,7 @@ class Raft:
         self._deadline_ms = now_ms + self._timing.fetch_timeout_ms
 
     def _become_prospective(self, now_ms: int) -> None:
-        """Start a pre-vote: an election that cannot be won would only disrupt the quorum."""
+        """Start a pre-vote, so that an election that cannot be won does not disrupt the quorum."""
         if self.alone:
             self._become_candidate(now_ms)
             return
@@ -299,7 +304,7 @@ class Raft:
         self._request_votes(now_ms)
 
     def _lose_pre_vote(self, now_ms: int) -> None:
-        """Follow the known leader again, if any: other voters still reach it."""
+        """Give up the pre-vote. Follow the known leader again, or wait for the next election if there is none."""
         if self.leader_id not in (NO_NODE, self.me.id) and self.leader_endpoints:
             self._become_follower(self.epoch, self.leader_id, self.leader_endpoints, now_ms)
         else:
@@ -307,6 +312,7 @@ class Raft:
             self._reset_election_timer(now_ms)
 
     def _become_candidate(self, now_ms: int) -> None:
+        """Start an election in the next epoch. A sole voter wins it at once."""
         if self.alone:
             self.election = ElectionState(self.epoch + 1)
             self._granted = {self.me.id}
@@ -369,7 +375,7 @@ class Raft:
         )
 
     def on_request_failed(self, sent: RaftRequest, now_ms: int, *, knows: bool = True) -> None:
-        """A request failed or got no usable response. `knows` is False if the voter does not support its version."""
+        """Schedule a retry of a failed request. `knows` is False if the voter does not support its version."""
         if not self._is_current(sent):
             return
         self._asked.discard(sent.to.key.id)
@@ -379,12 +385,15 @@ class Raft:
             self._retry_ms[sent.to.key.id] = now_ms + self._timing.retry_backoff_ms
 
     def on_vote_response(self, sent: RaftRequest, now_ms: int, *, granted: bool) -> None:
-        """Count a vote. Call `observe_leader` with the response's epoch and leader first."""
+        """Count a vote or pre-vote, and change the role once the outcome is decided.
+
+        The caller must first pass the response's epoch and leader to `observe_leader`.
+        """
         if not self._is_current(sent) or self.role not in (RaftRole.PROSPECTIVE, RaftRole.CANDIDATE):
             return
         (self._granted if granted else self._rejected).add(sent.to.key.id)
         if not granted:
-            self._first_wait_ends_ms = NEVER_MS  # that voter may have the metadata: it is the one to be elected
+            self._first_wait_ends_ms = NEVER_MS  # that voter may have the metadata, and should then win
         if self.voters.is_majority(self._granted):
             if self.role is RaftRole.CANDIDATE:
                 self._become_leader(now_ms)
@@ -398,10 +407,11 @@ class Raft:
 
     @property
     def _needs_all_voters(self) -> bool:
+        """Whether this is the first election with an empty log, which waits for all voters and not just a majority."""
         return self.first_wait_ms > 0 and self._log_end().offset == 0
 
     def _waits_for_voters(self, now_ms: int) -> bool:
-        """A majority granted the pre-vote: whether the first election still has to wait for the others."""
+        """Return whether the first election must still wait for missing voters, although a majority has agreed."""
         missing = ", ".join(str(id) for id in self.voters.ids if id not in self._granted)
         if not missing or not self._needs_all_voters:
             return False
@@ -426,13 +436,14 @@ class Raft:
         self._deadline_ms = min(self._deadline_ms, now_ms + BACKOFF_MIN_MS + self._random(most_ms))
 
     def on_epoch_response(self, sent: RaftRequest, now_ms: int) -> None:
-        """A voter acknowledged BeginQuorumEpoch or EndQuorumEpoch."""
+        """Handle a voter's response to BeginQuorumEpoch or EndQuorumEpoch."""
         if self._is_current(sent) and self.role is RaftRole.LEADER:
             # BeginQuorumEpoch is repeated unless the voter fetches.
             self._asked.discard(sent.to.key.id)
             self._retry_ms[sent.to.key.id] = now_ms + self._timing.fetch_timeout_ms // 2
 
     def _is_current(self, sent: RaftRequest) -> bool:
+        """Return whether a request was sent in the current epoch and role, so that its outcome still matters."""
         expected = {
             RaftRole.PROSPECTIVE: RaftRequestType.PRE_VOTE,
             RaftRole.CANDIDATE: RaftRequestType.VOTE,
@@ -444,7 +455,10 @@ class Raft:
     # --- messages from other replicas --------------------------------------------------------------------------------
 
     def observe_leader(self, epoch: int, leader_id: int, endpoints: Sequence[VoterEndpoint], now_ms: int) -> bool:
-        """Adopt the epoch and leader (or -1) that another replica reports. False if the epoch has a second leader."""
+        """Adopt the epoch and leader that another replica reports. `leader_id` is -1 if it knows no leader.
+
+        Return False if a different node is already known to lead that epoch.
+        """
         if epoch < self.epoch:
             return True
         if leader_id == self.me.id and (epoch > self.epoch or self.role not in (RaftRole.LEADER, RaftRole.RESIGNED)):
@@ -471,7 +485,7 @@ class Raft:
         return True
 
     def vote(self, candidate: ReplicaKey, epoch: int, end: LogEnd, now_ms: int, *, pre_vote: bool) -> bool:
-        """Whether to grant a vote or pre-vote. `epoch` must not be below the current one."""
+        """Decide whether to grant a vote or pre-vote, and record a granted vote. `epoch` must not be outdated."""
         if epoch > self.epoch:
             self._become_unattached(epoch, now_ms)
         up_to_date = end >= self._log_end()
@@ -489,16 +503,16 @@ class Raft:
         return True
 
     def _leader_is_alive(self, now_ms: int) -> bool:
-        """Whether the leader is alive, so that an election would only disrupt. It responds to fetches in 500 ms."""
+        """Return whether this node leads or has recently heard from the leader, which answers fetches within 500 ms."""
         if self.role is RaftRole.FOLLOWER:
             return self._heard_ms != NEVER and now_ms - self._heard_ms < self._timing.fetch_timeout_ms // 2
         return self.role is RaftRole.LEADER
 
     def on_end_epoch(self, leader_id: int, successors: Sequence[ReplicaKey], now_ms: int) -> None:
-        """The leader resigned: start an election, the sooner the earlier this replica is in `successors`."""
+        """Schedule an election because the leader has resigned. Replicas earlier in `successors` start sooner."""
         if self.role is not RaftRole.FOLLOWER or self.leader_id != leader_id:
             return
-        place = next((place for place, each in enumerate(successors) if each.matches(self.me)), len(successors))
+        place = next((place for place, key in enumerate(successors) if key.matches(self.me)), len(successors))
         self._heard_ms = NEVER
         self._leader_left = True
         most_ms = self._timing.election_backoff_max_ms
@@ -508,17 +522,17 @@ class Raft:
     # --- following ---------------------------------------------------------------------------------------------------
 
     def fetched(self, now_ms: int) -> None:
-        """The leader responded to a fetch."""
+        """Restart the fetch timeout, because the leader has responded to a fetch."""
         if self.role is RaftRole.FOLLOWER:
             self._heard_ms = now_ms
             self._leader_left = False
             self._deadline_ms = now_ms + self._timing.fetch_timeout_ms
 
     def on_leader_exited(self, now_ms: int) -> None:
-        """The leader's address refuses connections, so its process has exited.
+        """Schedule an early election, because the leader refuses connections and so has exited.
 
         The other voters see that too, so no pre-vote is needed. They become candidates in turn, to avoid a split vote.
-        A replica that never reached this leader ignores it: its own configuration may be wrong.
+        A replica that never reached this leader does nothing, because its own configuration may be wrong.
         """
         if self.role is not RaftRole.FOLLOWER or self._heard_ms == NEVER or not self.may_be_candidate:
             return
@@ -529,12 +543,15 @@ class Raft:
         self._deadline_ms = min(self._deadline_ms, now_ms + wait_ms)
 
     def advance_high_watermark(self, offset: int) -> None:
-        """The leader says that everything below `offset` is committed, and this log has it."""
+        """Raise the high watermark to `offset`, which must be committed and present in this log."""
         if offset > self.high_watermark:
             self.high_watermark = self._ready.high_watermark = offset
 
     def set_voters(self, voters: VoterSet, now_ms: int, *, stands: bool) -> None:
-        """Switch to this voter set. A leader gives new voters time to fetch."""
+        """Switch to a new voter set. `stands` tells whether this replica may become a candidate.
+
+        A leader restarts its timers, so that new voters have time to fetch.
+        """
         if voters != self.voters and self.progress is not None:
             self.progress.quorum_heard_ms = now_ms
             for id in set(voters.ids) - set(self.voters.ids):
@@ -547,19 +564,20 @@ class Raft:
     # --- leading -----------------------------------------------------------------------------------------------------
 
     def synced(self, end_offset: int) -> None:
-        """This replica's own log is durable up to `end_offset` (exclusive)."""
+        """Record that the leader's own log is durable below `end_offset`, and commit what a majority now has."""
         if self.progress is not None:
             self.progress.me.end_offset = end_offset
             self._maybe_commit(self.progress)
 
     def replica_fetched(self, key: ReplicaKey, offset: int, now_ms: int) -> None:
-        """A replica of this leader's log has everything below `offset`."""
+        """Record that a replica has everything below `offset`, and commit what a majority now has."""
         if self.progress is not None:
             self.progress.fetched(key, offset, self._log_end().offset, now_ms)
             self.on_replica_contact(key, now_ms)
             self._maybe_commit(self.progress)
 
     def on_replica_contact(self, key: ReplicaKey, now_ms: int) -> None:
+        """Record that a replica has contacted this leader, and postpone announcing the epoch to it again."""
         if self.progress is not None:
             self.progress.record_contact(key, self.voters, now_ms)
             if key.id in self._retry_ms and self.voters.includes(key):

@@ -1,4 +1,4 @@
-"""Builds and parses the Kafka messages that quorum replicas exchange. Pure.
+"""Builds and parses the Kafka messages that quorum replicas exchange.
 
 Each message has one topic with one partition. Apache Kafka crashes on INVALID_REQUEST as a partition's error, so an
 invalid request gets a top-level error.
@@ -37,17 +37,17 @@ class QuorumLeadership(NamedTuple):
     endpoints: tuple[VoterEndpoint, ...] = ()
 
     def at(self, listener: str) -> tuple[int, str, int] | None:
-        """The leader's (id, host, port) for a request that arrived on this listener."""
+        """Return the leader's (id, host, port), preferring its endpoint on `listener`, or None if it is unknown."""
         if self.leader_id < 0:
             return None
         same = [endpoint for endpoint in self.endpoints if endpoint.name == listener]
-        return next(((self.leader_id, each.host, each.port) for each in same or self.endpoints), None)
+        return next(((self.leader_id, endpoint.host, endpoint.port) for endpoint in same or self.endpoints), None)
 
     def as_reported_to(self, asker: int, led: int = -1) -> QuorumLeadership:
-        """The leadership to report to node `asker`. `led` is the epoch that the node itself claims to have led.
+        """Return the leadership to report to node `asker`, hiding the leader where Apache Kafka would crash.
 
-        A node is never named to itself as leader of another epoch: it may have lost its disk, or resigned. A leader is
-        never named without endpoints, which the node may not know. Apache Kafka crashes on either.
+        The leader is hidden if its endpoints are unknown. It is also hidden from the leader itself, which may have lost
+        its disk or resigned. The exception is a node that claims to have led this epoch, by passing it as `led`.
         """
         is_known = self.endpoints and (asker != self.leader_id or led == self.epoch)
         return self if is_known else QuorumLeadership(self.epoch, -1)
@@ -59,7 +59,7 @@ class QuorumLeadership(NamedTuple):
 def election_request(
     sending: RaftRequest, cluster_id: str | None, me: ReplicaKey, end: LogEnd, mine: Iterable[VoterEndpoint]
 ) -> Any:
-    """The Vote, BeginQuorumEpoch or EndQuorumEpoch request. `mine`: this node's controller endpoints."""
+    """Build a Vote, BeginQuorumEpoch or EndQuorumEpoch request. `mine` lists this node's controller endpoints."""
     to, epoch = sending.to.key, sending.epoch
     if sending.ask is RaftRequestType.BEGIN_EPOCH:
         begun = begin_quorum_epoch.BegunEpoch(0, to.directory_id, me.id, epoch)
@@ -99,7 +99,7 @@ def fetch_request(
     high_watermark: int,
     **limits: Any,
 ) -> fetch.FetchRequest:
-    """A Fetch request to the leader of `epoch`, from the end of this log."""
+    """Build a Fetch request to the leader of `epoch`, starting at the log end `end`."""
     partition = fetch.FetchPartition(
         0,
         current_leader_epoch=epoch,
@@ -121,7 +121,7 @@ def fetch_request(
 def fetch_snapshot_request(
     cluster_id: str | None, me: ReplicaKey, epoch: int, id: SnapshotId, position: int, max_bytes: int
 ) -> fetch_snapshot.FetchSnapshotRequest:
-    """A FetchSnapshot request to the leader of `epoch`, from byte `position`."""
+    """Build a FetchSnapshot request to the leader of `epoch`, starting at byte `position`."""
     asked = fetch_snapshot.AskedSnapshot(0, epoch, fetch_snapshot.SnapshotId(*id), position, me.directory_id)
     return fetch_snapshot.FetchSnapshotRequest(
         cluster_id, me.id, max_bytes, [fetch_snapshot.AskedTopic(TOPIC, [asked])]
@@ -142,7 +142,7 @@ def update_voter_request(cluster_id: str | None, epoch: int, voter: Voter) -> up
 
 
 def partition_of(message: Any) -> Any:
-    """The metadata partition of a request or response; None if the message has anything else."""
+    """Return the metadata partition of a request or response, or None if that is not its only partition."""
     topics = message.responses if type(message) is fetch.FetchResponse else message.topics
     if len(topics) != 1 or len(topics[0].partitions) != 1:
         return None
@@ -164,21 +164,21 @@ _NAMES: dict[type[Any], tuple[str, str]] = {
 
 
 def leadership_of(response: Any, listener: str) -> QuorumLeadership | None:
-    """The leadership that a response reports. Its endpoints get the name of the listener that the request used."""
+    """Return the epoch and leader that a response reports, or None. The endpoints get the name `listener`."""
     partition = partition_of(response)
     if partition is None:
         return None
-    said = getattr(partition, "current_leader", partition)
-    where = tuple(
+    reported = getattr(partition, "current_leader", partition)
+    endpoints = tuple(
         VoterEndpoint(listener, node.host, node.port)
         for node in response.node_endpoints
-        if node.node_id == said.leader_id
+        if node.node_id == reported.leader_id
     )
-    return QuorumLeadership(said.leader_epoch, said.leader_id, where)
+    return QuorumLeadership(reported.leader_epoch, reported.leader_id, endpoints)
 
 
 def endpoints_of(named: Iterable[Any]) -> tuple[VoterEndpoint, ...]:
-    return tuple(VoterEndpoint(each.name, each.host, each.port) for each in named)
+    return tuple(VoterEndpoint(listener.name, listener.host, listener.port) for listener in named)
 
 
 # --- responses -------------------------------------------------------------------------------------------------------
@@ -236,5 +236,6 @@ def update_voter_response(
 
 
 def _nodes(messages: Any, leads: QuorumLeadership, listener: str, wanted: bool) -> list[Any]:
+    """Return a response's list of node endpoints: the leader's address if it is `wanted` and known."""
     where = leads.at(listener) if wanted else None
     return [] if where is None else [messages.NodeEndpoint(*where)]

@@ -1,11 +1,12 @@
-"""How replicas treat a quorum that was recovered from one survivor (`moldau storage recover-quorum`). Pure.
+"""Defines how replicas treat a quorum that was recovered from one survivor (`moldau storage recover-quorum`).
 
 The survivor starts from a snapshot whose epoch and offset are far beyond anything that the old quorum can have reached.
-That jump is the fence. A replica whose log is from before it never becomes a candidate, so the old voters cannot
-overtake the new quorum. It can only fetch the snapshot, which has the new voters.
+This jump fences the old voters: a replica whose log ends before the jump never becomes a candidate. It can only fetch
+the snapshot, which has the new voters.
 
-The header of that snapshot, and of every later one, says where the survivor's log ended. A replica with more than that
-stops instead of dropping it, until the operator accepts the loss. The file `rejoin` beside the log records that:
+The header of that snapshot, and of every later snapshot, says where the survivor's log ended. A replica with a longer
+log stops instead of dropping records, until the operator accepts the loss. The file `rejoin` beside the log records
+this decision:
 
     EPOCH OFFSET            the log end that may be dropped
 
@@ -33,18 +34,24 @@ class Recovery(NamedTuple):
     end_offset: int
 
     def includes(self, last_epoch: int, end_offset: int) -> bool:
-        """Whether a log with this end has nothing that the recovery dropped. Unknown after two recoveries, so False."""
+        """Return whether the recovered quorum has all records of a log with this end.
+
+        Return False for a log from before an earlier recovery, because the answer is then unknown.
+        """
         shorter = (last_epoch, end_offset) <= (self.last_epoch, self.end_offset)
         return shorter and not recovered_between(last_epoch, self.last_epoch)
 
 
 def recovered_between(earlier_epoch: int, later_epoch: int) -> bool:
-    """Whether a recovery separates two epochs. With pre-votes, elections alone raise the epoch only slowly."""
+    """Return whether two epochs are so far apart that a forced quorum recovery must lie between them.
+
+    Pre-votes keep ordinary elections from raising the epoch that fast.
+    """
     return later_epoch - earlier_epoch >= EPOCH_JUMP // 2
 
 
 def recovery_of(header: LogEntry) -> Recovery | None:
-    """The recovery that a snapshot's first batch names."""
+    """Return the quorum recovery that a snapshot's header records, or None."""
     for _, record in header.control:
         if isinstance(record, SnapshotHeaderRecord) and record.recovery_epoch:
             return Recovery(record.recovery_epoch, record.recovered_last_epoch, record.recovered_end_offset)
@@ -52,11 +59,12 @@ def recovery_of(header: LogEntry) -> Recovery | None:
 
 
 def encode_rejoin(last_epoch: int, end_offset: int) -> bytes:
+    """Encode the file that allows a metadata log with this end to be dropped after a quorum recovery."""
     return f"{last_epoch} {end_offset}\n".encode()
 
 
 def ahead_message(node_id: int, last_epoch: int, end_offset: int) -> str:
-    """Why a node stops that has metadata which the recovered quorum lacks, and what to do."""
+    """Return the message for a node that stops because it has metadata that the recovered quorum lacks."""
     return (
         f"the metadata quorum was recovered without node {node_id}, whose metadata log has changes that the cluster no "
         f"longer has (it ends at offset {end_offset} in epoch {last_epoch}). Nothing was removed. To drop those "

@@ -60,8 +60,9 @@ class QuorumReplica(ABC):
         self._directory = directory
         self._rejoin_path = f"{directory}/{recovery.REJOIN_FILE}"
         self.snapshots = SnapshotStore(host.files, directory)
-        self.snapshot: SnapshotId | None = None  # the newest one
-        self.oldest: SnapshotId | None = None  # where the log starts: older, if replicas still download that one
+        self.snapshot: SnapshotId | None = None  # the newest snapshot
+        # The snapshot at the log's start; an old one stays while replicas read it.
+        self.oldest: SnapshotId | None = None
         # A node with only bootstrap servers learns the voters from the leader.
         first = self.nodes.voters or (() if self.nodes.bootstrap else (Voter(me),))
         self.history = VoterHistory(VoterSet(first, STATIC_VOTERS))
@@ -73,7 +74,7 @@ class QuorumReplica(ABC):
         self.retired = False
         # Whether auto-join is allowed now: a node that is about to stop would take a vote with it.
         self.may_join: Callable[[], bool] = _always
-        self.halted = False  # halted, or a vote could not be written: it stops responding and exits
+        self.halted = False  # after a fatal error, the node stops responding and exits
         self._snapshot_generator = SnapshotGenerator(self.snapshots, host, config.snapshot_bytes, self._snapshot_taken)
         self._uncommitted: deque[tuple[int, int, int]] = deque()  # end offset, entry count, append time
         self.appended = WindowedStat()  # entries
@@ -85,11 +86,11 @@ class QuorumReplica(ABC):
 
     @abstractmethod
     def install_snapshot(self, id: SnapshotId, content: bytes) -> None:
-        """Replace the log with the leader's snapshot, which is already on disk. Raises OSError, CorruptData."""
+        """Replace the log with the leader's snapshot, which is already on disk. May raise OSError or CorruptData."""
 
     @abstractmethod
     def _snapshot_taken(self, id: SnapshotId) -> None:
-        """Delete what a snapshot that this node has written makes obsolete."""
+        """Delete the log and snapshots that are obsolete now that this node has written the snapshot `id`."""
 
     def _prepare_log(self) -> None:
         self.log.identify(METADATA_TOPIC_ID)  # a directory that Apache Kafka formatted has no partition.metadata yet
@@ -105,7 +106,7 @@ class QuorumReplica(ABC):
     # --- state --------------------------------------------------------------------------------------------------------
 
     def log_end(self) -> LogEnd:
-        """The epoch of the last entry, and the log end offset."""
+        """Return the epoch of the last entry and the log end offset."""
         epoch = self.snapshot.epoch if self.snapshot is not None else 0
         return LogEnd(max(self.log.leader_epochs.latest, epoch), self.log.end_offset)
 
@@ -136,7 +137,7 @@ class QuorumReplica(ABC):
 
     @property
     def high_watermark(self) -> int:
-        """Everything below is committed."""
+        """The offset below which all entries are committed."""
         return self.raft.high_watermark
 
     @property
@@ -145,7 +146,7 @@ class QuorumReplica(ABC):
         return self.history.latest
 
     def leader_error(self, epoch: int) -> ErrorCode:
-        """The error for a request that takes this replica for the leader of `epoch`; NONE if it is."""
+        """Return NONE if this replica leads `epoch`, or else the error code for a request that assumes so."""
         if epoch < self.epoch:
             return ErrorCode.FENCED_LEADER_EPOCH
         if epoch > self.epoch:
@@ -153,10 +154,10 @@ class QuorumReplica(ABC):
         return ErrorCode.NONE if self.raft.role is RaftRole.LEADER else ErrorCode.NOT_LEADER_OR_FOLLOWER
 
     def address_of(self, endpoints: Sequence[VoterEndpoint]) -> NodeAddress | None:
-        """Where to reach a controller from here."""
+        """Return a controller's address, preferring its endpoint on this node's listener, or None if it has none."""
         name = self.nodes.listener
         same = [endpoint for endpoint in endpoints if endpoint.name == name]
-        return next((NodeAddress(each.host, each.port, name) for each in same or endpoints), None)
+        return next((NodeAddress(endpoint.host, endpoint.port, name) for endpoint in same or endpoints), None)
 
     # --- leading ------------------------------------------------------------------------------------------------------
 
@@ -169,6 +170,7 @@ class QuorumReplica(ABC):
         return outcome
 
     def _append(self, batch: bytes, count: int) -> int | Refusal:
+        """Append a batch of `count` entries and update the metrics. Return the new log end offset, or a Refusal."""
         outcome = self.log.append(batch, self.epoch, internal=True)
         if isinstance(outcome, Refusal):
             return outcome
@@ -188,7 +190,7 @@ class QuorumReplica(ABC):
     # --- following ----------------------------------------------------------------------------------------------------
 
     def append_fetched(self, records: bytes) -> None:
-        """Append fetched batches. Raises CorruptData if they do not continue this log."""
+        """Append fetched batches. Raise CorruptData if they do not continue this log."""
         for view in read_batches(records, cut_tail=True):
             if view.next_offset <= self.log.end_offset:
                 continue
@@ -214,10 +216,12 @@ class QuorumReplica(ABC):
         self._sync_voters()
 
     def _sync_voters(self) -> None:
+        """Give Raft the latest voter set, and tell it whether this replica may become a candidate."""
         stands = self.history.names(self.me, self.high_watermark)
         self.raft.set_voters(self.voters, self._now_ms(), stands=stands)
 
     def _note(self, entry: LogEntry) -> None:
+        """Switch to the voter set in a new log entry, if the entry has one."""
         if record_voters(self.history, entry, entry.last_offset):
             self._sync_voters()
             log.info("the voters of the metadata quorum are %s", ", ".join(map(str, self.voters.ids)))
@@ -225,7 +229,7 @@ class QuorumReplica(ABC):
     # --- halting ------------------------------------------------------------------------------------------------------
 
     def halt_diverged(self, leader_id: int) -> None:
-        """The leader lacks metadata that is committed here. Following it would erase topics, so the node stops."""
+        """Stop the node because the leader lacks metadata that is committed here. Following would erase topics."""
         self._halt(
             f"the leader of the metadata quorum, node {leader_id}, does not have the metadata that node {self.me.id} "
             f"has committed up to offset {self.committed.offset}: a majority of the controllers probably started with "
@@ -235,7 +239,7 @@ class QuorumReplica(ABC):
         )
 
     def halt_claimed(self, cluster_id: str) -> None:
-        """Another cluster counts this self-formatted node as its member: it stops, and does not start again."""
+        """Stop the node permanently, because it formatted its own directory but belongs to another cluster."""
         try:
             self.host.files.write_file(f"{self._directory}/{self_formatted.FILE}", f"{cluster_id}\n".encode())
         except OSError as error:
@@ -243,7 +247,10 @@ class QuorumReplica(ABC):
         self._halt(self_formatted.claimed_message(self._directory, self.me.id, cluster_id))
 
     def halt_if_ahead_of_recovery(self, id: SnapshotId, content: bytes) -> None:
-        """Stop if the leader's snapshot is of a recovered quorum that lacks some of this log. Raises CorruptData."""
+        """Stop the node if the leader's snapshot comes from a quorum recovery that lost records of this log.
+
+        The node continues if the operator has accepted the loss. Raise CorruptData if the snapshot is damaged.
+        """
         end = self.log_end()
         if not end.offset or not recovery.recovered_between(end.epoch, id.epoch):
             return
@@ -260,7 +267,7 @@ class QuorumReplica(ABC):
         return self.host.files.exists(self._rejoin_path)
 
     def finish_rejoin(self) -> None:
-        """Forget that, once the partitions of the lost metadata are safe. Raises OSError."""
+        """Delete the file with the operator's consent to lose metadata, once the affected partitions are safe."""
         self.host.files.unlink(self._rejoin_path)
 
     def _halt(self, why: str) -> None:
@@ -271,7 +278,7 @@ class QuorumReplica(ABC):
 
 
 def record_voters(history: VoterHistory, entry: LogEntry, offset: int) -> bool:
-    """Add the entry's voter set to the history; False if it has none."""
+    """Add the entry's voter set to the history, and return whether the entry had one."""
     if not entry.control:
         return False
     voters = before = history.latest

@@ -73,13 +73,16 @@ class QuorumRequestHandler:
         }
 
     def answer(self, request: Any, version: int, listener: str) -> Any:
-        """The response, or a `Pending`. A request for another cluster or topic gets a top-level error."""
-        own = self._quorum.nodes.cluster_id
+        """Return the response to a quorum request, or a `Pending` if it must wait.
+
+        A request for another cluster or topic gets a top-level error.
+        """
+        cluster_id = self._quorum.nodes.cluster_id
         kind = type(request)
-        if own and self._is_claim(request, own):
-            self._quorum.halt_claimed(request.cluster_id or own)
+        if cluster_id and self._is_claim(request, cluster_id):
+            self._quorum.halt_claimed(request.cluster_id or cluster_id)
             return _RESPONSES[kind](error_code=ErrorCode.INCONSISTENT_CLUSTER_ID)
-        if own and request.cluster_id not in (None, own):
+        if cluster_id and request.cluster_id not in (None, cluster_id):
             return _RESPONSES[kind](error_code=ErrorCode.INCONSISTENT_CLUSTER_ID)
         asked = raft_messages.partition_of(request)
         if asked is None or not _VALID[kind](request, asked):
@@ -88,6 +91,7 @@ class QuorumRequestHandler:
         return _RESPONSES[kind](error_code=ErrorCode.BROKER_NOT_AVAILABLE) if self._quorum.halted else answer
 
     def _is_claim(self, request: Any, cluster_id: str) -> bool:
+        """Return whether the request shows that this node, which formatted its own disk, belongs to another cluster."""
         quorum = self._quorum
         if not quorum.self_formatted or quorum.halted:
             return False
@@ -111,8 +115,8 @@ class QuorumRequestHandler:
             end = LogEnd(asked.last_offset_epoch, asked.last_offset)
             granted = raft.vote(candidate, asked.replica_epoch, end, now_ms, pre_vote=asked.pre_vote)
         quorum.process_ready()
-        leads = quorum.leadership.as_reported_to(asked.replica_id)
-        return raft_messages.vote_response(code, leads, listener, version, granted=granted)
+        leadership = quorum.leadership.as_reported_to(asked.replica_id)
+        return raft_messages.vote_response(code, leadership, listener, version, granted=granted)
 
     def _begin_epoch(
         self, request: BeginQuorumEpochRequest, asked: BegunEpoch, version: int, listener: str
@@ -122,8 +126,8 @@ class QuorumRequestHandler:
         if asked.leader_epoch < quorum.epoch:
             code = ErrorCode.FENCED_LEADER_EPOCH
         else:
-            where = raft_messages.endpoints_of(request.leader_endpoints)
-            quorum.raft.observe_leader(asked.leader_epoch, asked.leader_id, where, self._now_ms())
+            endpoints = raft_messages.endpoints_of(request.leader_endpoints)
+            quorum.raft.observe_leader(asked.leader_epoch, asked.leader_id, endpoints, self._now_ms())
             if not self._is_addressed_to_me(request.voter_id, asked.voter_directory_id):
                 code = ErrorCode.INVALID_VOTER_KEY
         quorum.process_ready()
@@ -139,10 +143,11 @@ class QuorumRequestHandler:
         if asked.leader_epoch < quorum.epoch:
             code = ErrorCode.FENCED_LEADER_EPOCH
         else:
-            where = raft_messages.endpoints_of(request.leader_endpoints)
-            quorum.raft.observe_leader(asked.leader_epoch, asked.leader_id, where, now_ms)
+            endpoints = raft_messages.endpoints_of(request.leader_endpoints)
+            quorum.raft.observe_leader(asked.leader_epoch, asked.leader_id, endpoints, now_ms)
             successors = [
-                ReplicaKey(each.candidate_id, each.candidate_directory_id) for each in asked.preferred_candidates
+                ReplicaKey(replica.candidate_id, replica.candidate_directory_id)
+                for replica in asked.preferred_candidates
             ]
             successors = successors or [ReplicaKey(id, ZERO_UUID) for id in asked.preferred_successors]
             quorum.raft.on_end_epoch(asked.leader_id, successors, now_ms)
@@ -152,12 +157,13 @@ class QuorumRequestHandler:
         )
 
     def _is_addressed_to_me(self, id: int, directory_id: bytes) -> bool:
-        """Whether a request is addressed to this voter, and not to an earlier one at the same address."""
+        """Return whether a request is addressed to this voter, and not to an earlier voter at the same address."""
         return id < 0 or ReplicaKey(id, directory_id).matches(self._quorum.me)
 
     # --- fetches -----------------------------------------------------------------------------------------------------
 
     def _fetch(self, request: FetchRequest, asked: FetchPartition, version: int, listener: str) -> Any:
+        """Answer a Fetch request now, or return a `Pending` that waits for new records or a commit."""
         self._was_fetched = True
         answer = self._read(request, version, listener)
         progress = self._quorum.raft.progress
@@ -169,14 +175,14 @@ class QuorumRequestHandler:
         if request.max_wait_ms <= 0 or self._is_worth_sending(request, answer):
             return answer
         waiting: Pending[FetchResponse] = Pending()
-        place = _DelayedFetch(request, version, listener, self._now_ms() + request.max_wait_ms, waiting)
-        waiting.on_abandoned = lambda: self.waiting.remove(place) if place in self.waiting else None
-        self.waiting.append(place)
+        delayed = _DelayedFetch(request, version, listener, self._now_ms() + request.max_wait_ms, waiting)
+        waiting.on_abandoned = lambda: self.waiting.remove(delayed) if delayed in self.waiting else None
+        self.waiting.append(delayed)
         self._quorum.process_ready()  # sets the timer
         return waiting
 
     def _read(self, request: FetchRequest, version: int, listener: str) -> FetchResponse:
-        """The response as of now. The fetching replica has everything below its fetch offset on disk."""
+        """Build the response to a Fetch request, and record that the replica has everything below its offset."""
         quorum = self._quorum
         asked: FetchPartition = request.topics[0].partitions[0]
         replica_id = _replica_id(request)
@@ -203,36 +209,36 @@ class QuorumRequestHandler:
     def _fill(self, answer: PartitionData, asked: FetchPartition, max_bytes: int) -> None:
         """Fill in records, or the diverging epoch, or the snapshot that the replica needs first."""
         quorum = self._quorum
-        own, newest, oldest = quorum.log, quorum.snapshot, quorum.oldest
+        local, newest, oldest = quorum.log, quorum.snapshot, quorum.oldest
         offset, epoch = asked.fetch_offset, asked.last_fetched_epoch
         if newest is not None and oldest is not None and newest.offset > 0:
-            if epoch > newest.epoch and 0 < offset <= own.start_offset:
-                # Its tail was never committed and must be truncated first. A snapshot does not replace a log with a
-                # newer epoch, and Apache Kafka crashes on a snapshot that replaces nothing.
+            if epoch > newest.epoch and 0 < offset <= local.start_offset:
+                # The replica's tail was never committed and must be truncated first. A snapshot does not replace a log
+                # with a newer epoch, and Apache Kafka crashes on a snapshot that replaces nothing.
                 answer.diverging_epoch = fetch.EpochEndOffset(newest.epoch, newest.offset)
                 return
-            outdated = offset < own.start_offset or (epoch < oldest.epoch and offset <= oldest.offset)
-            if offset == 0 or outdated or (offset == oldest.offset == own.start_offset and epoch != oldest.epoch):
+            outdated = offset < local.start_offset or (epoch < oldest.epoch and offset <= oldest.offset)
+            if offset == 0 or outdated or (offset == oldest.offset == local.start_offset and epoch != oldest.epoch):
                 answer.snapshot_id = fetch.SnapshotId(*newest)
                 return
         if offset > 0:
-            known, end = own.leader_epochs.end_offset_for(epoch, own.end_offset)
+            known, end = local.leader_epochs.end_offset_for(epoch, local.end_offset)
             if end < 0:
                 known, end = quorum.log_end()
             if known != epoch or end < offset:
                 answer.diverging_epoch = fetch.EpochEndOffset(known, end)
                 return
         size = 0
-        found: list[bytes] = []
-        for batch in own.batches(offset, own.written_offset):
+        batches: list[bytes] = []
+        for batch in local.batches(offset, local.written_offset):
             size += len(batch)
-            if found and size > max_bytes:
+            if batches and size > max_bytes:
                 break
-            found.append(batch)
-        answer.records = b"".join(found)
+            batches.append(batch)
+        answer.records = b"".join(batches)
 
     def _is_worth_sending(self, request: FetchRequest, answer: FetchResponse) -> bool:
-        """Whether a response should be sent before the fetch's max wait is over."""
+        """Return whether a Fetch response has news, so that it should be sent without waiting any longer."""
         partition: PartitionData = answer.responses[0].partitions[0]
         cut = partition.diverging_epoch.epoch >= 0 or partition.snapshot_id.epoch >= 0
         news = request.topics[0].partitions[0].high_watermark < partition.high_watermark
@@ -251,10 +257,11 @@ class QuorumRequestHandler:
             quorum.raft.on_replica_contact(key, now_ms)
             if key in self._readers or len(self._readers) < SNAPSHOT_READERS_MAX:
                 self._readers[key] = _SnapshotReader(id, now_ms)
-        leads = quorum.leadership.as_reported_to(request.replica_id)
-        return raft_messages.fetch_snapshot_response(answer, leads, listener, version)
+        leadership = quorum.leadership.as_reported_to(request.replica_id)
+        return raft_messages.fetch_snapshot_response(answer, leadership, listener, version)
 
     def _fill_piece(self, answer: PartitionSnapshot, id: SnapshotId, position: int, max_bytes: int) -> ErrorCode:
+        """Put up to `max_bytes` of the snapshot `id` into the response, and return the error code or NONE."""
         quorum = self._quorum
         if id.offset == 0:
             return ErrorCode.SNAPSHOT_NOT_FOUND
@@ -272,7 +279,7 @@ class QuorumRequestHandler:
         return ErrorCode.NONE
 
     def _reads_log(self, key: ReplicaKey, offset: int) -> None:
-        """The replica has its snapshot, and is fetching the log up to the newest snapshot."""
+        """Track a replica that fetches the log after its downloaded snapshot, until it reaches the newest snapshot."""
         newest, reader = self._quorum.snapshot, self._readers[key]
         if newest is None or offset >= newest.offset:
             del self._readers[key]
@@ -280,34 +287,35 @@ class QuorumRequestHandler:
             self._readers[key] = reader._replace(heard_ms=self._now_ms())
 
     def snapshots_in_use(self) -> set[SnapshotId]:
-        """The snapshots that replicas are catching up from. They and the log after them must be kept."""
+        """Return the snapshots that replicas are catching up from. They and the log after them must be kept."""
         least_ms = self._now_ms() - SNAPSHOT_READER_TIMEOUT_MS
-        self._readers = {key: each for key, each in self._readers.items() if each.heard_ms > least_ms}
-        return {each.id for each in self._readers.values()}
+        self._readers = {key: reader for key, reader in self._readers.items() if reader.heard_ms > least_ms}
+        return {reader.id for reader in self._readers.values()}
 
     # --- delayed fetches ---------------------------------------------------------------------------------------------
 
     @property
     def deadline_ms(self) -> int:
-        return min((each.deadline_ms for each in self.waiting), default=NEVER_MS)
+        return min((delayed.deadline_ms for delayed in self.waiting), default=NEVER_MS)
 
     def tick(self, now_ms: int) -> None:
         """Complete the fetches whose max wait is over."""
-        if any(each.deadline_ms <= now_ms for each in self.waiting):
-            self._wake(lambda each, _answer: each.deadline_ms <= now_ms)
+        if any(delayed.deadline_ms <= now_ms for delayed in self.waiting):
+            self._wake(lambda delayed, _answer: delayed.deadline_ms <= now_ms)
 
     def complete_delayed_fetches(self) -> None:
         """Complete delayed fetches after a write, a commit or a loss of leadership."""
         if self.waiting:
-            self._wake(lambda each, answer: self._is_worth_sending(each.request, answer))
+            self._wake(lambda delayed, answer: self._is_worth_sending(delayed.request, answer))
 
     def _wake(self, is_ready: Callable[[_DelayedFetch, FetchResponse], bool]) -> None:
-        for each in list(self.waiting):
-            if each in self.waiting:  # completing one fetch may have cancelled another
-                answer = self._read(each.request, each.version, each.listener)
-                if is_ready(each, answer):
-                    self.waiting.remove(each)
-                    each.answer.complete(answer)
+        """Build a fresh response for each waiting fetch, and send it if `is_ready` accepts it."""
+        for delayed in list(self.waiting):
+            if delayed in self.waiting:  # completing one fetch may have cancelled another
+                answer = self._read(delayed.request, delayed.version, delayed.listener)
+                if is_ready(delayed, answer):
+                    self.waiting.remove(delayed)
+                    delayed.answer.complete(answer)
 
     def _now_ms(self) -> int:
         return self._quorum.host.clock.monotonic_ms()
@@ -318,7 +326,7 @@ def _replica_id(request: FetchRequest) -> int:
 
 
 def _valid_vote(_request: VoteRequest, asked: AskedVote) -> bool:
-    """A candidate has no records of its own epoch; a replica that asks for a pre-vote may have."""
+    """Return whether a Vote request is well-formed. Only for a pre-vote may the log end in the request's epoch."""
     latest = asked.replica_epoch if asked.pre_vote else asked.replica_epoch - 1
     return asked.replica_id >= 0 and asked.last_offset >= 0 and 0 <= asked.last_offset_epoch <= latest
 

@@ -1,8 +1,8 @@
-"""The marker file `self-formatted`: this node found an empty directory and formatted it by itself.
+"""Detects a node that formatted an empty directory by itself, but is a member of an existing cluster.
 
-Such a node may be an old member that lost its disk. The file is empty until another cluster addresses the node as its
-member. From then on it holds that cluster's id, and the node does not start. Crash safety: it is written before
-meta.properties, and replaced atomically.
+Such a node has probably lost its disk. A node that formats itself writes the empty marker file `self-formatted`. Once
+another cluster addresses the node as its member, the file holds that cluster's id, and the node does not start. Crash
+safety: the file is written before meta.properties, and replaced atomically.
 """
 
 from __future__ import annotations
@@ -20,25 +20,26 @@ FILE = "self-formatted"
 
 
 def is_claim(request: Any, cluster_id: str, me: ReplicaKey, *, alone: bool, just_founded: bool) -> bool:
-    """Whether a request shows that a cluster other than this node's own counts it as a member.
+    """Return whether a request shows that another cluster counts this node as its member.
 
-    `alone`: it is the only voter. `just_founded`: it also runs for the first time, and no node has joined it.
+    `alone` means that this node is the only voter. `just_founded` means that it is also running for the first time, and
+    that no node has joined it.
     """
     asked = raft_messages.partition_of(request)
     if asked is None:
         return False
     foreign = request.cluster_id not in (None, cluster_id)
     if isinstance(request, VoteRequest | BeginQuorumEpochRequest):
-        # With moldau.cluster.id both clusters have one id. The other one still names the directory that was lost.
+        # With moldau.cluster.id both clusters have the same id, but the old cluster names the lost directory.
         replaced = alone and asked.voter_directory_id not in (ZERO_UUID, me.directory_id)
         return request.voter_id == me.id and (foreign or replaced)
-    # Brokers whose only controller lost its disk send nothing but fetches, and a fetch does not say whom it is for. One
-    # broker with a wrong address must not stop an established cluster.
+    # Brokers whose only controller lost its disk send only fetches, which do not name their recipient. A fetch counts
+    # only in a new cluster, so that one broker with a wrong address cannot stop an established cluster.
     return isinstance(request, FetchRequest) and foreign and just_founded and asked.fetch_offset > 0
 
 
 def claimed_message(directory: str, node_id: int, other_cluster_id: str) -> str:
-    """Why the node stops, and what to do."""
+    """Return the message for a node that formatted itself, although another cluster counts it as a member."""
     return (
         f"node {node_id} found an empty data directory and formatted it, but the existing cluster {other_cluster_id} "
         "addresses it as its member: its disk was probably lost or is not mounted. Mount the disk. If it is lost, move "

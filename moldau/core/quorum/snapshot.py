@@ -1,4 +1,4 @@
-"""Snapshots of the metadata: `<end offset>-<epoch>.checkpoint` beside the log, Kafka's format.
+"""Reads and writes metadata snapshots in Kafka's format, as `<end offset>-<epoch>.checkpoint` beside the log.
 
     control batch   SnapshotHeader, KRaftVersion and Voters when voters are logged
     data batches    the records that rebuild the state
@@ -34,7 +34,7 @@ _LEFTOVER = re.compile(r"\d{20}-\d{10}\.checkpoint\.(tmp|part|deleted)")
 
 
 class SnapshotId(NamedTuple):
-    """What a snapshot holds: everything below `offset`; `epoch` is that of its last record."""
+    """Identifies a snapshot by its end offset and the epoch of its last record."""
 
     offset: int
     epoch: int
@@ -52,7 +52,7 @@ def encode(
     now_ms: int,
     recovery: Recovery | None = None,
 ) -> Iterator[bytes]:
-    """The file's batches, one at a time. `timestamp_ms` is that of the last record of the log it holds."""
+    """Yield the batches of a snapshot file. `timestamp_ms` is the time of the last log record that it covers."""
     first = SnapshotHeaderRecord(last_contained_log_timestamp=timestamp_ms)
     if recovery is not None:
         first.recovery_epoch, first.recovered_last_epoch, first.recovered_end_offset = recovery
@@ -69,7 +69,7 @@ def encode(
 
 
 def decode(content: bytes, name: str) -> Iterator[LogEntry]:
-    """The file's batches. Raises CorruptData for a broken batch, and where header or footer is missing."""
+    """Yield the entries of a snapshot file. Raise CorruptData if it is damaged or lacks its header or footer."""
     last: LogEntry | None = None
     for entry in read_entries(content):
         if last is None and not entry.has(ControlType.SNAPSHOT_HEADER):
@@ -86,32 +86,32 @@ class SnapshotStore:
         self._directory = directory
 
     def newest(self) -> SnapshotId | None:
-        """The snapshot to start from. Removes what a crash left half-written."""
+        """Delete the partial files that a crash left, and return the newest snapshot or None."""
         for name in self._names():
             if _LEFTOVER.fullmatch(name):
                 self._files.unlink(f"{self._directory}/{name}")
         return self.find()
 
     def find(self) -> SnapshotId | None:
-        """The newest snapshot, without removing anything."""
+        """Return the newest snapshot or None, without deleting anything."""
         return max(self.ids(), default=None)
 
     def ids(self) -> list[SnapshotId]:
-        """All complete snapshots, oldest first."""
+        """Return the ids of all complete snapshots, oldest first."""
         return sorted(
-            SnapshotId(int(found[1]), int(found[2])) for name in self._names() if (found := _NAME.fullmatch(name))
+            SnapshotId(int(match[1]), int(match[2])) for name in self._names() if (match := _NAME.fullmatch(name))
         )
 
     def read(self, id: SnapshotId) -> bytes:
         return self._files.read_file(f"{self._directory}/{id.file}")
 
     def read_piece(self, id: SnapshotId, position: int, size: int) -> tuple[bytes, int]:
-        """Up to `size` bytes from `position`, and the snapshot's total size. Raises OSError."""
+        """Return up to `size` bytes of a snapshot from `position`, and the snapshot's total size."""
         with reading(self._files, f"{self._directory}/{id.file}") as handle:
             return self._files.pread(handle, size, position), self._files.size(handle)
 
     def write(self, id: SnapshotId, content: bytes) -> None:
-        """Make a snapshot durable. Blocks; raises OSError."""
+        """Write and sync a snapshot file. This blocks and may raise OSError."""
         self._files.write_file(f"{self._directory}/{id.file}", content)
 
     def forget_before(self, id: SnapshotId, still_read: Collection[SnapshotId] = ()) -> None:

@@ -20,7 +20,10 @@ REPLAY_BYTES = 256 * KIB
 
 
 class SnapshotGenerator:
-    """`appended_bytes` counts the log since the last snapshot. `on_taken` is called once a snapshot is on disk."""
+    """Writes metadata snapshots, and calls `on_taken` once a snapshot is on disk.
+
+    `appended_bytes` counts the bytes that the log has gained since the last snapshot.
+    """
 
     def __init__(
         self, store: SnapshotStore, host: QuorumEnvironment, due_bytes: int, on_taken: Callable[[SnapshotId], None]
@@ -35,7 +38,7 @@ class SnapshotGenerator:
         self._running = False
 
     def replayed(self, snapshot_size: int) -> None:
-        """Note that startup replayed the whole log after a snapshot of this size."""
+        """Request a snapshot if the log that startup has replayed is large compared with the last snapshot."""
         self.requested |= self.appended_bytes > max(REPLAY_BYTES, 2 * snapshot_size)
 
     @property
@@ -52,6 +55,7 @@ class SnapshotGenerator:
         self._encode_next_batch(id, snapshot.encode(id, voters, values, timestamp_ms, timestamp_ms, self.recovery), [])
 
     def _encode_next_batch(self, id: SnapshotId, batches: Iterator[bytes], done: list[bytes]) -> None:
+        """Encode one batch of the snapshot per loop iteration, and write the file after the last batch."""
         batch = next(batches, None)
         if batch is not None:
             done.append(batch)

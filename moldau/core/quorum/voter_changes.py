@@ -54,6 +54,7 @@ class VoterChangeHandler:
     # --- AddRaftVoter ------------------------------------------------------------------------------------------------
 
     def _add(self, request: AddRaftVoterRequest, _listener: str) -> Any:
+        """Validate an AddRaftVoter request, then ask the new voter which versions it supports."""
         response = AddRaftVoterResponse
         quorum = self._quorum
         key = ReplicaKey(request.voter_id, request.voter_directory_id)
@@ -78,13 +79,16 @@ class VoterChangeHandler:
         return change.answer
 
     def _on_api_versions(self, change: _PendingVoterChange, voter: Voter, acknowledged_late: bool, answer: Any) -> None:
-        """Continue with the new voter's ApiVersions response, which has its kraft.version range."""
+        """Add the new voter if its ApiVersions response shows support for our kraft.version and it has caught up.
+
+        `acknowledged_late` delays the response to AddRaftVoter until the change is committed.
+        """
         if self._change is not change:
             return
         quorum = self._quorum
         known = None
         if not isinstance(answer, RequestFailure) and not answer.error_code:
-            known = next((each for each in answer.supported_features if each.name == FEATURE), None)
+            known = next((feature for feature in answer.supported_features if feature.name == FEATURE), None)
         progress = quorum.raft.progress
         replica = progress.replica(voter.key) if progress is not None else None
         now_ms = quorum.host.clock.monotonic_ms()
@@ -112,14 +116,14 @@ class VoterChangeHandler:
         refusal = self._refusal(request.cluster_id)
         if refusal is None and (key.id < 0 or (key.directory_id == NO_DIRECTORY_ID and not voters.includes(key))):
             refusal = Refusal(ErrorCode.INVALID_REQUEST, "Remove voter request didn't include a valid voter")
-        left = voters.without(key)
-        if refusal is None and (left == voters or not left.voters):
+        remaining = voters.without(key)
+        if refusal is None and (remaining == voters or not remaining.voters):
             text = f"Cannot remove voter {key} from the set of voters {voters}"
             refusal = Refusal(ErrorCode.VOTER_NOT_FOUND, text)
         if refusal is not None:
             return _answer(RemoveRaftVoterResponse, refusal)
         change = self._begin(RemoveRaftVoterResponse)
-        self._write(change, left)
+        self._write(change, remaining)
         return change.answer
 
     # --- UpdateRaftVoter ---------------------------------------------------------------------------------------------
@@ -141,6 +145,7 @@ class VoterChangeHandler:
         return raft_messages.update_voter_response(code, quorum.leadership.as_reported_to(key.id), listener)
 
     def _take_update(self, voter: Voter) -> ErrorCode:
+        """Record the endpoints and versions that a voter has reported, and return the error code or NONE."""
         quorum = self._quorum
         voters = quorum.voters
         if self._is_busy():
@@ -160,7 +165,7 @@ class VoterChangeHandler:
         return ErrorCode.NONE
 
     def _known_voters(self) -> VoterSet:
-        """The static voters, completed from their UpdateRaftVoter requests."""
+        """Return the static voters, with the directory ids and endpoints that they have reported."""
         quorum = self._quorum
         return self._updates or quorum.voters.with_voter(Voter(quorum.me, quorum.nodes.endpoints))
 
@@ -170,10 +175,11 @@ class VoterChangeHandler:
         return fetched_ms >= 0 and quorum.host.clock.monotonic_ms() - fetched_ms < quorum.config.fetch_timeout_ms
 
     def upgrade(self, level: int, *, validate_only: bool = False) -> Refusal | None:
-        """Raise kraft.version. From level 1 on, the log records the voters with their directory ids.
+        """Raise kraft.version to `level`, or return a Refusal. From level 1 on, the log records the voters.
 
-        A voter that is down is recorded without one, so that it can be removed if it is lost. Like a static voter, it
-        matches any directory, so no majority changes. If it returns, its UpdateRaftVoter request completes the record.
+        A voter that is down is recorded without a directory id, so that it can be removed if it is lost. Like a static
+        voter, it matches any directory, so the majorities stay the same. If it comes back, its UpdateRaftVoter request
+        supplies the id.
         """
         quorum = self._quorum
         current = quorum.voters.kraft_version
@@ -211,11 +217,11 @@ class VoterChangeHandler:
     # --- one change at a time ----------------------------------------------------------------------------------------
 
     def _is_foreign(self, cluster_id: str | None) -> bool:
-        own = self._quorum.nodes.cluster_id
-        return bool(own) and cluster_id not in (None, own)
+        own_id = self._quorum.nodes.cluster_id
+        return bool(own_id) and cluster_id not in (None, own_id)
 
     def _refusal(self, cluster_id: str | None) -> Refusal | None:
-        """Why no voter can be added or removed now."""
+        """Return the reason why no voter can be added or removed now, or None."""
         quorum = self._quorum
         if self._is_foreign(cluster_id):
             text = f'The given id "{cluster_id}" doesn\'t match the cluster id "{quorum.nodes.cluster_id}"'
@@ -232,7 +238,7 @@ class VoterChangeHandler:
         return None
 
     def _is_busy(self) -> bool:
-        """Whether a change may be in progress. An earlier leader's may be until this epoch is committed."""
+        """Return whether a voter change may be in progress, including an uncommitted change of an earlier leader."""
         quorum = self._quorum
         progress = quorum.raft.progress
         committed = progress.high_watermark if progress is not None else None
@@ -245,6 +251,7 @@ class VoterChangeHandler:
         return self._change
 
     def _write(self, change: _PendingVoterChange, voters: VoterSet) -> None:
+        """Append the new voter set for the pending change, or fail the change if the log rejects it."""
         outcome = self._quorum.append_control([(ControlType.KRAFT_VOTERS, to_record(voters))])
         if isinstance(outcome, Refusal):
             self._end(outcome)
@@ -252,12 +259,13 @@ class VoterChangeHandler:
             self._change = change._replace(end=outcome)
 
     def _end(self, refusal: Refusal | None) -> None:
+        """End the pending voter change, and respond with `refusal` or, if that is None, with success."""
         change, self._change = self._change, None
         if change is not None:
             change.answer.complete(_answer(change.response, refusal))
 
     def committed(self) -> None:
-        """The high watermark moved. A leader whose own removal is committed resigns."""
+        """Complete a voter change that is now committed. Resign if this leader has been removed."""
         quorum = self._quorum
         if self._change is not None and 0 <= self._change.end <= quorum.high_watermark:
             self._end(None)
@@ -265,7 +273,7 @@ class VoterChangeHandler:
             quorum.resign()
 
     def failed(self, end_offset: int) -> None:
-        """Records from `end_offset` on could not be written, and their offsets will be reused."""
+        """Fail the pending voter change if its record is among the unwritten records from `end_offset` on."""
         if self._change is not None and self._change.end > end_offset:
             self._end(Refusal(ErrorCode.KAFKA_STORAGE_ERROR, "the metadata log could not be written"))
 
@@ -280,7 +288,7 @@ class VoterChangeHandler:
 
     @property
     def deadline_ms(self) -> int:
-        """When the pending change times out. Its record may still be committed later."""
+        """The time at which the pending change times out. Its record may still be committed later."""
         return self._change.deadline_ms if self._change is not None else NEVER_MS
 
     def tick(self, now_ms: int) -> None:

@@ -1,4 +1,4 @@
-"""The voter set of the metadata quorum, its history in the log, and majorities. Pure."""
+"""Models the voter set of the metadata quorum, its majorities, and its history in the log."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ class ReplicaKey(NamedTuple):
     directory_id: bytes
 
     def __str__(self) -> str:
-        """The format of Kafka's error messages."""
+        """Format the key as in Kafka's error messages."""
         return f"ReplicaKey(id={self.id}, directoryId={uuid_text(self.directory_id)})"
 
     def matches(self, other: ReplicaKey) -> bool:
-        """Whether `other` is this replica. A static voter has no directory id, and matches any."""
+        """Return whether `other` is this replica. A key without a directory id matches any directory."""
         return self.id == other.id and self.directory_id in (ZERO_UUID, other.directory_id)
 
 
@@ -51,7 +51,7 @@ class Voter(NamedTuple):
 
 
 class VoterSet(NamedTuple):
-    """The voters, and how they are kept (`kraft_version`)."""
+    """The voters of the quorum. `kraft_version` tells whether they come from the settings or from the log."""
 
     voters: tuple[Voter, ...]
     kraft_version: int = DYNAMIC_VOTERS
@@ -71,7 +71,7 @@ class VoterSet(NamedTuple):
         return len(set(granted) & set(self.ids)) >= self.majority
 
     def majority_offset(self, ends: Mapping[int, int]) -> int:
-        """The highest offset that a majority has reached, given each voter's; a voter without one is at 0."""
+        """Return the highest offset that a majority has reached. A voter that is not in `ends` counts as 0."""
         reached = sorted((ends.get(id, 0) for id in self.ids), reverse=True)
         return reached[self.majority - 1]
 
@@ -79,7 +79,7 @@ class VoterSet(NamedTuple):
         return next((voter for voter in self.voters if voter.key.id == id), None)
 
     def includes(self, replica: ReplicaKey) -> bool:
-        """Whether this replica votes: another directory of the same node does not."""
+        """Return whether `replica` is a voter. Both its node id and its directory id must match."""
         voter = self.find(replica.id)
         return voter is not None and voter.key.matches(replica)
 
@@ -87,7 +87,7 @@ class VoterSet(NamedTuple):
         return len(self.voters) == 1 and self.includes(replica)
 
     def with_voter(self, voter: Voter) -> VoterSet:
-        others = tuple(each for each in self.voters if each.key.id != voter.key.id)
+        others = tuple(other for other in self.voters if other.key.id != voter.key.id)
         return self._replace(voters=tuple(sorted((*others, voter))))
 
     def without(self, replica: ReplicaKey) -> VoterSet:
@@ -100,7 +100,7 @@ class VoterHistory:
     __slots__ = ("_sets",)
 
     def __init__(self, first: VoterSet, offset: int = -1) -> None:
-        """`offset` is -1 for voters that are not in the log: static ones, or those from formatting."""
+        """Start with the voter set `first`. `offset` is -1 if it comes from the settings or from formatting."""
         self._sets = [(offset, first)]
 
     @property
@@ -113,11 +113,11 @@ class VoterHistory:
         return self._sets[-1][0]
 
     def at(self, end_offset: int) -> VoterSet:
-        """The set in effect for a log that ends at `end_offset`."""
+        """Return the voter set that is in effect for a log that ends at `end_offset`."""
         return next((voters for offset, voters in reversed(self._sets) if offset < end_offset), self._sets[0][1])
 
     def names(self, replica: ReplicaKey, high_watermark: int) -> bool:
-        """Whether a replica is in the committed voter set or a later one; any of them may end up in effect."""
+        """Return whether a replica is in the committed voter set or in any later, uncommitted set."""
         later = [voters for offset, voters in self._sets if offset >= high_watermark]
         return any(voters.includes(replica) for voters in (self.at(high_watermark), *later))
 
@@ -166,5 +166,5 @@ def from_record(record: VotersRecord) -> VoterSet:
 
 
 def leader_change_voters(ids: Iterable[int]) -> list[LeaderChangeVoter]:
-    """Voters as a LeaderChange record names them (version 0: by id)."""
+    """Convert node ids to the voter list of a LeaderChange record."""
     return [LeaderChangeVoter(voter_id=id) for id in ids]

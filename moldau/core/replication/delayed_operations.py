@@ -13,7 +13,7 @@ from moldau.core.base.pending import WEIGHT, Pending
 from moldau.core.protocol import codec
 from moldau.core.protocol.messages.produce import ProduceResponse
 
-# Kafka's timeout counts for the other replicas only; here the leader's own disk is waited for, which takes a moment.
+# The minimum timeout. Kafka's timeout covers only other replicas, but here it also covers the leader's own sync.
 SHORTEST_MS = 500
 
 
@@ -21,7 +21,7 @@ class OffsetWaiter(Protocol):
     deadline_ms: int
 
     def settled(self, part: Any, code: ErrorCode) -> None:
-        """The offset is acknowledged (NONE), or never will be. `part` is what was given with the wait."""
+        """End the wait: `code` is NONE if the offset was reached. `part` is the value that was passed with the wait."""
 
 
 class DelayedResponse(Pending[Any]):
@@ -46,10 +46,11 @@ class DelayedProduce(DelayedResponse):
     __slots__ = ()
 
     def settled(self, part: Any, code: ErrorCode) -> None:
+        """Record the outcome of one partition, and complete the response after the last partition."""
         if code:
             self.failed(part, code)
         self.remaining -= 1
-        if self.remaining == 0 and not self.done:  # `complete`, without the call: this is the hot path
+        if self.remaining == 0 and not self.done:  # `complete` is inlined on this hot path
             self.done = True
             self.value = self.response
             listener = self._listener
@@ -96,7 +97,7 @@ class CallbackWaiter:
 
 class FetchWaiter(Protocol):
     def advanced(self, partition: Any) -> None:
-        """Something changed in `partition`: more may be read, or it failed or went away."""
+        """Handle a change of `partition`: it has more to read, has failed, or was removed."""
 
     def committed(self) -> None:
-        """The high watermark advanced. A follower learns that from its next response, and needs none now."""
+        """Note that the high watermark has advanced, which a follower can learn from its next response."""

@@ -1,4 +1,4 @@
-"""The broker's cache of incremental fetch sessions (KIP-227). Pure: time and randomness are arguments.
+"""Caches a broker's incremental fetch sessions (KIP-227).
 
 A session's partition is *due* if the request changed it, its last response had records or an error, or it has changed
 since. All others are idle and cost nothing per request: they wait among their partition's `fetch_waiters`, and become
@@ -38,10 +38,10 @@ _BY_SIZE = attrgetter("size", "id")
 
 class SessionWaiter(Protocol):
     def moved(self, part: SessionPartition) -> None:
-        """The readable range of `part` may have changed. It is no longer among its partition's waiters."""
+        """Handle a possible change of what `part` can read. `part` has stopped watching its partition."""
 
     def replaced(self) -> None:
-        """A later request of the session has arrived."""
+        """End this wait, because a later request of the same session has arrived."""
 
     def answer(self) -> None:
         """Respond with what is available: the session is about to close."""
@@ -62,7 +62,7 @@ class SessionPartition:
     partition: Any = None  # the hosted `Partition`, once it was found
 
     def watch(self) -> None:
-        """Become due when the partition changes."""
+        """Register with the partition, so that its next change is included in a response."""
         self.partition.waiters_of(self.session.follower)[self] = None
 
     def unwatch(self) -> None:
@@ -70,7 +70,7 @@ class SessionPartition:
             self.partition.waiters_of(self.session.follower).pop(self, None)
 
     def advanced(self, partition: Any) -> None:
-        """The partition has changed."""
+        """Queue the changed partition for the session's next response, and wake a waiting fetch."""
         partition.waiters_of(self.session.follower).pop(self, None)
         session = self.session
         session.due[self] = None
@@ -78,7 +78,7 @@ class SessionPartition:
             session.waiter.moved(self)
 
     def committed(self) -> None:
-        """The high watermark advanced; the next response to the follower reports it."""
+        """Queue the partition for the next response, so that the follower learns the new high watermark."""
         self.session.due[self] = None
 
 
@@ -148,11 +148,11 @@ class FetchSession:
         )
 
     def invalidate_offsets(self) -> None:
-        """The leader's view of the follower's offsets may be stale: process them all again with its next request."""
+        """Make the next request process all of the follower's offsets again, because the leader's may be stale."""
         self.follower_epoch = INVALIDATED_EPOCH
 
     def set_follower_epoch(self, follower_epoch: int) -> None:
-        """Make every partition due if the follower's broker epoch changed, or the offsets were invalidated."""
+        """Queue all partitions for the next response if the broker epoch changed or the offsets were invalidated."""
         if follower_epoch != self.follower_epoch:
             self.follower_epoch = follower_epoch
             self.due = dict.fromkeys(self.partitions.values())
@@ -162,9 +162,10 @@ class FetchSession:
         return sorted(due, key=_BY_TURN) if len(due) > 1 else list(due)
 
     def must_send(self, part: SessionPartition, answer: PartitionData) -> bool:
-        """Whether `answer` belongs in the incremental response; if so, it counts as sent.
+        """Return whether `answer` belongs in the incremental response, and record its offsets as sent.
 
-        A partition that returned records moves to the end, so that none starves. One that is caught up becomes idle.
+        A partition that returns records moves to the end of the order, so that no partition starves. A partition that
+        is caught up is not checked again until it changes.
         """
         changed = False
         if answer.high_watermark != part.high_watermark:
@@ -188,7 +189,7 @@ class FetchSession:
         return changed
 
     def mark_records_sent(self, part: SessionPartition, high_watermark: int, log_start_offset: int) -> None:
-        """The fast path of `must_send`, for a response with records of a single partition."""
+        """Record the offsets that were sent with a partition's records, and move it to the end of the order."""
         part.high_watermark, part.log_start_offset = high_watermark, log_start_offset
         self._turn = part.turn = self._turn + 1
 
@@ -198,7 +199,7 @@ class FetchSession:
         return self.epoch == 1
 
     def send_again(self, topic: str, topic_id: bytes, index: int) -> None:
-        """A partition was dropped from the response after `must_send`: include it in the next one."""
+        """Include a partition in the next response, because it was dropped from the current response."""
         part = self.partitions.get((topic_id if self.by_id else topic, index))
         if part is not None:
             part.high_watermark = -1
@@ -254,14 +255,14 @@ class FetchSessionCache:
             session.close()
 
     def remove_owned(self, by: Callable[[str], bool]) -> None:
-        """Close the sessions whose owners match."""
-        for session in [each for each in self._sessions.values() if by(each.owner)]:
+        """Close each session for whose owner `by` returns true."""
+        for session in [candidate for candidate in self._sessions.values() if by(candidate.owner)]:
             self.remove(session.id)
 
     def create(
         self, places: list[RequestedPartition], now_ms: int, *, by_id: bool, tenant: str = ""
     ) -> FetchSession | None:
-        """Create a session of these distinct partitions, in this order; None if the cache is full."""
+        """Create a session for the distinct partitions `places`, in this order. Return None if the cache is full."""
         size = len(places)
         weight = SESSION_BYTES + size * PARTITION_BYTES + sum(len(name or topic_id) for name, topic_id, _ in places)
         if tenant and not self._fits_share(tenant, 1, weight, now_ms):
@@ -280,7 +281,7 @@ class FetchSessionCache:
         return session
 
     def resume(self, session_id: int, epoch: int, *, by_id: bool) -> FetchSession | ErrorCode:
-        """The session of an incremental request, or the error."""
+        """Return the session that an incremental request continues, or an error code."""
         session = self._sessions.get(session_id)
         if session is None:
             return ErrorCode.FETCH_SESSION_ID_NOT_FOUND
@@ -293,7 +294,7 @@ class FetchSessionCache:
     def update(
         self, session: FetchSession, topics: list[FetchTopic], forgotten: list[ForgottenTopic], now_ms: int
     ) -> bool:
-        """Apply an incremental request; False if the session was closed because it is empty or too large."""
+        """Apply an incremental request. If the session becomes empty or too large, close it and return False."""
         before = session.weight
         session.update(topics, forgotten)
         grown = session.weight - before
@@ -308,7 +309,7 @@ class FetchSessionCache:
         return False
 
     def update_single(self, session: FetchSession, part: SessionPartition, asked: FetchPartition, now_ms: int) -> None:
-        """The fast path of `update` for a request with a single known partition. Also advances the epoch."""
+        """Apply an incremental request that names only one known partition, and advance the session's epoch."""
         part.asked = asked
         part.high_watermark = -1
         session.due[part] = None
@@ -316,10 +317,10 @@ class FetchSessionCache:
         self._use(session, now_ms)
 
     def invalidate_offsets(self, follower: int, topics: list[FetchTopic]) -> None:
-        """A follower sent offsets outside its sessions.
+        """Invalidate the offsets in a follower's sessions, after it fetched `topics` outside of them.
 
-        That request may be a late one with stale offsets. Sessions do not repeat unchanged offsets, so those must be
-        processed again with their next requests.
+        That request may have been delayed and carry stale offsets. A session does not resend unchanged offsets, so its
+        stored offsets must be processed again.
         """
         for session in self._sessions.values():
             if session.follower == follower and session.has_any(topics):
@@ -341,7 +342,7 @@ class FetchSessionCache:
             self._smallest_evictable = min(self._smallest_evictable, size)
 
     def _fits(self, more: int, now_ms: int) -> bool:
-        """Whether `more` bytes fit, after evicting stale sessions."""
+        """Return whether `more` bytes fit into the cache, evicting stale sessions as needed."""
         while self.bytes_used + more > self._bytes_max:
             oldest = next(iter(self._sessions.values()), None)
             if oldest is None or now_ms - oldest.used_ms <= EVICTION_MS:
@@ -350,15 +351,15 @@ class FetchSessionCache:
         return True
 
     def _fits_share(self, tenant: str, slots: int, more: int, now_ms: int) -> bool:
-        """Whether a tenant may have these slots and bytes more, after evicting its own stale sessions."""
-        own = self._of_tenants.get(tenant, set())
-        for stale in [session for session in own if now_ms - session.used_ms > EVICTION_MS]:
+        """Evict a tenant's stale sessions, and return whether `slots` sessions and `more` bytes fit its share."""
+        sessions = self._of_tenants.get(tenant, set())
+        for stale in [session for session in sessions if now_ms - session.used_ms > EVICTION_MS]:
             self._evict(stale)
-        weight = sum(session.weight for session in own)
-        return len(own) + slots <= self._tenant_slots and weight + more <= self._tenant_bytes_max
+        weight = sum(session.weight for session in sessions)
+        return len(sessions) + slots <= self._tenant_slots and weight + more <= self._tenant_bytes_max
 
     def _has_slot(self, size: int, now_ms: int) -> bool:
-        """Whether a slot is free, or can be freed by evicting a stale or smaller session."""
+        """Return whether a session of `size` partitions can get a slot, evicting a stale or smaller one if needed."""
         sessions = self._sessions
         if len(sessions) < self._slots:
             return True
@@ -389,5 +390,5 @@ class FetchSessionCache:
 
 
 def next_epoch(epoch: int) -> int:
-    """The next session epoch. It wraps to 1, because 0 asks for a new session."""
+    """Return the next session epoch. It wraps to 1, because 0 asks for a new session."""
     return 1 if epoch == EPOCH_MAX else epoch + 1

@@ -1,7 +1,8 @@
-"""The replicas that began empty, and have not been in sync yet.
+"""Tracks the replicas that are in their first copy: they began empty, and have not been in sync yet.
 
-If their leader changes, the new one may have dropped the tombstones of values that the old one has sent. A compacted
-log therefore has the empty file FIRST_COPY_FILE meanwhile, so that this is still known after a restart.
+If the leader changes during a first copy, the new leader may already have removed tombstones for values that the old
+leader sent. A compacted log has the empty file FIRST_COPY_FILE during its first copy, so that a restart does not lose
+this fact.
 """
 
 from __future__ import annotations
@@ -27,12 +28,12 @@ class FirstCopies:
         self.resumed: set[Key] = set()  # not compacted now, so they continue under a new leader
 
     def load(self, key: Key, stored: PartitionLog) -> None:
-        """Take over what an earlier run has noted of a compacted log."""
+        """Record that a log is still in its first copy if its marker file exists from before the restart."""
         if stored.files.exists(f"{stored.directory}/{FIRST_COPY_FILE}"):
             self.keys.add(key)
 
     def begin(self, key: Key, stored: PartitionLog) -> None:
-        """Note that an empty log starts to follow."""
+        """Record that an empty log starts copying from the leader. A compacted log also gets a marker file."""
         is_new = key not in self.keys
         self.keys.add(key)
         home = self._directories.directory_of(stored.topic, stored.partition)
@@ -40,12 +41,12 @@ class FirstCopies:
             home.in_background(partial(_mark, stored.fencing.files, stored.directory), _warn_on_failure)
 
     def forget(self, key: Key) -> None:
-        """Note that a log is deleted, and its file with it."""
+        """Stop tracking a log that is being deleted, together with its marker file."""
         self.keys.discard(key)
         self.resumed.discard(key)
 
     def end(self, key: Key, topic: str) -> None:
-        """Note that a replica is in sync."""
+        """End the first copy of a replica that is now in sync, and delete its marker file."""
         self.resumed.discard(key)
         if key not in self.keys:
             return

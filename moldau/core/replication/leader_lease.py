@@ -1,4 +1,4 @@
-"""Whether a leader has recent confirmation that it still leads. Pure: the time is an argument.
+"""Decides whether a leader has recent confirmation that it still leads.
 
 An append is confirmed by its replication, but a read involves no other node. So stream queries need one of:
 
@@ -6,7 +6,8 @@ An append is confirmed by its replication, but a read involves no other node. So
   response does not say that leaderships have moved, and a deposed controller still accepts its own node's heartbeats.
 - Every in-sync follower fetched in this leader epoch. Any of them could be elected, so a majority is not enough.
 
-A confirmation counts from a time before it was sent, never from its arrival. It needs no extension of Kafka's protocol.
+A confirmation counts from a time before it was sent, never from its arrival. Neither kind needs an extension of Kafka's
+protocol.
 """
 
 from __future__ import annotations
@@ -22,7 +23,10 @@ DURATION_MIN_MS = 1500  # the confirmation by an idle fetcher is up to two waits
 
 
 def lease_duration_ms(*, heartbeat_interval_ms: int, session_timeout_ms: int, silence_max_ms: int) -> int:
-    """The time after which the controller replaces a silent leader, but long enough to be renewed without a gap."""
+    """Return how long a confirmation of leadership stays valid.
+
+    This is the time after which the controller replaces a silent leader, but at least long enough for a renewal.
+    """
     failover_ms = min(silence_max_ms or session_timeout_ms, session_timeout_ms)
     return max(failover_ms, heartbeat_interval_ms * 5 // 4, DURATION_MIN_MS)
 
@@ -41,7 +45,10 @@ class LeaderLease:
         self._confirmed_ms = LONG_AGO_MS
 
     def covers(self, partition: LocalReplica, sessions: FetchSessionCache, now_ms: int) -> bool:
-        """`now_ms` must come from the clock: the time of the last tick stands still while the process is frozen."""
+        """Return whether the controller or all in-sync followers have recently confirmed this broker as leader.
+
+        Take `now_ms` from the clock, not from the last tick, whose time is stale after the process was frozen.
+        """
         in_sync, expired_ms = partition.in_sync, now_ms - self._duration_ms
         if in_sync is None:  # no other replica could lead
             return True
@@ -55,9 +62,10 @@ class LeaderLease:
 
 
 def _confirmed_by_followers_ms(partition: LocalReplica, in_sync: IsrState, sessions: FetchSessionCache) -> int:
+    """Return the latest time at which all in-sync followers are known to have followed this leader."""
     proven_ms = {id: state.contact.proven_ms for id, state in in_sync.followers.items() if id in in_sync.maximal}
-    for session in sessions.of_followers():  # their requests do not name an idle partition
+    for session in sessions.of_followers():  # incremental fetches omit idle partitions
         part = session.partitions.get((partition.topic_id if session.by_id else partition.topic, partition.index))
         if session.follower in proven_ms and part and part.asked.current_leader_epoch == in_sync.leader_epoch:
             proven_ms[session.follower] = max(proven_ms[session.follower], session.contact.proven_ms)
-    return min(proven_ms.values(), default=LONG_AGO_MS)  # a replica outside the ISR can be elected too
+    return min(proven_ms.values(), default=LONG_AGO_MS)  # no follower, no proof: a replica outside the ISR can win

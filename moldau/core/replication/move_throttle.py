@@ -1,7 +1,7 @@
-"""Throttles the replicas that the balancer adds. It follows the metadata, so nothing has to be set or removed. Pure.
+"""Throttles the replicas that the balancer adds. The throttle follows the metadata and needs no topic configs.
 
-What is produced to a moving partition comes on top of the rate, or it might never catch up. Its leader sees how much
-that is. The new replica uses the traffic that the plan has.
+Bytes that are produced to a moving partition are allowed on top of the rate, because the new replica might otherwise
+never catch up. The leader measures these bytes. The new replica uses the traffic estimate from the balancer's plan.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ PIECES_PER_SECOND, PIECE_BYTES_MIN, PIECE_BYTES_MAX = 200, 64 * KIB, 10 * MIB
 
 
 class MoveThrottle:
-    """`moves` has the balancer's moves that this broker sends or receives, by topic id and partition."""
+    """Limits the rate of the balancer's moves to and from this broker. `moves` is keyed by (topic id, partition)."""
 
     def __init__(self, node_id: int) -> None:
         self.moves: dict[tuple[bytes, int], PartitionImage] = {}
         self._node_id = node_id
         self._rate = 0
         self._sending, self._receiving = ReplicationThrottle(CREDIT_MS), ReplicationThrottle(CREDIT_MS)
-        self._ends: dict[tuple[bytes, int], EndMark] = {}  # up to which produced bytes are allowed for
+        self._ends: dict[tuple[bytes, int], EndMark] = {}  # the log end up to which produced bytes were credited
 
     @property
     def piece_bytes(self) -> int:
@@ -37,7 +37,7 @@ class MoveThrottle:
             self._add_traffic()
 
     def note(self, key: tuple[bytes, int], state: PartitionImage | None) -> None:
-        """A partition has changed, or is gone."""
+        """Start or stop throttling a partition according to its new `state`, which is None if it was deleted."""
         if state is not None and state.is_balancing and self._node_id in (state.leader, *state.adding):
             self.moves[key] = state
         elif not self.moves or self.moves.pop(key, None) is None:
@@ -46,14 +46,14 @@ class MoveThrottle:
         self._add_traffic()
 
     def of(self, replica: LocalReplica, follower: int) -> ReplicationThrottle | None:
-        """The throttle for what `follower` copies, which may be this broker."""
+        """Return the throttle if the balancer is moving the partition to broker `follower`, or else None."""
         state = self.moves.get((replica.topic_id, replica.index))
         if state is None or follower not in state.adding or follower in state.isr:
             return None
         return self._receiving if follower == self._node_id else self._sending
 
     def allow_produced(self, leader: LocalReplica, now_ms: int) -> None:
-        """Let a leader send as much more as was produced since the last call."""
+        """Credit the sending throttle with the bytes that were produced to the partition since the last call."""
         key, end = (leader.topic_id, leader.index), leader.log.end_mark
         produced = leader.log.bytes_since(self._ends.get(key, end))
         self._ends[key] = end
@@ -61,5 +61,6 @@ class MoveThrottle:
             self._sending.record(-produced * len(self.moves[key].adding), now_ms)
 
     def _add_traffic(self) -> None:
+        """Set the receiving rate to the base rate plus the expected produce traffic of the incoming partitions."""
         received = (state.last_move for state in self.moves.values() if state.leader != self._node_id)
         self._receiving.adjust(self._rate + sum(move.traffic for move in received if move is not None))

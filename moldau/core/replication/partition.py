@@ -52,14 +52,14 @@ class IsrSupport(Protocol):
 
     @property
     def now_ms(self) -> int:
-        """Monotonic."""
+        """The monotonic time in milliseconds."""
 
     def propose(self, partition: Partition, change: IsrChange) -> None:
         """Ask the controller for an ISR change."""
 
 
 class Partition(LocalReplica):
-    """Leader of one partition. The listener of its log."""
+    """The leader replica of one partition, which also listens to the events of its log."""
 
     __slots__ = (
         "_committed_waits",
@@ -112,6 +112,7 @@ class Partition(LocalReplica):
             self._set_gate(self._gates)
 
     def _set_gate(self, gates: ValidationQueues) -> None:
+        """Create, update or remove the partition's validation queue according to the topic's config."""
         config = self.log.config
         rules = None if self.internal else record_rules_for(config)
         gate = self.gate
@@ -151,7 +152,9 @@ class Partition(LocalReplica):
         return in_sync is not None and len(in_sync.isr) < self._min_isr(in_sync)
 
     def would_skip_damage(self, offset: int) -> bool:
-        """Whether a consumer at `offset` would skip records that are missing here and that another replica has."""
+        """Return whether a consumer at `offset` would skip records that are missing here but exist on another
+        replica.
+        """
         damage, in_sync = self.log.damage, self.in_sync
         if damage is None or damage.kind is DamageKind.CORRUPT:  # the read itself stops at a broken batch
             return False
@@ -181,7 +184,7 @@ class Partition(LocalReplica):
             self.log.replica.mark_replicated(self.high_watermark)
 
     def fetched_by(self, follower: int, broker_epoch: int, offset: int, start_offset: int) -> None:
-        """Record a follower's fetch from `offset`."""
+        """Record a follower's fetch from `offset`, and update the ISR and the high watermark accordingly."""
         in_sync, overseer = self.in_sync, self._isr_support
         if in_sync is None or overseer is None or follower not in in_sync.followers:
             return
@@ -214,7 +217,7 @@ class Partition(LocalReplica):
                 overseer.propose(self, change)
 
     def add_successor(self, follower: int, broker_epoch: int) -> bool:
-        """Ask for a follower with a longer log to be added to the ISR. False if that is not possible yet."""
+        """Propose an ISR that lets `follower` take over as leader. Return False if that is not possible yet."""
         in_sync, overseer = self.in_sync, self._isr_support
         if in_sync is None or overseer is None:
             return False
@@ -256,6 +259,7 @@ class Partition(LocalReplica):
         self._settle_deletions()
 
     def _settle_deletions(self) -> None:
+        """Complete the DeleteRecords requests whose offset all live replicas have reached."""
         low_watermark = self.low_watermark
         waits, self._deleted_waits = self._deleted_waits, []
         self._deleted_waits += [wait for wait in waits if wait[0] > low_watermark]
@@ -324,7 +328,7 @@ class Partition(LocalReplica):
         return self.guarded and self.under_min_isr
 
     def append(self, batch: bytes) -> int:
-        """Append an internal batch and return its base offset. Raises KafkaError if the log rejects it."""
+        """Append an internal batch and return its base offset. Raise KafkaError if it is rejected."""
         if self.guarded and self.under_min_isr:
             raise KafkaError(_NOT_ENOUGH.code, _NOT_ENOUGH.message)
         result = self.appends.append(batch, self.leader_epoch, internal=True)
@@ -337,7 +341,7 @@ class Partition(LocalReplica):
         self.wait_committed(end_offset, CallbackWaiter(then, NEVER_MS), None)
 
     def batches(self) -> Iterator[bytes]:
-        """Every committed batch, oldest first.
+        """Iterate over the committed batches, oldest first.
 
         A new leader includes all batches of earlier epochs: the previous leader may have acknowledged them.
         """
@@ -345,7 +349,10 @@ class Partition(LocalReplica):
         return self.log.batches(self.log.start_offset, max(self.high_watermark, begun))
 
     def prune(self, offset: int, replaced_by: int) -> bool:
-        """Delete the records below `offset` if those below `replaced_by` are synced; else start that sync."""
+        """Delete the records below `offset` once the log is synced up to `replaced_by`. Return whether it was done.
+
+        If the log is not synced that far, a sync is requested.
+        """
         if self.log.offline or isinstance(self.log.writes.in_flight, PausedWrite):
             return False
         if self.log.synced_offset < replaced_by:
@@ -357,6 +364,7 @@ class Partition(LocalReplica):
     # -- LogListener
 
     def on_written(self) -> None:
+        """Complete the requests that waited for the write, wake the followers, and update the high watermark."""
         written, in_sync = self.log.written_offset, self.in_sync
         waits = self._written_waits
         if waits:
@@ -380,14 +388,14 @@ class Partition(LocalReplica):
         self.notify_fetchers()
 
     def on_failed(self, error: ErrorCode) -> None:
-        """Fail the waits for records that were rolled back, or all if the log is offline."""
+        """Fail the requests whose records were rolled back, or all waiting appends if the log is offline."""
         if self.refused is not None and not self.log.offline:
             self.refused.note_rolled_back((self.topic, self.topic_id), self.index, error, self.log.producers)
-        stands = -1 if self.log.offline else self.log.end_offset
+        valid_end = -1 if self.log.offline else self.log.end_offset
         waits = [*self._written_waits, *self._committed_waits]
-        self._written_waits = [wait for wait in self._written_waits if wait[0] <= stands]
-        self._committed_waits = deque(wait for wait in self._committed_waits if wait[0] <= stands)
-        self._settle([wait for wait in waits if wait[0] > stands], error)
+        self._written_waits = [wait for wait in self._written_waits if wait[0] <= valid_end]
+        self._committed_waits = deque(wait for wait in self._committed_waits if wait[0] <= valid_end)
+        self._settle([wait for wait in waits if wait[0] > valid_end], error)
         self.notify_fetchers()
 
     @property
@@ -424,6 +432,7 @@ class Partition(LocalReplica):
         self.notify_fetchers()
 
     def _advance(self, offset: int) -> None:
+        """Raise the high watermark to `offset`, and notify the fetches and appends that wait for it."""
         if offset <= self.high_watermark:
             return
         self.high_watermark = offset
@@ -440,7 +449,7 @@ class Partition(LocalReplica):
                 log.exception(FAILED, self.topic, self.index)
 
     def _settle(self, waits: list[Wait], code: ErrorCode) -> None:
-        """Notify each waiter. An exception in one must not reach the others, or the log's writer that calls this."""
+        """Complete each of `waits` with `code`. Exceptions are logged, so that one waiter cannot disturb the rest."""
         for _, who, part in waits:
             if code and isinstance(who, DelayedProduce):
                 self.count_failure(code)

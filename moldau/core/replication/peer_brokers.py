@@ -1,6 +1,6 @@
 """Replication's link to other brokers: replica fetchers, ISR changes, throttles and rack-aware reads.
 
-A single broker has none of this.
+A cluster with a single broker does not use this module.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class PeerBrokers:
         clock: Clock,
         config: ReplicationConfig,
     ) -> None:
-        """`listener`: the name of the brokers' listener for other brokers (`inter.broker.listener.name`)."""
+        """Set up replication over the listener named `listener` (`inter.broker.listener.name`)."""
         self._links = links
         self._controller = controller
         self._listener = listener
@@ -65,19 +65,19 @@ class PeerBrokers:
 
     @property
     def now_ms(self) -> int:
-        """Monotonic."""
+        """The monotonic time in milliseconds."""
         return self._clock.monotonic_ms()
 
     def apply_image(self, image: MetadataImage) -> None:
         """Take the brokers and throttle rates from a newly committed image."""
         self._brokers = image.brokers
-        own = image.config(ResourceType.BROKER, str(self._reader.node_id))
+        overrides = image.config(ResourceType.BROKER, str(self._reader.node_id))
         common = image.config(ResourceType.BROKER, CLUSTER_DEFAULT)
-        self._leader_throttle.rate = parse_rate(own.get(LEADER_RATE, common.get(LEADER_RATE)))
-        self._follower_throttle.rate = parse_rate(own.get(FOLLOWER_RATE, common.get(FOLLOWER_RATE)))
+        self._leader_throttle.rate = parse_rate(overrides.get(LEADER_RATE, common.get(LEADER_RATE)))
+        self._follower_throttle.rate = parse_rate(overrides.get(FOLLOWER_RATE, common.get(FOLLOWER_RATE)))
 
     def throttle_of(self, partition: LocalReplica, follower: int) -> ReplicationThrottle | None:
-        """The leader throttle that applies to a follower of this partition, if any."""
+        """Return the throttle for sending this partition to broker `follower`, or None."""
         if self.move_throttle.moves and (throttle := self.move_throttle.of(partition, follower)):
             self.move_throttle.allow_produced(partition, self.now_ms)
             return throttle
@@ -88,6 +88,7 @@ class PeerBrokers:
         return None if in_sync is None or follower in in_sync.isr else self._leader_throttle
 
     def _own_throttle_of(self, follower: Follower) -> ReplicationThrottle | None:
+        """Return the throttle for this broker's fetches of a followed partition, or None."""
         if self.move_throttle.moves and (throttle := self.move_throttle.of(follower, self._reader.node_id)):
             return throttle
         listed = follower.log.config.follower_replication_throttled_replicas
@@ -96,12 +97,14 @@ class PeerBrokers:
         return self._follower_throttle
 
     def eligible(self, id: int, epoch: int) -> bool:
-        """Whether a follower that fetches with this broker epoch may join the ISR."""
+        """Return whether broker `id`, which fetches with this broker epoch, may join the ISR."""
         broker = self._brokers.get(id)
         return broker is not None and broker.live and epoch in (UNKNOWN, broker.epoch)
 
     def preferred_read_replica(self, partition: LocalReplica, rack: str, offset: int) -> int:
-        """The preferred read replica (KIP-392) for a consumer in `rack` at `offset`; -1 for this broker."""
+        """Return the id of an in-sync follower in `rack` that has `offset` (KIP-392), or -1 to read from this
+        broker.
+        """
         in_sync, brokers = partition.in_sync, self._brokers
         here = brokers.get(self._reader.node_id)
         if not self.config.replica_selector or in_sync is None or here is None or here.rack == rack:
@@ -131,21 +134,21 @@ class PeerBrokers:
         """Add a partition to its leader's fetcher; fetching starts with the next `flush`."""
         follower.is_moving = self._is_moving(follower)
         place = (follower.leader, follower.synced_only, follower.is_moving)
-        stream = self._fetchers.get(place)
-        if stream is None:
+        fetcher = self._fetchers.get(place)
+        if fetcher is None:
             purpose, config = SYNCED if follower.synced_only else PAGE_CACHE, self.config
             if follower.is_moving:
                 purpose, config = f"{purpose}-moves", replace(config, fetch_wait_max_ms=MOVE_WAIT_MS)
             send = partial(self.send, follower.leader, purpose)
-            stream = self._fetchers[place] = ReplicaFetcher(
+            fetcher = self._fetchers[place] = ReplicaFetcher(
                 follower.leader, send, self._reader, config, self._own_throttle_of
             )
         if follower.is_moving:
-            stream.response_max_bytes = self.move_throttle.piece_bytes
-        stream.add(follower)
+            fetcher.response_max_bytes = self.move_throttle.piece_bytes
+        fetcher.add(follower)
 
     def note_state(self, follower: Follower) -> None:
-        """Change the fetcher of a replica whose move has begun or ended within one leader epoch."""
+        """Move a follower to another fetcher if the balancer has started or finished moving its partition."""
         if follower.is_moving != self._is_moving(follower) and follower.leader != NO_LEADER:
             self.unfollow(follower)
             self.follow(follower)
@@ -155,27 +158,27 @@ class PeerBrokers:
 
     def repeat(self, follower: Follower) -> None:
         """Resend the fetch offset of a follower that is not in the ISR."""
-        for stream in self._fetchers.values():
-            stream.repeat(follower)
+        for fetcher in self._fetchers.values():
+            fetcher.repeat(follower)
 
     def flush(self) -> None:
         """Send the fetches that are due."""
-        for stream in self._fetchers.values():
-            stream.maybe_fetch()
+        for fetcher in self._fetchers.values():
+            fetcher.maybe_fetch()
 
     def unfollow(self, follower: Follower) -> None:
-        for stream in self._fetchers.values():
-            stream.remove(follower)
+        for fetcher in self._fetchers.values():
+            fetcher.remove(follower)
 
     def tick(self, now_ms: int) -> None:
         """Retry what is due, and drop idle fetchers. Call it often."""
         self.changes.send()
-        for place, stream in list(self._fetchers.items()):
+        for place, fetcher in list(self._fetchers.items()):
             if place[2]:
-                stream.response_max_bytes = self.move_throttle.piece_bytes
-            if len(stream):
-                stream.tick(now_ms)
-            elif stream.idle:
+                fetcher.response_max_bytes = self.move_throttle.piece_bytes
+            if len(fetcher):
+                fetcher.tick(now_ms)
+            elif fetcher.idle:
                 del self._fetchers[place]
 
     def send(self, broker_id: int, purpose: str, request: Any, then: Callable[[Any], None], timeout_ms: int) -> None:

@@ -1,4 +1,4 @@
-"""Replacing a damaged replica with a copy from the leader.
+"""Replaces a damaged replica with a copy from the leader.
 
 1. The broker assigns the replica to the LOST directory (AssignReplicasToDirs, KIP-858). The controller removes it from
    the ISR and elects another leader. A replica in that directory cannot be elected, and no leader adds it to the ISR.
@@ -8,8 +8,9 @@
 
 Each step is derived from the metadata and the disk, so a repair continues after a crash at any point.
 
-The only in-sync replica keeps leading unless another is eligible, because most of its records are readable and nobody
-else has them all. The exception is a log that lost its tail: as leader it would make the others truncate theirs.
+A damaged replica that is alone in the ISR keeps leading until another replica is eligible, because most of its records
+are readable and no other replica has them all. The exception is a log that lost its tail: as leader, it would make the
+other replicas truncate the lost records too.
 """
 
 from __future__ import annotations
@@ -45,7 +46,7 @@ class ReplicaRepairs:
         follower: Callable[[Key], Follower | None],
         replace: Callable[[Key], None],
     ) -> None:
-        """`leader` and `follower` look up local replicas. `replace` swaps a follower's log for an empty one."""
+        """Set up repairs. `leader` and `follower` look up local replicas, and `replace` empties a follower's log."""
         self._node_id = node_id
         self._directories = directories
         self._leader = leader
@@ -59,7 +60,7 @@ class ReplicaRepairs:
         self.handovers: set[Key] = set()  # leaders that step down without a repair, for a follower's longer log
 
     def problem(self, partition_log: PartitionLog) -> str | None:
-        """Why a replica is not healthy, for `cluster health` and `doctor`."""
+        """Return why a replica is not healthy, or None. `cluster health` and `doctor` show the text."""
         key = (partition_log.topic_id, partition_log.partition)
         if partition_log.damage is not None:
             return partition_log.damage.reason
@@ -73,8 +74,8 @@ class ReplicaRepairs:
             return
         self._due_ms = now_ms + CHECK_INTERVAL_MS
         directories = self._directories
-        keys = {(each.topic_id, each.partition) for each in directories.logs() if each.damage is not None}
-        keys.update(self.lost, self._assigning, self._logged, *(each.damaged_copies for each in directories.online))
+        keys = {(stored.topic_id, stored.partition) for stored in directories.logs() if stored.damage is not None}
+        keys.update(self.lost, self._assigning, self._logged, *(home.damaged_copies for home in directories.online))
         for key in sorted(keys | self.handovers):
             self._step(image, key)
         if self._assigning and peers is not None and now_ms >= self._send_at_ms:
@@ -82,6 +83,7 @@ class ReplicaRepairs:
             peers.assign_directories(self._assigning)
 
     def _step(self, image: MetadataImage, key: Key) -> None:
+        """Take the next step in the repair or leadership handover of one replica, based on the metadata."""
         topic, index = image.topics_by_id.get(key[0]), key[1]
         if topic is None or index >= len(topic.partitions) or self._node_id not in topic.partitions[index].replicas:
             self._forget(key)
@@ -108,6 +110,7 @@ class ReplicaRepairs:
             self._forget(key)
 
     def _step_handover(self, key: Key, partition: Partition | None, state: PartitionImage) -> None:
+        """Give up leadership once the successor is in the ISR, or forget a handover that has ended."""
         in_sync = None if partition is None else partition.in_sync
         if in_sync is None or not in_sync.handing_over:
             self.handovers.discard(key)
@@ -115,6 +118,7 @@ class ReplicaRepairs:
             self._assign(key, LOST_DIRECTORY)  # the next step assigns it back, because there is no damage
 
     def _step_while_lost(self, key: Key, state: PartitionImage, home: LogDirectory, damage: Damage | None) -> None:
+        """Continue repairing a replica that the metadata marks as lost: empty its log, or put it back in service."""
         follower = self._follower(key)
         if damage is None:
             if not self._is_copying(key) or (follower is not None and follower.has_committed):
@@ -127,13 +131,14 @@ class ReplicaRepairs:
             self._replace(key)
 
     def _must_step_down(self, image: MetadataImage, state: PartitionImage, damage: Damage) -> bool:
+        """Return whether a damaged replica should leave the ISR now, in order to be copied again."""
         if damage.kind is DamageKind.TAIL and len(state.replicas) > 1:
             return True
         others = (image.brokers.get(id) for id in (*state.isr, *state.eligible) if id != self._node_id)
         return state.leader != NO_LEADER and any(broker is not None and broker.live for broker in others)
 
     def _damage_of(self, key: Key, partition_log: PartitionLog) -> Damage | None:
-        """The log's current damage, which is logged once."""
+        """Return the log's current damage or None, and log each new damage once."""
         partition_log.forget_expired_damage()
         damage = partition_log.damage
         if damage is None:
@@ -152,10 +157,12 @@ class ReplicaRepairs:
         return any(key in directory.damaged_copies for directory in self._directories.online)
 
     def _assign(self, key: Key, directory: bytes) -> None:
+        """Queue a request to the controller to assign the replica to `directory`."""
         self._assigning[key] = directory
         self._send_at_ms = 0
 
     def _forget(self, key: Key) -> None:
+        """Stop tracking the repair of a replica, and delete the damaged files that were set aside."""
         self.lost.discard(key)
         self.handovers.discard(key)
         self._assigning.pop(key, None)

@@ -45,7 +45,7 @@ class LocalReplica:
 
     @property
     def last_stable_offset(self) -> int:
-        """Below it every transaction has a committed end marker. Never below the log start offset."""
+        """The offset below which all transactions have ended. It is never below the log start offset."""
         producers = self.log.producers
         if not producers.unstable:
             return self.high_watermark
@@ -57,7 +57,7 @@ class LocalReplica:
         return self.log.synced_offset if self.synced_only else self.log.written_offset
 
     def waiters_of(self, follower: int) -> dict[FetchWaiter, None]:  # noqa: ARG002 - a `Partition` tells them apart
-        """The delayed fetches of a follower, given by broker id, or of consumers (-1)."""
+        """Return the waiting fetches of followers if `follower` is a broker id, or of consumers if it is -1."""
         return self.fetch_waiters
 
     def notify_fetchers(self) -> None:

@@ -59,7 +59,10 @@ LedPartition = Partition | None
 
 
 class ReplicaManager:
-    """A lookup by topic name or id costs one dictionary access: a topic's partitions are a list."""
+    """Holds this broker's replicas, and makes them lead or follow as the metadata says.
+
+    The led partitions of a topic are kept in a list, so a lookup by topic name or id costs one dictionary access.
+    """
 
     __slots__ = (
         "_config_of",
@@ -130,14 +133,14 @@ class ReplicaManager:
         self._unassigned: dict[tuple[bytes, int], bytes] = {}
 
     def get(self, topic: str, index: int) -> Partition | None:
-        """The partition, if this broker leads it."""
+        """Return the partition if this broker leads it, or else None."""
         partitions = self.by_name.get(topic)
         if partitions is None or not 0 <= index < len(partitions):
             return None
         return partitions[index]
 
     def replica(self, topic: str, index: int) -> LocalReplica | None:
-        """The local replica, leader or follower."""
+        """Return the local replica of a partition, whether leader or follower, or None."""
         partition = self.get(topic, index)
         if partition is not None or not self.followed:
             return partition
@@ -154,7 +157,7 @@ class ReplicaManager:
     def hands_over_to(
         self, partition: Partition, follower: int, broker_epoch: int, offset: int, last_epoch: int
     ) -> bool:
-        """Whether a follower's fetch must be rejected because it should lead instead. Starts the handover."""
+        """Start handing leadership to a follower with a longer log. Return True if its fetch must be rejected."""
         topic = None if self._image is None else self._image.topics_by_id.get(partition.topic_id)
         if topic is None or not is_successor(
             partition, topic.partitions[partition.index], follower, offset, last_epoch
@@ -173,7 +176,7 @@ class ReplicaManager:
         self.failures[code] = self.failures.get(code, 0) + 1
 
     def all(self) -> list[Partition]:
-        """Every partition that this broker leads."""
+        """Return all partitions that this broker leads."""
         return [partition for partitions in self.by_name.values() for partition in partitions if partition is not None]
 
     def apply(self, image: MetadataImage, before: MetadataImage | None) -> None:
@@ -209,7 +212,7 @@ class ReplicaManager:
         return any(partition.waiting for partition in self.all())
 
     def set_time(self, now_ms: int) -> None:
-        """Also call it before the first tick, which would otherwise find every deadline passed."""
+        """Update the cached time. Call this before serving requests, so that their deadlines do not count from 0."""
         self.now_ms = now_ms
         self.refused.forget(now_ms)
 
@@ -236,7 +239,7 @@ class ReplicaManager:
             self.peers.tick(now_ms)
 
     def _read_versions(self) -> None:
-        """Advance the key versions of follower replicas."""
+        """Continue building the stream indexes of the partitions that this broker follows."""
         for key, standby in list(self._standbys.items()):
             follower = self.followed.get(key)
             if follower is None:
@@ -247,6 +250,7 @@ class ReplicaManager:
                 standby.follow(follower.high_watermark)
 
     def _delete_removed_replicas(self, now_ms: int) -> None:
+        """Delete the logs of removed or outdated replicas whose grace period is over, and recopy any still assigned."""
         for key, (name, due_ms) in list(self._removed_replicas.items()):
             if due_ms > now_ms:
                 continue
@@ -262,10 +266,11 @@ class ReplicaManager:
                 self.peers.flush()
 
     def _note_outdated(self, image: MetadataImage, topic: TopicImage, before: TopicImage | None) -> None:
-        """Find logs that may have missed tombstones. They are deleted, and then copied again.
+        """Mark the topic's local logs that may have missed tombstones, so that they are deleted and copied again.
 
-        No tombstones were kept for a log that is older than its assignment. And if the leader changes during a first
-        copy, the new one may have dropped the tombstones of values that the old one has sent.
+        There are two cases. A log may be left from an earlier assignment, and the leader has kept no tombstones for it.
+        Or the leader has changed during a first copy, and the new leader has removed tombstones for values already
+        copied.
         """
         earlier, first_copies = () if before is None else before.partitions, self._first_copies.keys
         if before is None and self.peers is not None and self._config_of(image, topic.name).compacted:
@@ -286,7 +291,7 @@ class ReplicaManager:
                         self._first_copies.resumed.add((topic.id, index))
 
     def _is_same_move(self, old: PartitionImage, state: PartitionImage) -> bool:
-        """One image may include the cancellation of a move and the start of another."""
+        """Return whether both states belong to the same move to this broker, and not to a cancelled and a new move."""
         starts = {move and move.started_ms for move in (old.last_move, state.last_move)}
         return self.node_id in old.adding and len(starts) == 1
 
@@ -312,7 +317,7 @@ class ReplicaManager:
 
     def _reconfigure(self, image: MetadataImage, before: MetadataImage) -> None:
         """Apply changed configs to the open logs."""
-        changed = {resource for resource, own in image.configs.items() if before.configs.get(resource) is not own}
+        changed = {resource for resource, config in image.configs.items() if before.configs.get(resource) is not config}
         changed |= before.configs.keys() - image.configs.keys()
         everywhere = any(kind == ResourceType.BROKER for kind, _ in changed)
         names = list(self.by_name) if everywhere else [name for kind, name in changed if kind == ResourceType.TOPIC]
@@ -330,6 +335,7 @@ class ReplicaManager:
                     self.peers.follow(follower)
 
     def _update(self, image: MetadataImage, topic: TopicImage) -> None:
+        """Lead or follow each partition of a new or changed topic, as the metadata says."""
         hosted = self.by_name.get(topic.name)
         if hosted is None or self.by_id.get(topic.id) is not hosted:
             hosted = []
@@ -361,6 +367,7 @@ class ReplicaManager:
             self.repairs.lost.discard((topic.id, index))
 
     def _lead(self, image: MetadataImage, topic: TopicImage, index: int, partition: LedPartition) -> Partition:
+        """Become or stay the leader of a partition, apply its new metadata, and return the leader replica."""
         state = topic.partitions[index]
         follower = self.followed.pop((topic.id, index), None)
         if follower is not None:
@@ -395,6 +402,7 @@ class ReplicaManager:
             partition.stop_replication()
 
     def _stop_leading(self, partition: LedPartition) -> LedPartition:
+        """Close a leader replica. Return None, or the closed replica if it stays listed because its log is offline."""
         if partition is None or partition.closed:
             return partition
         if partition.log.offline:
@@ -465,7 +473,7 @@ class ReplicaManager:
         follower.close()
 
     def _renew(self, follower: Follower, offset: int) -> PartitionLog:
-        """Replace the log of a follower by an empty one that begins at `offset`."""
+        """Replace a follower's log with an empty log that begins at `offset`, and return the new log."""
         fresh = self._replace_log(follower.log, offset)
         fresh.make_file()
         self._first_copies.forget((fresh.topic_id, fresh.partition))
@@ -473,6 +481,7 @@ class ReplicaManager:
         return fresh
 
     def _replace_log(self, old: PartitionLog, offset: int) -> PartitionLog:
+        """Delete a log, and return an empty log that begins at `offset` in the same directory."""
         directories = self.directories
         home = directories.directory_of(old.topic, old.partition)
         directories.delete_log(old.topic, old.partition)
@@ -483,7 +492,10 @@ class ReplicaManager:
         return fresh
 
     def restart_log(self, replica: LocalReplica, offset: int, prepare: Callable[[PartitionLog], None]) -> None:
-        """Give a leader or follower an empty log at `offset`. If `prepare` raises, it gets one at 0 instead."""
+        """Replace a replica's log with an empty log at `offset`, and call `prepare` on the new log.
+
+        If `prepare` raises, the replica gets an empty log at offset 0 instead.
+        """
         image, key = self._image, (replica.topic_id, replica.index)
         if image is None:
             return
@@ -528,6 +540,7 @@ class ReplicaManager:
         peers.flush()
 
     def _create_leader(self, image: MetadataImage, topic: TopicImage, index: int) -> Partition:
+        """Open a partition's log and return a new leader replica for it, with version checks if the topic has them."""
         state = topic.partitions[index]
         partition_log = self._log_of(image, topic, index, state)
         partition = Partition(
@@ -557,7 +570,7 @@ class ReplicaManager:
         return partition
 
     def _report_directory(self, topic: TopicImage, index: int, state: PartitionImage) -> None:
-        """Queue the replica's directory for AssignReplicasToDirs, if the metadata has another."""
+        """Queue the replica's log directory for AssignReplicasToDirs, if the metadata names a different directory."""
         home = self.directories.directory_of(topic.name, index)
         # `ReplicaRepairs` decides when a replica leaves the LOST directory.
         if home is not None and directory_of(state, self.node_id) not in (home.id, LOST_DIRECTORY):
@@ -574,7 +587,7 @@ class ReplicaManager:
             home.in_background(work, lambda result, failure: turns.run(partial(done, result, failure)))
 
     def _vanished_from(self, topic: TopicImage, index: int, state: PartitionImage) -> LogDirectory | None:
-        """The log directory that had the partition in the last run and should still have it, but does not."""
+        """Return the assigned log directory if the partition's files were missing from it at startup, or else None."""
         home = self.directories.by_id(directory_of(state, self.node_id))
         return home if home is not None and (topic.name, index) in home.vanished else None
 
@@ -598,12 +611,13 @@ class ReplicaManager:
             partition_log.mark_missing(Damage(DamageKind.TAIL, begun, partition_log.end_offset, reason))
         damage = partition_log.damage
         if damage is not None and damage.kind is DamageKind.TAIL and len(state.replicas) == 1:
-            # No other replica has them, and new records are about to get their offsets.
+            # No other replica has the lost records, and new records are about to reuse their offsets.
             log.error("%s: %s, and there is no other replica", partition_log.directory, damage.reason)
             partition_log.clear_damage()
         return partition_log
 
     def _open_log(self, image: MetadataImage, topic: TopicImage, index: int, state: PartitionImage) -> PartitionLog:
+        """Return the partition's log, creating it if needed. A conflicting log of a deleted topic is removed first."""
         config = self._config_of(image, topic.name)
         directories = self.directories
         assigned = directory_of(state, self.node_id)
@@ -619,25 +633,26 @@ class ReplicaManager:
                     directories.delete_log(other, index)
             size = state.last_move.size if state.last_move is not None and self.node_id in state.adding else None
             return directories.create_log(topic.name, index, topic.id, config, assigned, size)
-        existing.topic_id = topic.id  # it may have had none: a crash can take the file that keeps it
+        existing.topic_id = topic.id  # a crash may have lost the file with the topic id
         existing.reconfigure(config)
         return existing
 
     def is_assigned_here(self, image: MetadataImage, partition_log: PartitionLog) -> bool:
-        """Whether the metadata has this log's partition on this broker, whoever leads it.
+        """Return whether a log on the disk belongs to a partition that this manager is responsible for.
 
-        The log of a replica that was reassigned away counts too: this manager deletes it, also after a crash.
+        That includes a replica that was reassigned to another broker, because this manager deletes its log.
         """
         if partition_log.topic == METADATA_TOPIC:
             return True
         id = partition_log.topic_id
-        # A crash can take the file that keeps the id.
+        # A crash may have lost the file with the topic id.
         topic = image.topics_by_id.get(id) if any(id) else image.topics_by_name.get(partition_log.topic)
         if topic is None or topic.name != partition_log.topic or partition_log.partition >= len(topic.partitions):
             return False
         return any(id) or self.node_id in topic.partitions[partition_log.partition].replicas
 
     def _remove(self, topic: TopicImage) -> None:
+        """Close all local replicas of a deleted topic, and delete their logs."""
         for index in range(len(topic.partitions)):
             if self.peers is not None:
                 self.peers.move_throttle.note((topic.id, index), None)
@@ -660,11 +675,14 @@ class ReplicaManager:
             if led and self.on_lost_leadership is not None:
                 self.on_lost_leadership(partition)
             self.directories.delete_log(topic.name, partition.index)
-            partition.log.listen(None)  # the cycle would leave both to a long garbage collection
+            partition.log.listen(None)  # break the reference cycle, to spare the garbage collector
 
 
 def _predates_move(stored: PartitionLog, state: PartitionImage) -> bool:
-    """Whether it was last written long before the reassignment. Its topic may have been compacted for a while since."""
+    """Return whether a log was last written before the running reassignment began.
+
+    Such a log may have missed tombstones, because its topic could have been compacted in the meantime.
+    """
     if state.last_move is None or state.last_move.state is not MoveState.RUNNING:
         return False
     newest = next(segment for segment in reversed(stored.segments) if segment.size)
@@ -675,6 +693,7 @@ def _predates_move(stored: PartitionLog, state: PartitionImage) -> bool:
 
 
 def _maintain_isr(partition: Partition, in_sync: IsrState, *, laggards: bool) -> None:
+    """Run a leader's periodic ISR checks. Lagging followers are removed only if `laggards` is set."""
     if len(in_sync.isr) < len(in_sync.replicas):
         # A caught-up follower does not resend its offset when it becomes eligible, so check here.
         partition.maybe_expand_isr()

@@ -1,4 +1,4 @@
-"""Replication throttles (KIP-73), for example during a reassignment. Pure.
+"""Limits the rate of replication (KIP-73), for example during a reassignment.
 
 In-sync replicas are never throttled, because they would drop out of the ISR.
 """
@@ -23,12 +23,12 @@ RATES = {
 
 
 def is_throttled(listed: tuple[str, ...], index: int, broker: int) -> bool:
-    """Whether a list of [partition]:[broker] names this replica."""
+    """Return whether a list of throttled replicas names partition `index` on `broker`."""
     return bool(listed) and (listed == ALL or f"{index}:{broker}" in listed)
 
 
 class ReplicationThrottle:
-    """A limit in bytes per second: after a transfer, the next waits until its time has passed."""
+    """Limits a rate in bytes per second, by making each transfer wait until the previous bytes are paid off."""
 
     __slots__ = ("_credit_ms", "_free_at_ms", "_rate")
 
@@ -52,17 +52,20 @@ class ReplicationThrottle:
         self._rate = rate
 
     def record(self, size: float, now_ms: int) -> None:
-        """A negative size allows that much more."""
+        """Count `size` transferred bytes against the rate. A negative size grants extra bytes."""
         if self._rate != LONG_MAX:
             self._free_at_ms = max(self._free_at_ms, now_ms - self._credit_ms) + size * 1000 / max(self._rate, 1)
 
     def exceeded(self, now_ms: int) -> bool:
-        """Whether nothing more may be copied now."""
+        """Return whether the next transfer must wait."""
         return self._rate != LONG_MAX and now_ms < self._free_at_ms
 
 
 def parse_rate(text: str | None) -> int:
-    """Parse a rate from the metadata. A missing or invalid value, which another controller may accept, is no limit."""
+    """Parse a throttle rate from the metadata. A missing or invalid value means no limit.
+
+    Another controller implementation may have accepted an invalid value.
+    """
     try:
         rate = LONG_MAX if text is None else RATES[LEADER_RATE].parse(text)
     except ConfigError:

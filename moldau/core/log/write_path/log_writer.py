@@ -104,7 +104,7 @@ class LogWriter:
             self._call_soon(self.flush)
 
     def remember(self, newest: LastWrite | None) -> None:
-        """Keep the directory's last write for followers, or with None, forget it."""
+        """Keep the directory's latest small write in memory for followers, or forget it if `newest` is None."""
         self.newest = newest
 
     def write_at_once(self, append: Callable[[], T]) -> T:
@@ -118,15 +118,15 @@ class LogWriter:
             self.flush()
 
     def truncate(self, log: PartitionLog, offset: int) -> None:
-        """Truncate `log` on the disk and reload it. Blocks. Raises OSError."""
+        """Truncate `log` on the disk and reload it. This blocks and may raise OSError."""
         self.on_truncate(log, offset)
 
     def truncate_async(self, log: PartitionLog, offset: int) -> None:
-        """Truncate `log` without blocking the loop for long. Raises OSError."""
+        """Truncate `log` without blocking the loop for long. May raise OSError."""
         self.on_truncate_async(log, offset)
 
     def start_moved(self, log: PartitionLog, gone: list[LogSegment]) -> None:
-        """The log start offset advanced; delete the files of `gone` in the background."""
+        """Persist the advanced start offset of `log` and delete the segments `gone`, in the background."""
         self.on_start_moved(log, gone)
 
     def mark_offline(self, problem: str) -> None:
@@ -139,14 +139,17 @@ class LogWriter:
         rounds.start()
 
     def between_writes(self, log: PartitionLog, then: Callable[[], None]) -> None:
-        """Call `then` between two writes of `log`: now, unless a write is in flight."""
+        """Call `then` as soon as `log` has no write in flight, which may be at once."""
         if log.writes.in_flight is None:
             then()
         else:
             self._asked[log] = then
 
     def pause(self, log: PartitionLog) -> None:
-        """Pause the writes of `log` until `unpause`; appends are still buffered. Call it between writes. Calls nest."""
+        """Pause the writes of `log` until a matching `unpause`. Appends are still buffered.
+
+        Call this only between two writes. Calls may be nested.
+        """
         if log.writes.in_flight is None:
             log.trim_preallocation()
         self._holds[log] = self._holds.get(log, 0) + 1
@@ -154,7 +157,7 @@ class LogWriter:
         self._in_flight[log] = None
 
     def unpause(self, log: PartitionLog) -> None:
-        """Undo one `pause`. The log's current writer must then `resume` it."""
+        """Undo one `pause`. The caller must then call `resume` on the log's current writer."""
         self._holds[log] -= 1
         if self._holds[log]:
             return
@@ -170,8 +173,8 @@ class LogWriter:
     def flush(self) -> None:
         """Write the buffers: up to `inline_write_bytes` in total on the loop, the rest on the thread.
 
-        First appends and rolls also use the thread: creating a file takes about 0.3 ms, and a partition directory 0.6
-        ms.
+        A write that creates a file also uses the thread, because a new file takes about 0.3 ms and a new partition
+        directory about 0.6 ms.
         """
         self._scheduled = False
         if self.offline:
@@ -214,7 +217,7 @@ class LogWriter:
         self._after_writes()
 
     def _write_inline(self, log: PartitionLog, size: int) -> bool:
-        """Write the buffer of `log` on the loop. Returns False on failure."""
+        """Write the buffer of `log` on the loop, and return whether that succeeded."""
         run: PendingWrite | None = None
         try:
             batches = log.write_buffered()
@@ -232,7 +235,10 @@ class LogWriter:
         return True
 
     def _inline_write_failed(self, log: PartitionLog, run: PendingWrite | None, error: OSError) -> bool:
-        """Handle a failed write on the loop. Returns True if a retry in the disk reserve succeeded."""
+        """Roll back a write that failed on the loop. Return True if a retry succeeded.
+
+        Only the metadata log is retried, using the reserved disk space.
+        """
         try:
             if run is None:
                 run = log.take_pending_write()
@@ -253,13 +259,16 @@ class LogWriter:
         return True
 
     def refusal(self, log: PartitionLog) -> Refusal | None:
-        """The rejection for appends to `log` while the disk is full or too slow."""
+        """Return the rejection for appends to `log` if the disk is full or too slow, or else None."""
         if self._full and log.topic != METADATA_TOPIC:
             return _FULL
         return _STALLED if self._stalled else None
 
     def update_disk_full(self) -> None:
-        """Accept only metadata while the disk reserve is released, which means that the disk is full."""
+        """Start or stop rejecting appends when the disk becomes full or has space again.
+
+        Metadata is always accepted.
+        """
         if self._full == self.reserve.released:
             return
         self._full = self.reserve.released
@@ -277,6 +286,7 @@ class LogWriter:
             )
 
     def _after_writes(self) -> None:
+        """Update the full-disk and backpressure states after a group of writes, and start the syncs that are due."""
         if self._full != self.reserve.released:
             self.update_disk_full()
         if self._in_flight_bytes or self._held or self.backpressure:
@@ -287,12 +297,12 @@ class LogWriter:
             self.on_idle()
 
     def _has_to_wait(self, log: PartitionLog, exposed: int) -> bool:
-        """Whether a write now would leave too much for a sync, or for a start after a crash."""
+        """Return whether writing `log` must wait, because too many bytes are not yet synced or checkpointed."""
         if log.durable and self.durable_rounds.unsynced_bytes > self._unsynced_max:
             return True
         if exposed + log.buffered_bytes <= self._config.scan_bytes_max:
             return False
-        self.on_checkpoint_due()  # after a long recovery scan, nothing else would trigger one
+        self.on_checkpoint_due()  # after a long recovery scan, nothing else would trigger a checkpoint
         return True
 
     def release_held(self) -> None:
@@ -312,6 +322,7 @@ class LogWriter:
         self._held.clear()
 
     def _submit(self, runs: dict[PartitionLog, PendingWrite]) -> None:
+        """Hand the writes to the write thread, keeping their files open until it is done."""
         self._in_flight_bytes += sum(run.size for run in runs.values())
         files: list[OpenFile] = []
         for log, run in runs.items():
@@ -330,6 +341,7 @@ class LogWriter:
         errors: list[Exception | None] | None,
         failure: BaseException | None,
     ) -> None:
+        """Apply the results of the write thread: complete or roll back each log's write, and notify its listener."""
         for file in files:
             file.release()
         self._in_flight_bytes -= sum(run.size for run in runs.values())
@@ -345,7 +357,7 @@ class LogWriter:
             if self.offline:
                 return
             log.writes.end()
-            asked = self._asked.pop(log, None)
+            callback = self._asked.pop(log, None)
             if log.deleted:
                 log.close()
                 if error is not None and is_disk_failure(error):
@@ -354,7 +366,7 @@ class LogWriter:
             if error is None:
                 log.write_completed(run)
                 self._written(log, run.size, run.batches)
-                if asked is None:
+                if callback is None:
                     written_logs.append(log)
                 else:
                     _notify([log])  # before the callback changes it
@@ -363,8 +375,8 @@ class LogWriter:
             else:
                 self.on_disk_failure(str(error))
                 return
-            if asked is not None:
-                asked()
+            if callback is not None:
+                callback()
             if log.buffered_bytes:
                 self.mark_dirty(log)
         _notify(written_logs)
@@ -390,6 +402,7 @@ class LogWriter:
             self.on_checkpoint_due()
 
     def _failed(self, log: PartitionLog, run: PendingWrite, error: OSError) -> None:
+        """Roll the log back after a failed write, or take the directory offline if the disk has failed."""
         self.write_failures += 1
         if is_disk_failure(error):
             self.on_disk_failure(f"{log.directory}: writing failed: {error}")
@@ -404,10 +417,10 @@ class LogWriter:
             log.listener.on_failed(ErrorCode.KAFKA_STORAGE_ERROR)
 
     def _watch_pending(self) -> None:
-        """Limit the unwritten bytes: above the limit, reject appends until half of them are written.
+        """Slow down or reject appends while too many bytes are waiting to be written.
 
-        Backpressure starts at a quarter of the limit and ends at an eighth. Rejection is the last resort, because
-        retries reorder the records of a producer that is not idempotent.
+        Backpressure starts at a quarter of the limit and ends at an eighth. Rejection starts at the limit and ends at
+        half of it. It is the last resort, because retries reorder the records of a producer that is not idempotent.
         """
         waiting = self._in_flight_bytes
         if waiting or self._held:
@@ -428,21 +441,21 @@ class LogWriter:
 
 
 def _notify(written: list[PartitionLog]) -> None:
-    """Notify only after all of a turn's writes, so that consecutive responses wake a client once."""
+    """Notify the listeners of the written logs. Doing so after all writes lets a client's responses go together."""
     for log in written:
         if log.listener is not None:
             log.listener.on_written()
 
 
 def write_in_reserve(files: Files, run: PendingWrite, error: OSError, reserve: DiskReserve) -> None:
-    """Retry a write that failed on a full disk, after releasing the reserve. Raises OSError, WriteRollbackFailed."""
+    """Release the reserved disk space and retry a write. Raise `error` again if freeing space cannot help."""
     if error.errno not in DISK_FULL or not reserve.release():
         raise error
     write_pending(files, run)
 
 
 def _write_all(runs: dict[PartitionLog, PendingWrite], reserve: DiskReserve) -> list[Exception | None]:
-    """Try every write, even if others fail. Runs on the thread."""
+    """Perform each log's write and return its error or None. This runs on the write thread."""
     errors: list[Exception | None] = []
     for log, run in runs.items():
         try:

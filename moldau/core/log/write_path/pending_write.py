@@ -1,6 +1,6 @@
-"""One partition's buffered appends as a single write, and the functions that perform it or roll it back.
+"""Writes one partition's buffered appends to its files, and rolls a failed write back.
 
-They touch only files, and run on the loop or on the write thread.
+The functions touch only files, so they can run on the loop or on the write thread.
 """
 
 from __future__ import annotations
@@ -80,7 +80,10 @@ class WriteRollbackFailed(StorageError):
 
 
 def write_pending(files: Files, run: PendingWrite) -> None:
-    """Write all parts. After an OSError the files are rolled back. Raises OSError, WriteRollbackFailed."""
+    """Write a log's buffered appends to its segment files. After an OSError, roll the files back and re-raise.
+
+    Raise WriteRollbackFailed if the rollback fails too.
+    """
     try:
         for part in run.parts:
             segment = part.segment
@@ -97,9 +100,10 @@ def write_pending(files: Files, run: PendingWrite) -> None:
 
 
 def _make_directory(files: Files, source: WriteTarget, segment: LogSegment, *, first: bool) -> None:
-    """Create the partition's directory at its first append, with the topic id, since names can be reused.
+    """Create the partition's directory and its topic id file, if this is the log's first write.
 
-    It is never recreated, and never created in a root without the lock file: the disk may have been unmounted.
+    Raise FileNotFoundError if the directory of a written log or the root's lock file is missing, because the disk may
+    have been unmounted.
     """
     path = f"{segment.directory}/{PARTITION_FILE}"
     if files.exists(path):
@@ -125,7 +129,7 @@ def _write(files: Files, handle: int, pieces: list[Buffer], size: int) -> None:
 
 
 def _write_rest(files: Files, handle: int, pieces: list[Buffer], written: int) -> None:
-    """Continue after a short write."""
+    """Write the rest of `pieces`, whose first `written` bytes are already in the file."""
     rest = list(pieces)
     while rest:
         while rest and written >= len(rest[0]):
@@ -138,7 +142,7 @@ def _write_rest(files: Files, handle: int, pieces: list[Buffer], written: int) -
 
 
 def roll_back_write(files: Files, run: PendingWrite, error: OSError) -> None:
-    """Restore the files to their state before `run`, which failed with `error`. Raises WriteRollbackFailed."""
+    """Undo the partial write `run`, which failed with `error`. Raise WriteRollbackFailed if that fails too."""
     try:
         with ignore_files_gone:
             for part in reversed(run.parts):

@@ -15,7 +15,7 @@ LOGS_MAX = 64  # each needs a descriptor, and more logs are synced by syncfs any
 
 
 class PreallocationPolicy:
-    """The policy of one log directory. All methods run on the loop."""
+    """Starts and ends preallocation for the logs of one directory. All methods run on the loop."""
 
     def __init__(self, files: Files) -> None:
         # A custom `Files` may need to see every append as a `writev`.
@@ -25,7 +25,7 @@ class PreallocationPolicy:
         self._looked_ms = 0
 
     def appended(self, log: PartitionLog) -> None:
-        """Count a small write to a durable log."""
+        """Count a small write to a durable log, and preallocate space once such writes are frequent."""
         if log.segments[-1].preallocation is not None or not self._wanted:
             return
         appends = self._appends[log] = self._appends.get(log, 0) + 1
@@ -39,7 +39,7 @@ class PreallocationPolicy:
         self._seen[log] = log.written_offset
 
     def trim_idle(self, now_ms: int) -> None:
-        """Trim the logs that were idle since the last check. Call it often."""
+        """Remove the preallocated space of logs that were idle since the last check. Call this often."""
         if now_ms - self._looked_ms < CHECK_INTERVAL_MS:
             return
         self._looked_ms = now_ms
@@ -51,11 +51,12 @@ class PreallocationPolicy:
                 self._seen[log] = log.written_offset
 
     def trim_all(self) -> None:
-        """Trim all logs. No write may be in flight."""
+        """Remove the preallocated space of all logs. No write may be in flight."""
         for log in list(self._seen):
             self._give_up(log)
 
     def _give_up(self, log: PartitionLog) -> None:
+        """Remove the preallocated space of `log`, unless a write is in flight."""
         if log.writes.in_flight is None:
             del self._seen[log]
             if not log.deleted:

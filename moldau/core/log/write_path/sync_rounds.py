@@ -1,7 +1,7 @@
-"""The sync rounds (group commit) of one log directory. Each covers everything written before it began.
+"""Syncs the logs of one directory in rounds (group commit). A round covers everything written before it began.
 
-There are two sets of rounds: one for durable logs, and one for page-cache logs (rolls, `flush.messages`), so that a
-gigabyte of the latter does not delay the former.
+There are two sets of rounds: one for durable logs, and one for page-cache logs (rolls, `flush.messages`). This keeps a
+large sync of page-cache logs from delaying the durable logs.
 
 A partition's synced offset advances only after its files, their directory entries and its leader epochs are synced. A
 failed sync is never retried: the kernel has dropped the pages, and a second call would report success.
@@ -57,6 +57,8 @@ class _SyncTarget(NamedTuple):
 
 @dataclass(slots=True)
 class SyncPlan:
+    """The files and directories that one round syncs, and the small files that it writes first."""
+
     handles: list[int]
     directories: dict[str, Files]
     contents: list[tuple[Files, str, bytes]]
@@ -73,7 +75,7 @@ def _no_reserve() -> bool:
 
 
 class SyncRounds:
-    """One set of rounds. Methods run on the loop; `run_plan` runs on a thread, or inline by `InlineSyncPolicy`."""
+    """Syncs groups of logs, one round at a time. Methods run on the loop, and the sync usually runs on a thread."""
 
     def __init__(
         self, files: Files, clock: Clock, config: DirectoryConfig, worker: Executor, root: str, root_handle: int
@@ -112,11 +114,11 @@ class SyncRounds:
         return self.running is None and not self._wanted
 
     def age_ms(self) -> int:
-        """How long the running round has taken so far; 0 when none runs."""
+        """Return how long the running round has taken so far, or 0 if no round is running."""
         return self._clock.monotonic_ms() - self._started_ms if self.running is not None else 0
 
     def add(self, log: PartitionLog, size: int) -> None:
-        """`size` more bytes of `log` are written and wait for a round."""
+        """Queue `log` for the next sync round, after `size` more bytes were written to it."""
         self._wanted[log] = None
         self._new_bytes += size
         self.unsynced_bytes += size
@@ -126,7 +128,9 @@ class SyncRounds:
         self._wanted[log] = None
 
     def start(self) -> None:
-        """Begin a round over everything that waits for one, unless one runs."""
+        """Start a round that syncs all waiting logs, unless a round is running or should briefly wait for
+        more writes.
+        """
         if not self._wanted or self.running is not None or self.stopped:
             return
         alone = self.inline_policy is not None and self.inline_policy.allows_inline
@@ -136,7 +140,7 @@ class SyncRounds:
         if later:
             wanted = {log: None for log in wanted if log not in later}
             if not wanted:
-                return  # the end of that round comes back here
+                return  # this method is called again when the other round ends
         try:
             self._borrow(wanted)
         except OSError as error:
@@ -155,14 +159,17 @@ class SyncRounds:
         (INLINE if alone and plan.is_one_file else self._worker).submit(work, self._done)
 
     def _in_other_round(self) -> dict[PartitionLog, None]:
-        """Logs that want a sync and are in a running round of the other set: their durability has just changed."""
+        """Return the waiting logs that the other set of rounds is syncing, because their durability just changed."""
         others = self.others
         if others is None or others.running is None:
             return {}
         return {covered.log: None for covered in others.running if covered.log in self._wanted}
 
     def _should_linger(self) -> bool:
-        """Whether to linger, because the producers just acknowledged may send again in time."""
+        """Return whether to delay the next round, and schedule another check if so.
+
+        Producers that were just acknowledged may send again in time to share the round.
+        """
         if self.call_soon is None or self._polling:
             return self._polling
         if self._linger_turns <= 0 or self._clock.monotonic_ms() - self._done_ms > LINGER_MS:
@@ -178,7 +185,7 @@ class SyncRounds:
         self.start()
 
     def sync_now(self, logs: list[PartitionLog]) -> None:
-        """Sync recovered logs at startup. Blocks. Raises OSError."""
+        """Sync recovered logs at startup. This blocks and may raise OSError."""
         self._borrow(logs)
         try:
             run_plan(self._files, self._plan(logs), self.release_reserve)
@@ -189,11 +196,11 @@ class SyncRounds:
             log.leader_epochs.mark_saved(log.leader_epochs.version)
 
     def forget(self, log: PartitionLog) -> None:
-        """`log` was deleted."""
+        """Drop the pending sync of a log that was deleted or moved."""
         self._wanted.pop(log, None)
 
     def _borrow(self, logs: Iterable[PartitionLog]) -> None:
-        """Retain every file to be synced. Raises OSError, in which case none is retained."""
+        """Hold all unsynced segment files of `logs` open. After an OSError, no file is held."""
         try:
             for log in logs:
                 for segment in log.unsynced:
@@ -208,6 +215,7 @@ class SyncRounds:
             file.release()
 
     def _plan(self, logs: Iterable[PartitionLog]) -> SyncPlan:
+        """Collect what a round must write and sync for `logs`, and choose between single syncs and one syncfs."""
         directories: dict[str, Files] = {}
         contents: list[tuple[Files, str, bytes]] = []
         known: list[tuple[Files, str, bytes]] = []  # already written, so syncfs covers it
@@ -234,6 +242,10 @@ class SyncRounds:
         )
 
     def _done(self, _: object, failure: BaseException | None) -> None:
+        """End a sync round: advance the synced offsets, notify the logs' listeners, and start the next round.
+
+        After a failure, all further rounds are stopped.
+        """
         self._release_files()
         covered, self.running = self.running or [], None
         answered, self._running_bytes = self._running_bytes, 0
@@ -270,11 +282,11 @@ class SyncRounds:
         self.on_round()
         self.start()
         if self.others is not None:
-            self.others.start()  # what waited for the end of this round
+            self.others.start()  # its logs may have waited for this round
 
 
 def run_plan(files: Files, plan: SyncPlan, make_room: Callable[[], bool] = _no_reserve) -> None:
-    """Write and sync a round's files. Raises OSError."""
+    """Write and sync the files of one round. `make_room` is called to free space if the disk is full."""
     try:
         _write_contents(plan)
     except OSError as error:
@@ -292,6 +304,7 @@ def run_plan(files: Files, plan: SyncPlan, make_room: Callable[[], bool] = _no_r
 
 
 def _write_contents(plan: SyncPlan) -> None:
+    """Write the small files of a sync round. Each is synced at once unless a syncfs follows."""
     for reached, path, content in plan.contents:
         with ignore_files_gone:
             if plan.filesystem is not None:
@@ -301,7 +314,7 @@ def _write_contents(plan: SyncPlan) -> None:
 
 
 def sync_method(files: Files, config: DirectoryConfig, root: str) -> SyncMethod:
-    """The sync method for the file system of `root`."""
+    """Return the sync method for the file system of `root`."""
     return choose_sync_method(
         files.filesystem_type(root),
         kernel_reports=files.filesystem_sync_reports_errors(),

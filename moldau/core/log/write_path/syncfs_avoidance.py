@@ -1,4 +1,4 @@
-"""Keeps an occasional round of several files from using syncfs. Pure.
+"""Decides when an occasional round of several files syncs them one by one instead of using syncfs.
 
 syncfs also writes all other dirty pages of the file system: those of page-cache topics and of other processes. Under a
 steady load on many partitions, few of them collect between two calls. A rare call can find gigabytes, and every
@@ -12,7 +12,7 @@ REMEMBERED_ROUNDS = 256
 
 
 class SyncfsAvoidance:
-    """Each round earns one credit. `syncs_max`: the most syncs that may replace one syncfs."""
+    """Keeps a budget for extra syncs, to which each round adds. At most `syncs_max` syncs may replace one syncfs."""
 
     __slots__ = ("_credit", "_syncs_max")
 
@@ -23,8 +23,8 @@ class SyncfsAvoidance:
     def admit(self, syncs: int, *, has_metadata: bool) -> bool:
         """Count a round that needs `syncs` separate syncs, and return whether it can afford them.
 
-        The metadata log is free, so that administrative requests do not change how records are synced. A round is
-        charged even if it uses syncfs, so that a steady load stays with that.
+        A sync of the metadata log costs nothing, so that administrative requests do not change how records are synced.
+        A round is charged even if it ends up using syncfs, so that a steady load keeps using syncfs.
         """
         extra = max(0, min(syncs, self._syncs_max) - 1 - has_metadata)
         credit = self._credit + 1 - extra * ROUNDS_PER_EXTRA_SYNC

@@ -1,7 +1,8 @@
 """Conditional append: a log wrapper that accepts records only if they continue the versions of their keys.
 
-It replaces the log as `Partition.appends`, so other topics pay nothing. The check is against the log end, not the high
-watermark, so two writers that expect the same version cannot both succeed. The response still waits for the commit.
+It replaces the log as `Partition.appends`, so other topics have no overhead. Versions are checked against the log end,
+not the high watermark, so two writers that expect the same version cannot both succeed. The response still waits for
+the commit.
 
 A new leader has most of the `VersionIndex` from its time as follower. It loads the rest in slices, and rejects appends
 until then. It does the same after it has found a damaged index file. On a tiered topic, that may need downloads.
@@ -49,14 +50,14 @@ _BATCH_TOO_LARGE = Refusal(
     ErrorCode.MESSAGE_TOO_LARGE,
     "The compressed batch has too many or too long keys for the stream index: split it, or raise max.message.bytes",
 )
-EXPANSION_MAX = 4  # keys are looked up on the loop, so compression may multiply them only by this
-KEY_OVERHEAD = 16  # bytes that any key takes in an uncompressed batch, for the name of its header
+EXPANSION_MAX = 4  # how far a batch's keys may exceed max.message.bytes; they are looked up on the loop
+KEY_OVERHEAD = 16  # the minimum overhead of a key in an uncompressed batch: the name of its header
 SETTLE_RECORDS = 64  # the memory is counted at least this often
-TRANSACTION_SHARE = 4  # one transaction may fill this fraction of the memtables, so that it cannot block all writers
+TRANSACTION_SHARE = 4  # one transaction may fill a quarter of the memtables, so that it cannot block all writers
 
 
 class ConditionalLog:
-    """Has the `append` of `PartitionLog`, for batches that have passed the validation queue."""
+    """Wraps a partition's log, and appends a validated batch only if it continues the versions of its keys."""
 
     __slots__ = (
         "_end_offset",
@@ -82,10 +83,10 @@ class ConditionalLog:
         standby: StandbyVersions | None = None,
         memory: IndexMemory | None = None,
     ) -> None:
-        """`at_once`: load now, at startup, unless much must be rebuilt.
+        """Wrap the log and start loading its stream index.
 
-        `has_time`: a slice fits into this loop iteration.
-        `standby`: the index that this broker built as a follower.
+        `at_once` loads as much as possible before returning, which suits startup. `has_time` tells whether any loading
+        fits into this loop iteration. `standby` is the index that this broker built as a follower.
         """
         self._log = partition_log
         self._in_background = in_background
@@ -97,6 +98,7 @@ class ConditionalLog:
         self._begin_loading(at_once=at_once, has_time=has_time or not partition_log.end_offset)
 
     def _begin_loading(self, *, at_once: bool = False, has_time: bool = False) -> None:
+        """Take over the standby index and start replaying the rest of the log. Appends are rejected meanwhile."""
         partition_log = self._log
         self.index, self._keeper = self._standby.take_over()
         self._keeper.on_tick = self._on_tick
@@ -111,7 +113,7 @@ class ConditionalLog:
             self._in_background(do_nothing, partial(self._load_next_slice, keeper, slices))
 
     def _load(self, slices: Iterator[None]) -> bool:
-        """Load a slice; True if more remain."""
+        """Replay the next slice of the log into the stream index, and return whether more remains."""
         partition_log = self._log
         try:
             next(slices)
@@ -134,7 +136,7 @@ class ConditionalLog:
         return self._refusal is _LOADING
 
     def _load_next_slice(self, keeper: VersionIndexStore, slices: Iterator[None], *_: object) -> None:
-        """Load the next slice, in a later loop iteration."""
+        """Replay one slice of the log into the index and schedule the next, pausing for the disk or a download."""
         if keeper.closed or self._log.offline:
             return
         if keeper.congested and keeper.postponed:
@@ -146,6 +148,7 @@ class ConditionalLog:
                 self._in_background(do_nothing, partial(self._load_next_slice, keeper, slices))
 
     def _on_tick(self) -> None:
+        """Bring a loaded index up to date, or resume loading if it was paused."""
         if self._unavailable() is None:
             self.catch_up()
             self._settle()
@@ -154,12 +157,13 @@ class ConditionalLog:
             self._in_background(do_nothing, partial(self._load_next_slice, self._keeper, slices))
 
     def _rebuild(self, error: DamagedIndex) -> Refusal:
+        """Discard a damaged index file, start loading again, and return the rejection for the current request."""
         self._keeper.discard_damaged(error)
         self._begin_loading()
         return _LOADING
 
     def _unavailable(self) -> Refusal | None:
-        """Why the index cannot be used now."""
+        """Return a rejection if the stream index cannot be used now, and start reloading it where possible."""
         keeper = self._keeper
         if not keeper.closed:
             return self._refusal
@@ -177,7 +181,11 @@ class ConditionalLog:
         transactional: bool = False,
         may_block: bool = True,
     ) -> int | DuplicateBatch | Refusal:
-        """As `PartitionLog.append`. Without `may_block` the result can be COLD."""
+        """Append the batch if its versions follow the current versions of its keys, and return its base offset.
+
+        Otherwise return a Refusal, or a DuplicateBatch for a retry. If `may_block` is false and the check would have to
+        read the disk, return COLD.
+        """
         if (self._refusal is not None or self._keeper.closed) and (refusal := self._unavailable()) is not None:
             return refusal
         whole = batch if isinstance(batch, bytes) else bytes(batch)
@@ -207,7 +215,10 @@ class ConditionalLog:
         return _exceed(claims, EXPANSION_MAX * self._log.config.max_message_bytes)
 
     def prefetch_batch(self, pool: Executor, batch: bytes, then: Callable[[], None]) -> bool:
-        """If the check of a validated batch would wait for the disk, return True and call `then` once it would not."""
+        """Start reading the index entries for a validated batch on `pool`, if they are not cached.
+
+        Return whether a read was started. In that case `then` is called when it is done.
+        """
         keeper = self._keeper
         if self._refusal is not None or not keeper.runs or isinstance(claims := claims_of(batch), Refusal):
             return False
@@ -230,10 +241,14 @@ class ConditionalLog:
     def prefetch_streams(
         self, pool: Executor, lookups: Iterable[StreamLookup], records_max: int, then: Callable[[], object]
     ) -> None:
-        """Call `then` once `locate` would not wait for the disk, for the first `records_max` records of `lookups`."""
+        """Warm the page cache for the first `records_max` records of `lookups`, on `pool`. Call `then` afterwards."""
         self._keeper.read_on_thread(lambda stored: stored.read_for_lookups(lookups, records_max), pool, then)
 
     def _check(self, claims: list[VersionClaim], producer_id: int, may_block: bool) -> Refusal | int | None:
+        """Check a batch against the index's memory limits and versions.
+
+        Return None if it may be appended, its original base offset if it is a duplicate, and otherwise a Refusal.
+        """
         memory = self._keeper.memory
         if memory.entries >= memory.entries_max:
             return _MEMORY_FULL
@@ -264,10 +279,12 @@ class ConditionalLog:
         id: bytes = b"",
         may_block: bool = True,
     ) -> StreamLocation | Refusal:
-        """Find up to `limit` versions with `after < version <= upto`, the oldest or `backwards` the newest, and `id`.
+        """Locate up to `limit` records of the stream `key` with `after < version <= upto`.
 
-        The time grows with `limit`, so the caller bounds it. While the index is loading, the result is
-        NOT_LEADER_OR_FOLLOWER. Without `may_block` it can be COLD.
+        The oldest matching records are taken, or the newest if `backwards` is set. If `id` is given, the last record
+        with that id is located too. The caller must bound `limit`, because the lookup runs on the loop.
+
+        Return a Refusal while the index is loading. Return COLD if `may_block` is false and the disk must be read.
         """
         if (refusal := self._unavailable()) is not None:
             return refusal
@@ -298,13 +315,13 @@ class ConditionalLog:
             self._settle()
 
     def _settle(self) -> None:
-        """Let the store have the committed entries. Pipelined appends share one call."""
+        """Mark the committed index entries as final, and start flushing them if that is due."""
         self._written_offset, self._settle_at = self._log.written_offset, self._end_offset + SETTLE_RECORDS
         self.index.settle(self._log.committed_offset)
         self._keeper.maintain()
 
     def _is_known(self, header: tuple[int, ...]) -> bool:
-        """Whether the sequence numbers show that this batch is a retry."""
+        """Return whether the sequence numbers show that this batch is a retry."""
         _, _, _, _, _, _, delta, _, _, producer_id, epoch, sequence, _ = header
         state = self._log.producers.state(producer_id) if producer_id >= 0 else None
         if state is None or state[0] != epoch or sequence < 0:
@@ -321,6 +338,6 @@ class ConditionalLog:
 
 
 def _exceed(claims: list[VersionClaim], limit_bytes: int) -> bool:
-    """Whether the written and expected keys take more than `limit_bytes`."""
+    """Return whether the keys that `claims` write or expect take more than `limit_bytes`."""
     keys = chain((claim.key for claim in claims), (key for claim in claims for key, _ in claim.checks))
     return any(total > limit_bytes for total in accumulate(len(key) + KEY_OVERHEAD for key in keys))

@@ -1,4 +1,4 @@
-"""Keeps a producer's pipelined batches in order after one was rejected with a retriable error. Pure.
+"""Keeps a producer's pipelined batches in order after a batch was rejected with a retriable error.
 
 Clients send several batches without waiting. If the first is rejected (too few in-sync replicas, no leader yet), the
 following ones get the same error until the first arrives again, so the client retries them all. Otherwise:
@@ -40,7 +40,7 @@ _WHY = "An earlier batch of this producer was rejected, and must be retried firs
 
 
 class RejectedSequences(NamedTuple):
-    """A producer's rejected sequences, from `sequence` up to but excluding `following`. Later ones get `answer`."""
+    """The rejected sequence numbers [sequence, following) of a producer. Its later batches get `answer`."""
 
     epoch: int
     sequence: int
@@ -53,10 +53,11 @@ Key = tuple[str | bytes, int, int]  # topic as the request names it, partition, 
 
 
 class RejectedBatches(dict[Key, RejectedSequences]):
-    """The first rejected batch of each producer that the log does not know.
+    """Remembers rejected batches, so that the producer's following batches get the same error.
 
-    Nearly always empty, which is all that a request checks. `of_known` has the rejected batches of known producers, and
-    is read only for a batch that the log found out of order.
+    The dict itself has the first rejected batch of each producer that the log does not know. It is nearly always empty,
+    so requests check it cheaply. `of_known` has the rejected batches of known producers, and is read only when the log
+    finds a batch out of order.
     """
 
     __slots__ = ("_now_ms", "of_known")
@@ -100,18 +101,20 @@ class RejectedBatches(dict[Key, RejectedSequences]):
                 self._note_unknown((topic, index, producer_id), refused)
 
     def _note_unknown(self, key: Key, refused: RejectedSequences) -> None:
+        """Remember the earliest rejected batch of a producer that the log does not know."""
         before = self.get(key)
         if before is None or before.epoch != refused.epoch or _precedes(refused.sequence, before.sequence):
             _keep(self, key, refused)
 
     def _note_known(self, key: tuple[ProducerStateManager, int], refused: RejectedSequences) -> None:
+        """Remember a rejected batch of a known producer, extending the previous range if the batch continues it."""
         before = self.of_known.get(key)
         if before is not None and before.epoch == refused.epoch and before.following == refused.sequence:
             refused = refused._replace(sequence=before.sequence)
         _keep(self.of_known, key, refused)
 
     def problem(self, topic: str | bytes, index: int, records: Any, producers: ProducerStateManager) -> Refusal | None:
-        """The error for an unknown producer's batch that must wait for an earlier, rejected one."""
+        """Return an error if the batch of a new producer must wait for an earlier, rejected batch, or else None."""
         if records is None or len(records) < HEADER_SIZE:
             return None
         header = HEADER.unpack_from(records)
@@ -127,7 +130,7 @@ class RejectedBatches(dict[Key, RejectedSequences]):
         return None
 
     def cause(self, records: Any, producers: ProducerStateManager) -> Refusal | None:
-        """The error for an out-of-order batch, if the missing batch was rejected here."""
+        """Return the original error if a batch is out of order only because this broker rejected an earlier batch."""
         header = HEADER.unpack_from(records)
         producer_id, epoch = header[PRODUCER_ID], header[PRODUCER_EPOCH]
         refused, state = self.of_known.get((producers, producer_id)), producers.state(producer_id)
@@ -139,13 +142,14 @@ class RejectedBatches(dict[Key, RejectedSequences]):
         return refused.answer if was_refused and _precedes(missing, header[BASE_SEQUENCE]) else None
 
     def forget(self, now_ms: int) -> None:
-        """Drop expired entries. Call it often: it is also this class's clock."""
+        """Drop expired entries and update the current time. Call this often."""
         self._now_ms = now_ms
         _forget(self, now_ms)
         _forget(self.of_known, now_ms)
 
 
 def _keep(batches: dict[K, RejectedSequences], key: K, refused: RejectedSequences) -> None:
+    """Store an entry, evicting the oldest entry if `batches` is full."""
     if key not in batches and len(batches) >= ENTRIES_MAX:
         del batches[next(iter(batches))]
     batches[key] = refused
@@ -156,6 +160,6 @@ def _forget(batches: dict[K, RejectedSequences], now_ms: int) -> None:
         del batches[key]
 
 
-def _precedes(one: int, other: int) -> bool:
-    """Whether one sequence number comes before another, allowing for wraparound."""
-    return 0 < (other - one) & SEQUENCE_MASK <= SEQUENCE_MASK // 2
+def _precedes(sequence: int, other: int) -> bool:
+    """Return whether `sequence` comes before the sequence number `other`, allowing for wraparound."""
+    return 0 < (other - sequence) & SEQUENCE_MASK <= SEQUENCE_MASK // 2

@@ -1,7 +1,8 @@
 """Keeps the key versions of a followed partition current, so that a failover is fast.
 
-Reading them from the log at failover would block writers for half a minute per gigabyte. So a follower reads along, a
-few milliseconds at a time. It reads only committed records; after an unclean election removes some, it starts over.
+Reading the versions from the log at failover would block writers for half a minute per gigabyte. So a follower indexes
+its log as it grows, a few milliseconds at a time. It reads only committed records. If an unclean election removes
+indexed records, the index is loaded again.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ SLICES_PER_TICK = 20  # each takes a few milliseconds
 
 
 class StandbyVersions:
-    """Call `follow` often."""
+    """Builds the stream index of a follower's log. Call `follow` often."""
 
     __slots__ = (
         "_broken",
@@ -56,6 +57,7 @@ class StandbyVersions:
         self._begin()
 
     def _begin(self) -> None:
+        """Start over with a new, unloaded stream index."""
         self.index = VersionIndex(self.log.partition, self._partitions, salt=self.log.index_id)
         self.keeper = VersionIndexStore(self.log, self.index, self._in_background, self._memory)
         self._slices: Iterator[None] | None = None  # of a replay that is under way
@@ -66,6 +68,7 @@ class StandbyVersions:
         return StandbyVersions(partition_log, self._partitions, self._in_background, self._memory)
 
     def follow(self, committed: int) -> None:
+        """Continue indexing the log in the background, up to the offset `committed`."""
         partition_log = self.log
         if self._busy or self._broken or partition_log.offline or partition_log.truncation is not None:
             return
@@ -77,6 +80,7 @@ class StandbyVersions:
             self._in_background(do_nothing, self._schedule_next_slice)
 
     def _handle_truncation(self) -> None:
+        """Start over if the index is closed or covers truncated records. Any other truncation restarts the replay."""
         least_end = self.log.replica.min_truncation_offset
         if least_end < self.keeper.covered_offset or self.keeper.closed:
             self._begin()
@@ -85,7 +89,7 @@ class StandbyVersions:
             self._slices = None  # they may have read truncated records
 
     def _schedule_next_slice(self, _: object, _failure: BaseException | None) -> None:
-        """Read the next slice, in a later loop iteration."""
+        """Index the next slice of the log, and schedule another if this tick's quota allows it."""
         if not self._busy:
             return  # this broker has become the leader
         self._left -= 1
@@ -115,7 +119,7 @@ class StandbyVersions:
             self._in_background(do_nothing, self._schedule_next_slice)
 
     def take_over(self) -> tuple[VersionIndex, VersionIndexStore]:
-        """Hand the index over when this broker becomes leader, or load it again if it was closed."""
+        """Stop following, and return the index and its store for use by the leader. A closed index is replaced."""
         self._busy = False
         self._handle_truncation()
         self._slices = None

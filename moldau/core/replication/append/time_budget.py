@@ -12,7 +12,10 @@ BUDGET_MS = 3  # no slice starts later than this in an iteration
 
 
 class LoopTimeBudget:
-    """`now_ms` is monotonic. `call_soon` runs a call in the next loop iteration."""
+    """Spreads background work over loop iterations, a few milliseconds in each.
+
+    `now_ms` is monotonic. `call_soon` runs a call in the next loop iteration.
+    """
 
     __slots__ = ("_call_soon", "_now_ms", "_until_ms", "_waiting")
 
@@ -23,7 +26,10 @@ class LoopTimeBudget:
         self._waiting: deque[Callable[[], None]] = deque()
 
     def has_time(self) -> bool:
-        """Whether a slice may start now. The first call of an iteration starts its budget."""
+        """Return whether this loop iteration has time for more work.
+
+        The first call in an iteration starts its clock.
+        """
         if self._until_ms is None:
             self._until_ms = self._now_ms() + BUDGET_MS
             self._call_soon(self._next_turn)
@@ -38,6 +44,7 @@ class LoopTimeBudget:
             self._waiting.append(call)
 
     def _next_turn(self) -> None:
+        """Reset the time budget for a new loop iteration, and run waiting calls while it lasts."""
         self._until_ms = None
         while self._waiting and self.has_time():
             self._waiting.popleft()()

@@ -1,4 +1,4 @@
-"""Keeps a partition's batches in order while their records are validated or recompressed. Pure.
+"""Keeps a partition's batches in order while their records are validated or recompressed.
 
 A small batch is validated inline. A larger one is processed off the loop, and later batches wait for it, within a
 memory limit. They also wait while a batch's index entries are read from the disk. Topics without record rules
@@ -43,7 +43,7 @@ class BatchProcessor(Protocol):
     """Validates and recompresses large batches off the loop."""
 
     def submit(self, job: ValidationJob, done: OutcomeCallback) -> None:
-        """Call `done` later, on the loop. Jobs may complete in any order."""
+        """Start `job`, and later call `done` on the loop with its result. Jobs may complete in any order."""
 
 
 class ValidationQueues:
@@ -70,7 +70,10 @@ class _QueuedBatch:
 
 
 class ValidationQueue:
-    """One partition's queue. `rules` is None if the topic's rules were removed while batches still wait."""
+    """Validates one partition's batches and releases them in order.
+
+    `rules` is None if the topic no longer needs validation, but batches are still waiting.
+    """
 
     __slots__ = ("_gates", "_queue", "_releasing", "_report_directory", "config", "rules")
 
@@ -87,7 +90,7 @@ class ValidationQueue:
         return bool(self._queue)
 
     def peek(self, batch: Buffer) -> BatchWithClaims | None:
-        """The fast path for a small batch whose only rule is key versions. None: use `take`."""
+        """Validate a small batch at once if only its key versions need checks. Return None if it needs `take`."""
         if self._queue or self.rules is not record_validator.VERSIONS_ONLY or len(batch) > SMALL_BYTES:
             return None
         return record_validator.validate_small_batch(bytes(batch), SMALL_COUNT)
@@ -101,9 +104,10 @@ class ValidationQueue:
         transactional: bool = False,
         prefetch: Prefetch | None = None,
     ) -> ValidationResult | None:
-        """The batch to append now, or an error. None if it was queued; `then` is later called once with either.
+        """Validate a produced batch. Return the batch to append, a Refusal, or None if it was queued.
 
-        `transactional`: the request has a transactional id.
+        For a queued batch, `then` is later called once with the batch or a Refusal. `transactional` means that the
+        request has a transactional id.
         """
         config, gates = self.config, self._gates
         size = batch_validator.validate_batch(
@@ -137,6 +141,7 @@ class ValidationQueue:
         return None
 
     def _validate_inline(self, batch: Buffer, size: int) -> ValidationResult | None:
+        """Validate a small batch on the loop and return the result. Return None if it must be validated elsewhere."""
         rules = self.rules
         if rules is None or not _is_small(rules, batch, size):
             return None
@@ -149,7 +154,7 @@ class ValidationQueue:
             return None  # small only while compressed
 
     def _starts_prefetch(self, held: _QueuedBatch) -> bool:
-        """Whether a batch whose turn has come must wait for the disk. It has no outcome meanwhile."""
+        """Start reading the index entries that the next batch needs, and return whether it must wait for them."""
         prefetch, held.prefetch, batch = held.prefetch, None, held.outcome
         if prefetch is None or held.then is None or not isinstance(batch, bytes):
             return False
@@ -171,6 +176,7 @@ class ValidationQueue:
             self._answer(held, Refusal(code))
 
     def _on_outcome(self, held: _QueuedBatch, outcome: ValidationResult) -> None:
+        """Store the validation result of a batch, and release the finished batches at the head of the queue."""
         held.outcome = outcome
         if self._releasing:
             return
@@ -183,6 +189,7 @@ class ValidationQueue:
         self._releasing = False
 
     def _answer(self, held: _QueuedBatch, outcome: ValidationResult) -> None:
+        """Pass the result to the batch's callback, at most once. An exception in the callback is logged."""
         then, held.then = held.then, None
         if then is None:
             return  # it has timed out already
@@ -193,4 +200,5 @@ class ValidationQueue:
 
 
 def _is_small(rules: RecordRules, batch: Buffer, size: int) -> bool:
+    """Return whether a batch is cheap enough to validate on the loop."""
     return size <= SMALL_BYTES and rules.level is None and HEADER.unpack_from(batch)[12] <= SMALL_COUNT

@@ -1,4 +1,4 @@
-"""The follower's side of a fetch session (KIP-227), like Kafka's FetchSessionHandler. Pure.
+"""Keeps the follower's side of a fetch session (KIP-227), like Kafka's FetchSessionHandler.
 
 The leader remembers the previous request, so the next one lists only changed and removed partitions.
 """
@@ -25,12 +25,12 @@ class FetchSessionClient:
     def __init__(self) -> None:
         self._id = NO_SESSION
         self._epoch = FULL_EPOCH
-        self._known: dict[Key, None] = {}  # in the leader's session, once it has the last request
+        self._known: dict[Key, None] = {}  # the partitions in the leader's session after the last request
         self._changed: dict[Key, None] = {}
-        self._forgotten: dict[Key, None] = {}  # also if wanted again, since that may be undone before the request
+        self._forgotten: dict[Key, None] = {}  # a key stays here if it is wanted again, as that may be undone
 
     def __bool__(self) -> bool:
-        """Whether any partition is being fetched."""
+        """Return whether any partition is being fetched."""
         return bool(self._known or self._changed)
 
     @property
@@ -72,7 +72,7 @@ class FetchSessionClient:
         self._id = response.session_id
 
     def reset(self) -> None:
-        """The leader's state is unknown: make the next request a full one, which closes the old session."""
+        """Make the next request a full fetch, which replaces the leader's session."""
         self._changed = {**self._known, **self._changed}
         self._known.clear()
         self._forgotten.clear()
@@ -80,6 +80,7 @@ class FetchSessionClient:
 
 
 def _by_topic(keys: Collection[Key], ask: Callable[[Key], FetchPartition]) -> list[FetchTopic]:
+    """Build the topic list of a Fetch request. `ask` builds the entry for each partition."""
     if len(keys) == 1:
         (key,) = keys
         return [FetchTopic(topic_id=key[0], partitions=[ask(key)])]

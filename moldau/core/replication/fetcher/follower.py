@@ -50,7 +50,10 @@ class Follower(LocalReplica):
         committed: int,
         renew: Callable[[Follower, int], PartitionLog],
     ) -> None:
-        """`committed`: the last known high watermark. `renew` replaces the log with an empty one."""
+        """Start following from the last known high watermark, `committed`.
+
+        `renew` replaces the log with an empty log.
+        """
         super().__init__(partition_log, leader_epoch, internal=internal)
         self.leader = leader
         self._committed = committed
@@ -63,7 +66,7 @@ class Follower(LocalReplica):
         self.backoff_ms = 0
         self.is_moving = False  # the balancer is adding it
         self.is_resumed = False  # its first copy began under another leader
-        self.leader_lacks_remote = False  # a release without tiered storage, whose log start offset is the local one
+        self.leader_lacks_remote = False  # the leader's release has no tiered storage, so it reports its local start
         self.retry_at_ms = 0
         self.directory_id = bytes(16)
         partition_log.listen(self)
@@ -93,7 +96,7 @@ class Follower(LocalReplica):
         return self._heard and self.own_end >= self._committed
 
     def ask(self, bytes_max: int) -> FetchPartition:
-        """This partition's part of the next Fetch request."""
+        """Return this partition's entry for the next Fetch request."""
         partition_log = self.log
         return FetchPartition(
             self.index,
@@ -106,14 +109,14 @@ class Follower(LocalReplica):
         )
 
     def delay(self, now_ms: int, backoff_max_ms: int) -> None:
-        """Back off; each consecutive failure doubles the wait."""
+        """Postpone the next fetch after a failure. Each consecutive failure doubles the wait."""
         self.backoff_ms = min(max(2 * self.backoff_ms, FIRST_BACKOFF_MS), backoff_max_ms)
         self.retry_at_ms = now_ms + self.backoff_ms
 
     # -- applying responses
 
     def take(self, answer: PartitionData) -> Refusal | None:
-        """Apply a successful fetch response."""
+        """Apply the leader's response: truncate, or append and update the offsets. Return a Refusal on failure."""
         if answer.diverging_epoch.epoch >= 0:
             if self.log.writes.in_flight is not None:
                 return _LOG_IS_MOVING
@@ -135,19 +138,20 @@ class Follower(LocalReplica):
         return refusal
 
     def _append(self, answer: PartitionData) -> Refusal | None:
-        records, own = answer.records, self.log
+        """Append the fetched records, emptying the log first if they cannot continue it. Return a Refusal or None."""
+        records, local = answer.records, self.log
         if self.is_resumed:
-            if own.end_offset >= answer.high_watermark:
+            if local.end_offset >= answer.high_watermark:
                 self.is_resumed = False  # nothing later has been compacted
-            elif lacks_offsets(records, own.end_offset):
-                # The topic was compacted once, and tombstones of values that the old leader has sent may be gone.
+            elif lacks_offsets(records, local.end_offset):
+                # The new leader has compacted its log, and may lack tombstones for values that were already copied.
                 log.info("%s-%d is copied again: its new leader has compacted it", self.topic, self.index)
                 self.reset(answer.log_start_offset)
                 return None
-        found = first_offsets(records)
-        if found is not None and found[0] < own.end_offset <= found[1] and own.start_offset == own.end_offset:
+        span = first_offsets(records)
+        if span is not None and span[0] < local.end_offset <= span[1] and local.start_offset == local.end_offset:
             # The leader's log starts inside this batch, and the local records before it were deleted.
-            self.reset(found[0])
+            self.reset(span[0])
         return append_replicated(self.log, records, self.leader_epoch)
 
     def truncate_to(self, offset: int, leader_start: int = 0) -> None:
@@ -186,6 +190,7 @@ class Follower(LocalReplica):
         self.notify_fetchers()
 
     def _follow_watermark(self) -> None:
+        """Advance the high watermark to the leader's, as far as the local log is written."""
         partition_log = self.log
         committed = min(self._committed, partition_log.written_offset)
         if committed > self.high_watermark:
@@ -203,6 +208,7 @@ class Follower(LocalReplica):
             self.log.advance_start_offset(start_offset)
 
     def _retry_start(self) -> None:
+        """Try again to adopt the leader's log start offset, if this replica is still following."""
         if not self.closed and not self.log.offline and self.log.truncation is None:
             self._follow_start()
 
@@ -244,5 +250,6 @@ class Follower(LocalReplica):
         self._notify_fetcher()
 
     def _notify_fetcher(self) -> None:
+        """Tell the fetcher once all fetched records are stored, or the log has gone offline."""
         if self.on_settled is not None and (self.settled or self.log.offline):
             self.on_settled(self)

@@ -71,7 +71,7 @@ class FetchingBroker(NamedTuple):
 
 
 class ReplicaFetcher:
-    """`send(request, callback, timeout_ms)` sends a request to the leader."""
+    """Fetches all followed partitions from one leader, using `send(request, callback, timeout_ms)`."""
 
     def __init__(
         self, leader: int, send: Send, reader: FetchingBroker, config: ReplicationConfig, throttle_of: ThrottleOf
@@ -124,7 +124,7 @@ class ReplicaFetcher:
             self.maybe_fetch()
 
     def repeat(self, follower: Follower) -> None:
-        """Resend a partition's offsets: its log start offset moved, or the leader may have stale ones."""
+        """Send a partition's offsets again with the next request, because the leader's copy may be stale."""
         key = _key(follower)
         if key in self._positions:
             self._asked.want(key)
@@ -138,7 +138,7 @@ class ReplicaFetcher:
         self.maybe_fetch()
 
     def _schedule_fetch(self, key: Key, follower: Follower) -> None:
-        """Include the partition in the next request, which waits until its last records are stored."""
+        """Include the partition in the next request, or set it aside while it is written, truncated or throttled."""
         if follower.log.offline:
             self._asked.forget(key)
         elif follower.truncating:
@@ -155,6 +155,7 @@ class ReplicaFetcher:
             self._asked.want(key)
 
     def _settled(self, follower: Follower) -> None:
+        """Resume fetching a partition whose last records are stored, or back off if writing them failed."""
         key = _key(follower)
         if self._unsettled.pop(key, None) is not None:
             if follower.failed and not follower.log.offline:  # back off, or the leader resends at once
@@ -183,6 +184,7 @@ class ReplicaFetcher:
         self._send(request, partial(self._on_response, self._generation, self._sent), config.socket_timeout_ms)
 
     def _ask(self, key: Key) -> FetchPartition:
+        """Return a partition's entry for the Fetch request, and remember which offsets were sent."""
         follower = self._followers[key]
         self._positions[key], self._named[key] = _position_of(follower), self._sent
         return follower.ask(self._config.fetch_max_bytes)
@@ -190,6 +192,7 @@ class ReplicaFetcher:
     # -- responses
 
     def _on_response(self, generation: int, number: int, outcome: FetchResponse | RequestFailure) -> None:
+        """Pass each partition's part of a Fetch response to its follower, skipping outdated parts, and fetch again."""
         if generation != self._generation:
             return
         self._waiting -= 1
@@ -215,7 +218,7 @@ class ReplicaFetcher:
         self.maybe_fetch()
 
     def _failed(self, why: RequestFailure | ErrorCode) -> None:
-        """The whole request failed, so the state of the leader's session is unknown."""
+        """Reset the fetch session after the whole request failed, and schedule a retry."""
         self._asked.reset()
         self._waiting = 0
         self._generation += 1
@@ -229,6 +232,7 @@ class ReplicaFetcher:
             log.info("replicas cannot be fetched from broker %d, trying again: %s", self.leader, why.name)
 
     def _take(self, key: Key, follower: Follower, answer: PartitionData) -> None:
+        """Apply one partition's response and schedule its next fetch, or handle its error."""
         code = ErrorCode(answer.error_code) if answer.error_code else ErrorCode.NONE
         if code in (ErrorCode.OFFSET_OUT_OF_RANGE, ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE):
             self._asked.forget(key)
@@ -255,6 +259,7 @@ class ReplicaFetcher:
         self._delay(key, follower)
 
     def _delay(self, key: Key, follower: Follower) -> None:
+        """Remove a partition from the fetch session until its backoff has passed."""
         self._asked.forget(key)
         self._positions.pop(key, None)
         follower.delay(self._reader.now_ms(), self._config.fetch_backoff_ms)
@@ -263,21 +268,23 @@ class ReplicaFetcher:
     # -- offsets that the leader does not have locally
 
     def _list_offset(self, key: Key, follower: Follower, timestamp: int, then: Callable[[int], None]) -> None:
+        """Ask the leader for the offset at `timestamp` and pass it to `then`. Back off if the request fails."""
+
         def responded(outcome: ListOffsetsResponse | RequestFailure) -> None:
             if self._followers.get(key) is not follower:
                 return
-            found = None if isinstance(outcome, RequestFailure) else outcome.topics[0].partitions[0]
-            if found is None or found.error_code or found.offset < 0:
+            listed = None if isinstance(outcome, RequestFailure) else outcome.topics[0].partitions[0]
+            if listed is None or listed.error_code or listed.offset < 0:
                 self._delay(key, follower)
             else:
-                then(found.offset)
+                then(listed.offset)
 
         part = ListOffsetsPartition(follower.index, follower.leader_epoch, timestamp)
         request = ListOffsetsRequest(self._reader.node_id, topics=[ListOffsetsTopic(follower.topic, [part])])
         self._send(request, responded, self._config.socket_timeout_ms)
 
     def _continue_remote(self, key: Key, follower: Follower, leader_local_start: int) -> None:
-        """Have the log replaced by one that begins where the leader's local records do, or later."""
+        """Ask tiered storage to restart the follower's log at or after the leader's local start offset."""
         self._delay(key, follower)
         if follower.log.remote is not None:
             follower.log.remote.on_offset_moved(leader_local_start)
@@ -308,5 +315,5 @@ def _key(follower: Follower) -> Key:
 
 
 def _position_of(follower: Follower) -> tuple[int, int, int]:
-    """A partition is resent in an incremental fetch when one of these changes."""
+    """Return the values whose change requires resending the partition in an incremental fetch."""
     return follower.log.end_offset, follower.log.earliest_offset, follower.leader_epoch

@@ -1,4 +1,4 @@
-"""Where a follower truncates its log, or restarts it, to match the leader. Pure.
+"""Decides where a follower truncates or restarts its log to match the leader.
 
 Two logs are identical as far as they have the same leader epochs at the same offsets (KIP-101, KIP-595).
 """
@@ -12,7 +12,7 @@ from moldau.core.log.leader_epoch_cache import UNDEFINED, LeaderEpochCache
 
 
 def truncation_offset(epochs: LeaderEpochCache, end_offset: int, leader_epoch: int, leader_end: int) -> int:
-    """The offset to truncate to, given that `leader_epoch` ends at `leader_end` on the leader.
+    """Return the offset to truncate to, given that `leader_epoch` ends at `leader_end` on the leader.
 
     If this log lacks that epoch, it is truncated to the end of the previous one, and the follower fetches again.
     """
@@ -38,7 +38,7 @@ class OutOfRangeStep(NamedTuple):
 
 
 def after_out_of_range(end_offset: int, leader_start: int, leader_end: int) -> OutOfRangeStep:
-    """The action for a follower whose `end_offset` is outside the leader's log."""
+    """Return what a follower must do when its `end_offset` is outside the leader's log."""
     if leader_end < end_offset:  # an unclean election lost the records after it
         return OutOfRangeStep(OutOfRangeAction.TRUNCATE, leader_end)
     if leader_start > end_offset:

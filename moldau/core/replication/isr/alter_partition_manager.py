@@ -34,7 +34,7 @@ class AlterPartitionManager:
         self.shrinks = self.expansions = 0  # counters for metrics
 
     def propose(self, partition: Partition, change: IsrChange) -> None:
-        """Queue a change; it replaces an unsent one of the same partition."""
+        """Queue an ISR change, replacing any unsent change of the same partition."""
         self._wanted[partition.topic_id, partition.index] = (partition, change)
         self.send()
 
@@ -71,11 +71,12 @@ class AlterPartitionManager:
     def _on_response(
         self, asked: dict[Key, tuple[Partition, IsrChange]], outcome: AlterPartitionResponse | RequestFailure
     ) -> None:
+        """Apply the controller's response to each proposed ISR change, and queue the changes to retry."""
         self._waiting = False
         if isinstance(outcome, RequestFailure) or outcome.error_code:
             why = outcome if isinstance(outcome, RequestFailure) else ErrorCode(outcome.error_code)
             log.warning("the in-sync replicas could not be changed, trying again: %s", why.name)
-            self._wanted = {**asked, **self._wanted}  # with the next tick
+            self._wanted = {**asked, **self._wanted}  # retried on the next tick
             return
         answers = {
             (topic.topic_id, part.partition_index): part for topic in outcome.topics for part in topic.partitions

@@ -1,4 +1,4 @@
-"""A leader's view of its ISR: follower offsets, the high watermark and the pending ISR change. Pure.
+"""Tracks a leader's ISR: the followers' offsets, the high watermark and the pending ISR change.
 
 While a change is pending, the high watermark uses the maximal ISR (KIP-497): a replica that is being added counts at
 once, and one that is being removed counts until the controller confirms.
@@ -42,11 +42,11 @@ class FollowerState:
         self.fetched_ms = 0
         self.contact = PeerContact()
         self.repeats = 0  # fetches in a row at the same offset although there were records
-        self.seen_end = UNKNOWN  # the leader's log end offset at that fetch
+        self.seen_end = UNKNOWN  # the leader's log end offset at the last fetch
         self.broker_epoch = UNKNOWN
 
     def fetched(self, offset: int, leader_end: int, now_ms: int) -> None:
-        """Record a fetch from `offset`."""
+        """Record a fetch from `offset`, and update the time at which the follower was last caught up."""
         if offset >= leader_end:
             self.caught_up_ms = max(self.caught_up_ms, now_ms)
         elif self.seen_end != UNKNOWN and offset >= self.seen_end:
@@ -58,15 +58,17 @@ class FollowerState:
         self.contact.record_request(now_ms)
 
     def silent(self, now_ms: int, silence_max_ms: int) -> bool:
-        """Whether it has neither fetched nor been caught up for `silence_max_ms`."""
+        """Return whether the follower has neither fetched nor been caught up for `silence_max_ms`."""
         return now_ms - max(self.fetched_ms, self.caught_up_ms) > silence_max_ms
 
     def caught_up(self, leader_end: int, now_ms: int, lag_max_ms: int) -> bool:
-        """Whether it is at the leader's log end, or was within `lag_max_ms`."""
+        """Return whether the follower is at the leader's log end, or has been there in the last `lag_max_ms`."""
         return self.end_offset == leader_end or now_ms - self.caught_up_ms <= lag_max_ms
 
 
 class IsrTimeouts(NamedTuple):
+    """The times after which a follower is removed from the ISR."""
+
     lag_max_ms: int  # if it lags
     silence_max_ms: int  # if it does not fetch while acknowledgements wait
 
@@ -123,18 +125,19 @@ class IsrState:
     )
 
     def __init__(self, me: int, state: PartitionImage, epoch_start: int, now_ms: int, eligible: IsrEligibility) -> None:
-        """`epoch_start`: where the log ended when the epoch began."""
+        """Start tracking the followers in a leader epoch that begins at the offset `epoch_start`."""
         self._me = me
         self._eligible = eligible
         self.epoch_start = self._end_offset = epoch_start
         self.leader_epoch = state.leader_epoch
         self.followers: dict[int, FollowerState] = {}
-        self.confirmed_ms = LONG_AGO_MS  # by all in-sync followers; cached by `LeaderLease`
+        self.confirmed_ms = LONG_AGO_MS  # when all in-sync followers last confirmed this leader; see `LeaderLease`
         self.pending: IsrChange | None = None
         self.successor = UNKNOWN  # the follower that leadership is being handed over to
         self._take(state, now_ms)
 
     def _take(self, state: PartitionImage, now_ms: int) -> None:
+        """Adopt the replicas and ISR from the metadata, and drop any pending change."""
         self.replicas = state.replicas
         self.min_isr_cap = state.min_isr_cap
         self.isr = state.isr
@@ -153,7 +156,7 @@ class IsrState:
         """Adopt the metadata of the same leader epoch, if its partition epoch is newer."""
         if state.partition_epoch > self.partition_epoch:
             self._take(state, now_ms)
-        else:  # the response to our change has not said whether it completed a reassignment
+        else:  # our own change may have completed a reassignment, which its response does not report
             self.min_isr_cap = state.min_isr_cap
 
     @property
@@ -162,16 +165,17 @@ class IsrState:
         return len(self.isr) > len(self.followers)
 
     def min_end_offset(self, own_end: int) -> int:
-        """The lowest end offset of all replicas."""
+        """Return the lowest end offset of all replicas, including the leader's `own_end`."""
         for progress in self.followers.values():
             if progress.end_offset < own_end:
                 own_end = progress.end_offset
         return own_end
 
     def committed(self, own_end: int, now_ms: int, patience: IsrTimeouts) -> int:
-        """The high watermark: the lowest end offset in the maximal ISR.
+        """Return the high watermark: the lowest end offset in the ISR, including replicas that are being added.
 
-        A follower outside it that is nearly caught up counts too. Otherwise it might never reach the high watermark.
+        A follower outside the ISR counts too if it is nearly caught up. Otherwise it might never reach the high
+        watermark.
         """
         committed = own_end
         for id, progress in self.followers.items():
@@ -191,14 +195,14 @@ class IsrState:
         return id not in self.lost and self._eligible(id, progress.broker_epoch)
 
     def on_leader_append(self, end_offset: int, now_ms: int) -> None:
-        """The leader's log grew to `end_offset`. Followers at the old end were caught up until now."""
+        """Record that the leader's log grew to `end_offset`. Followers at the old end were caught up until now."""
         for progress in self.followers.values():
             if progress.end_offset == self._end_offset:
                 progress.caught_up_ms = now_ms
         self._end_offset = end_offset
 
     def expansion(self, high_watermark: int) -> IsrChange | None:
-        """The change that adds a follower which has caught up."""
+        """Propose adding a follower that has caught up to the ISR. Return the change, or None."""
         if self.pending is not None or self.handing_over:
             return None
         self.successor = UNKNOWN
@@ -211,13 +215,13 @@ class IsrState:
 
     @property
     def handing_over(self) -> bool:
-        """Whether a successor is in the ISR, or may be."""
+        """Whether the follower that is to take over as leader is in the ISR, or is being added to it."""
         return self.successor in self.maximal
 
     def with_successor(self, id: int, broker_epoch: int, now_ms: int) -> IsrChange | None:
-        """The change that leaves a follower with a longer log as the only one that can lead next.
+        """Propose an ISR of only this leader and follower `id`, so that the follower leads next.
 
-        Its end stays unknown, so nothing more is committed.
+        Return None if that is not possible now. The follower's end offset stays unknown, so nothing more is committed.
         """
         if self.pending is not None or not self._eligible(id, broker_epoch):
             return None
@@ -228,36 +232,39 @@ class IsrState:
         return self._propose((self._me, id))
 
     def without(self, id: int) -> IsrChange | None:
-        """The change that removes a follower which has lost records."""
+        """Propose removing follower `id` from the ISR. Return the change, or None if that is not possible now."""
         if self.pending is not None or id not in self.isr:
             return None
-        return self._propose(tuple(each for each in self.isr if each != id))
+        return self._propose(tuple(member for member in self.isr if member != id))
 
     def shrink_lagging(self, leader_end: int, now_ms: int, lag_max_ms: int) -> IsrChange | None:
-        """The change that removes followers which have not caught up for too long."""
+        """Propose removing the followers that have lagged for over `lag_max_ms`. Return the change, or None."""
         if self.pending is not None:
             return None
         followers = self.followers
-        left = tuple(
+        remaining = tuple(
             id
             for id in self.isr
             if id == self._me or (id in followers and followers[id].caught_up(leader_end, now_ms, lag_max_ms))
         )
-        return self._propose(left) if len(left) < len(self.isr) else None
+        return self._propose(remaining) if len(remaining) < len(self.isr) else None
 
     def without_silent(self, leader_end: int, now_ms: int, silence_max_ms: int, least: int) -> IsrChange | None:
-        """The change that removes lagging followers which have stopped fetching, if `least` replicas remain."""
+        """Propose removing lagging followers that have stopped fetching. Return the change, or None.
+
+        At least `least` replicas must remain in the ISR.
+        """
         if self.pending is not None or len(self.isr) <= least:
             return None
         followers = self.followers
-        left = tuple(
+        remaining = tuple(
             id
             for id in self.isr
             if id == self._me
             or (id in followers and followers[id].end_offset >= leader_end)
             or (id in followers and not followers[id].silent(now_ms, silence_max_ms))
         )
-        return self._propose(left) if least <= len(left) < len(self.isr) else None
+        return self._propose(remaining) if least <= len(remaining) < len(self.isr) else None
 
     def _propose(self, isr: tuple[int, ...]) -> IsrChange:
         self.pending = IsrChange(isr, self.leader_epoch, self.partition_epoch)
@@ -266,14 +273,14 @@ class IsrState:
     def on_change_accepted(
         self, change: IsrChange, isr: tuple[int, ...], leader_epoch: int, partition_epoch: int
     ) -> None:
-        """The controller accepted a change, and returned this ISR."""
+        """Adopt the ISR that the controller returned for the pending change, unless the response is outdated."""
         if self.pending is change and leader_epoch == self.leader_epoch and partition_epoch >= self.partition_epoch:
             self.isr, self.maximal = isr, frozenset(isr)
             self.partition_epoch = partition_epoch
             self.pending = None
 
     def on_change_failed(self, change: IsrChange, code: int) -> IsrChangeRetry:
-        """The controller rejected a change, or its outcome is unknown."""
+        """Handle the error `code` for a proposed ISR change, and return whether to send the change again."""
         if self.pending is not change or code in _AWAIT_METADATA:
             return IsrChangeRetry.DONE
         if code in _REJECTED:
@@ -283,11 +290,11 @@ class IsrState:
         return IsrChangeRetry.AGAIN
 
     def low_watermark(self, own_start: int) -> int:
-        """The lowest log start offset of all live replicas."""
-        starts = [each.start_offset for id, each in self.followers.items() if self._eligible(id, UNKNOWN)]
+        """Return the lowest log start offset of all live replicas."""
+        starts = [follower.start_offset for id, follower in self.followers.items() if self._eligible(id, UNKNOWN)]
         return min([own_start, *starts])
 
     def broker_epoch(self, id: int) -> int:
-        """The broker epoch of a follower's fetches, or -1."""
+        """Return the broker epoch of a follower's fetches, or -1."""
         progress = self.followers.get(id)
         return UNKNOWN if progress is None else progress.broker_epoch

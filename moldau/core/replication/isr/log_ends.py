@@ -1,4 +1,4 @@
-"""The log ends that this broker reports for its leaderless partitions, so that the controller can compare them.
+"""Reports the log ends of this broker's leaderless partitions, so that the controller can compare replicas.
 
 A replica is unconfirmed from a crash until it is next in the ISR of a partition with a leader: until then nobody knows
 whether recovery truncated records that it had acknowledged. A clean shutdown in between does not confirm it.
@@ -13,7 +13,7 @@ from moldau.core.log.segments.damage import DamageKind
 from moldau.core.metadata.image.metadata_image import NO_LEADER, MetadataImage, PartitionImage, TopicImage
 from moldau.core.protocol.messages.broker_heartbeat import UNUSABLE_LOG, EpochStart, ReplicaLogEnd
 
-# The newest leader epochs in a report. Only records above the last checkpoint are lost unnoticed, and those span few.
+# How many leader epochs a report lists. A few suffice, as only records above the last checkpoint can be lost unseen.
 REPORTED_EPOCHS = 8
 
 Key = tuple[bytes, int]  # topic id, partition
@@ -31,7 +31,7 @@ class LogEndReporter:
         self.on_leaderless: Callable[[], None] | None = None  # there is something new to report
 
     def apply(self, image: MetadataImage, before: MetadataImage | None) -> None:
-        """Take note of a newly committed image."""
+        """Update the leaderless and unconfirmed replicas from a newly committed metadata image."""
         known = {} if before is None else before.topics_by_id
         after_crash = not self._started and any(directory.unconfirmed for directory in self._directories.online)
         self._started = True
@@ -50,11 +50,11 @@ class LogEndReporter:
             self.on_leaderless()
 
     def report(self) -> list[ReplicaLogEnd]:
-        """The ends of all local replicas whose partitions have other replicas and no leader."""
+        """Return the log ends of the local replicas whose partitions have other replicas but no leader."""
         return [self._end_of(key, name, leader_epoch) for key, (name, leader_epoch) in self._leaderless.items()]
 
     def _note(self, topic: TopicImage, index: int, state: PartitionImage, *, after_crash: bool) -> bool:
-        """Update one partition. True if it has just lost its leader."""
+        """Update the state of one partition, and return whether it has just lost its leader."""
         key = (topic.id, index)
         if len(state.replicas) == 1 or self._node_id not in state.replicas:
             self._forget(key)
@@ -75,6 +75,7 @@ class LogEndReporter:
         self._unconfirmed.discard(key)
 
     def _end_of(self, key: Key, name: str, leader_epoch: int) -> ReplicaLogEnd:
+        """Build the controller's report for one replica: its end offset, latest epochs and any damage."""
         end = ReplicaLogEnd(*key, leader_epoch, confirmed=key not in self._unconfirmed)
         partition_log = self._directories.get(name, key[1])
         if partition_log is None:
