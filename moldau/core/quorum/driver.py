@@ -549,8 +549,8 @@ class QuorumDriver(QuorumReplica):
                 f"this node is {me.id}, and its controller.quorum.bootstrap.servers does not say where they are"
             )
         raise StorageError(
-            f"{self._directory}: the voter is another directory of node {me.id}: this one was reformatted "
-            "or came from elsewhere"
+            f"{self._directory}: the voter is another directory of node {me.id}: this directory was reformatted "
+            "or copied from elsewhere"
         )
 
 

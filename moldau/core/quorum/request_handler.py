@@ -138,6 +138,7 @@ class QuorumRequestHandler:
     def _end_epoch(
         self, request: EndQuorumEpochRequest, asked: EndedEpoch, version: int, listener: str
     ) -> EndQuorumEpochResponse:
+        """Handle a leader's resignation by scheduling an election, in the order of its preferred successors."""
         quorum = self._quorum
         code, now_ms = ErrorCode.NONE, self._now_ms()
         if asked.leader_epoch < quorum.epoch:

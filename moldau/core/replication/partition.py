@@ -152,9 +152,7 @@ class Partition(LocalReplica):
         return in_sync is not None and len(in_sync.isr) < self._min_isr(in_sync)
 
     def would_skip_damage(self, offset: int) -> bool:
-        """Return whether a consumer at `offset` would skip records that are missing here but exist on another
-        replica.
-        """
+        """Return whether a consumer at `offset` would skip records that only other replicas still have."""
         damage, in_sync = self.log.damage, self.in_sync
         if damage is None or damage.kind is DamageKind.CORRUPT:  # the read itself stops at a broken batch
             return False

@@ -102,9 +102,7 @@ class PeerBrokers:
         return broker is not None and broker.live and epoch in (UNKNOWN, broker.epoch)
 
     def preferred_read_replica(self, partition: LocalReplica, rack: str, offset: int) -> int:
-        """Return the id of an in-sync follower in `rack` that has `offset` (KIP-392), or -1 to read from this
-        broker.
-        """
+        """Return the id of an in-sync follower in `rack` that has `offset` (KIP-392), or -1 for this broker."""
         in_sync, brokers = partition.in_sync, self._brokers
         here = brokers.get(self._reader.node_id)
         if not self.config.replica_selector or in_sync is None or here is None or here.rack == rack:

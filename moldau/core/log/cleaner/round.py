@@ -166,9 +166,8 @@ class CleanerRound:
                     self._may_have_aborts = True  # the rest of this segment is rewritten too, with its markers
                     return None
             if not full:
-                offset_map.latest = max(
-                    offset_map.latest, following - 1
-                )  # the segment's last offsets may be gone already
+                # An earlier round may have removed the segment's last offsets.
+                offset_map.latest = max(offset_map.latest, following - 1)
         return transactions.first_open
 
     def _rewrite(

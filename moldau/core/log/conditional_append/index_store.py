@@ -202,8 +202,8 @@ class VersionIndexStore:
             index.start_offset = log.earliest_offset
             if self.offset < log.earliest_offset:
                 logger.warning(
-                    "%s: offsets %d to %d were deleted before this replica indexed them. While it leads, a stream "
-                    "that ended there looks new or shorter: prefer a replica without this warning as the leader",
+                    "%s: offsets %d to %d were deleted before this replica indexed them. As the leader, it may report "
+                    "too low a version for streams that ended there. Prefer a leader without this warning",
                     *(log.directory, self.offset, log.earliest_offset - 1),
                 )
                 self.offset = log.earliest_offset

@@ -291,10 +291,10 @@ def _require_owner(claim: Claim, writer: Writer, *, lacks_keys: bool) -> None:
     elif writer.is_restored:
         why = "this cluster was restored from a backup or snapshot, so it only reads. If the original is gone,"
     elif claim.replaces != writer.takeover:
-        why = "another copy of this cluster has taken the prefix over. If that one is gone,"
+        why = "another copy of this cluster has taken the prefix over. If that copy is gone,"
     else:
         return
     raise NotOwner(
-        f"{why} take the prefix over with {takeover_hint(claim.token)}. Uploaded records that this cluster's logs "
-        "lack then leave those logs"
+        f"{why} take the prefix over with {takeover_hint(claim.token)}. The topics then lose any uploaded records "
+        "that are not part of this cluster's logs"
     )

@@ -67,6 +67,7 @@ class BatchScan:
         self.problem: str | None = None
 
     def __iter__(self) -> Iterator[tuple[int, int, BatchHeader]]:
+        """Yield the position, size and header of each batch. Stop and set `problem` at an invalid batch."""
         unpack, crc32c, check = HEADER.unpack_from, google_crc32c.value, self._check
         below, lowest, beyond = self._below, self.offsets.start, self.offsets.stop
         chunk, chunk_start = b"", self.position

@@ -128,9 +128,7 @@ class SyncRounds:
         self._wanted[log] = None
 
     def start(self) -> None:
-        """Start a round that syncs all waiting logs, unless a round is running or should briefly wait for
-        more writes.
-        """
+        """Start a round that syncs all waiting logs, unless a round is running or more writes are expected."""
         if not self._wanted or self.running is not None or self.stopped:
             return
         alone = self.inline_policy is not None and self.inline_policy.allows_inline

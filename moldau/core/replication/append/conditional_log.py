@@ -37,7 +37,7 @@ from moldau.core.replication.append.standby_versions import StandbyVersions
 log = logging.getLogger("moldau.replication")
 
 # Clients refresh their metadata and retry.
-_LOADING = Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER, "The versions of its keys are being loaded")
+_LOADING = Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER, "The partition's key versions are being loaded")
 COLD = Refusal(ErrorCode.REQUEST_TIMED_OUT, "The stream index must be read from the disk")  # never sent
 _MEMORY_FULL = Refusal(
     ErrorCode.KAFKA_STORAGE_ERROR, "The stream index waits for the disk (moldau.append.index.memory.bytes)"
@@ -130,7 +130,7 @@ class ConditionalLog:
             self._keeper.close()
             self._keeper.reloadable = is_transient(error)
             # An incomplete index would accept a version twice.
-            text = f"The versions of its keys are not known, since the log cannot be read: {error}"
+            text = f"The partition's key versions are not known, because the log cannot be read: {error}"
             log.error("%s rejects all records: %s", partition_log.directory, text)
             self._refusal = Refusal(ErrorCode.KAFKA_STORAGE_ERROR, text)
         return self._refusal is _LOADING

@@ -109,7 +109,7 @@ class StandbyVersions:
         except (CorruptData, OSError) as error:
             self._broken = not is_transient(error)
             level = logging.ERROR if self._broken else logging.DEBUG
-            log.log(level, "%s: the versions of its keys cannot be read: %s", self.log.directory, error)
+            log.log(level, "%s: the key versions cannot be read: %s", self.log.directory, error)
             self._begin()
             if self._broken:
                 self.keeper.close()  # so that trimming does not wait for it
