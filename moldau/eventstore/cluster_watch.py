@@ -1,6 +1,7 @@
-"""Notices that a projection or subscription waits for the cluster.
+"""Detects and reports cluster outages while a projection or subscription runs.
 
-Their readers retry without raising, so that a leader change costs no restart. This only observes and reports.
+The readers retry silently, so that a leader change does not cause a restart. This module makes a long wait visible, and
+does not affect the readers.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from moldau.eventstore.parts import StoreParts
 from moldau.worker.failures import reported_error
 
 CHECK_EVERY_S = 1.0
-TOLERATED_CHECKS = 5  # counted and not timed, so that a handler that blocks the event loop does not look like an outage
+TOLERATED_CHECKS = 5  # a count, not a duration, so that a blocked event loop does not look like an outage
 
 logger = logging.getLogger("moldau.eventstore")
 
@@ -29,7 +30,10 @@ OutageListener = Callable[[PipelineError | None], None]
 
 @contextmanager
 def watching_cluster(parts: StoreParts, reader: str, report: OutageListener | None) -> Iterator[None]:
-    """Log outages while the block runs. `report` gets an error while one lasts or events are unreadable."""
+    """Log cluster outages while the block runs.
+
+    `report` is called with an error during an outage or while events are unreadable, and otherwise with None.
+    """
     if not isinstance(parts.log, TopicLog):
         yield
         return
@@ -47,7 +51,7 @@ def watching_cluster(parts: StoreParts, reader: str, report: OutageListener | No
 
 
 async def watch(log: EventLog, topic: str, reader: str, report: OutageListener) -> None:
-    """Ask the partitions in turn, until cancelled."""
+    """Poll the partitions' leaders in turn until cancelled, and report any that does not respond."""
     for partition in itertools.cycle(range(log.partitions)):
         await asyncio.sleep(CHECK_EVERY_S)
         response, checks = asyncio.create_task(_wait_for_leader(log, partition, asyncio.current_task())), 0
@@ -66,7 +70,9 @@ async def watch(log: EventLog, topic: str, reader: str, report: OutageListener) 
 
 
 async def _wait_for_leader(log: EventLog, partition: int, watcher: asyncio.Task[None] | None) -> None:
-    # The watcher's cancellation arrives here a loop iteration later, when a request would reconnect a closed log.
+    """Request the partition's end offset repeatedly until the leader responds or `watcher` is cancelled."""
+    # Cancelling the watcher cancels this task one loop iteration later. A request in between would reconnect a closed
+    # log.
     while watcher is None or not watcher.cancelling():
         try:
             await log.end(partition)

@@ -58,6 +58,7 @@ class Decider(Generic[C, S]):
 
     @cached_property
     def _none_is_state(self) -> bool:
+        """Whether None is a valid state, according to the declared types or the initial state."""
         declared = [
             *get_args(getattr(self, "__orig_class__", None))[1:],
             self.snapshots and self.snapshots.state,
@@ -70,7 +71,7 @@ class Decider(Generic[C, S]):
 
 
 def _set_attribute(decider: Decider[Any, Any], name: str, value: Any) -> None:
-    """`Decider[C, S](...)` assigns its type arguments to the new object, which a frozen dataclass would reject."""
+    """Allow `Decider[C, S](...)` to set `__orig_class__`. All other attributes stay frozen."""
     (object.__setattr__ if name == "__orig_class__" else _set_frozen)(decider, name, value)
 
 

@@ -50,7 +50,7 @@ class StreamCorrupt(StoreError):
 
 
 class InvalidEvent(StoreError):
-    """An event would not read back as it is, or its metadata is not JSON. Nothing was appended."""
+    """An event would change when it is read back, or its metadata is not JSON. Nothing was appended."""
 
 
 class UnknownEvent(StoreError):

@@ -22,7 +22,7 @@ logger = logging.getLogger("moldau.eventstore")
 
 
 class EventFeed:
-    """The methods are those of `Store`."""
+    """Implements the methods of `Store` that read the whole topic."""
 
     def __init__(self, parts: StoreParts) -> None:
         self._parts = parts
@@ -31,7 +31,10 @@ class EventFeed:
         return Position(await end_offsets(self._parts.log), self._parts.log.identity)
 
     async def anchored_end(self) -> Position:
-        """Without an anchor where that would have to wait for a transaction, or where the program may not read."""
+        """Return the end position, with anchors that identify each partition's last record.
+
+        A partition gets no anchor if an open transaction blocks the read, or if the client lacks read permission.
+        """
         log, end = self._parts.log, await self.end()
         for partition, offset in enumerate(end.offsets):
             try:
@@ -43,7 +46,10 @@ class EventFeed:
         return end
 
     async def require_reachable(self, position: Position, end: Position) -> None:
-        """Raises EventsLost, which a reader that stops at `end` would never notice. `end` may be outdated."""
+        """Raise EventsLost if the log no longer has the events that lead up to `position`.
+
+        A reader that stops at `end` would otherwise miss the loss. `end` may be outdated.
+        """
         for reader in self._readers(self._parts.log, position):
             if reader.anchor is not None or reader.offset > end.offsets[reader.partition]:
                 await reader.verify()
@@ -53,6 +59,7 @@ class EventFeed:
         return [PartitionReader(self._parts, log, partition, *place) for partition, place in places]
 
     async def read_all(self, after: Position | None) -> AsyncIterator[Recorded]:
+        """Yield the events between `after` and the current end, one partition at a time."""
         position, end = self._parts.begin(after), await self.end()
         await self.require_reachable(position, end)
         for reader in self._readers(self._parts.log, position):
@@ -65,34 +72,42 @@ class EventFeed:
     async def batches(
         self, after: Position | None, needed: Collection[type] | None, *, skip_deleted: bool
     ) -> AsyncGenerator[Batch]:
+        """Follow all partitions from `after`, and yield a batch whenever the position advances.
+
+        If `needed` is given, undecodable events of other types are skipped. Records that were deleted before they were
+        read raise EventsDeleted, or only log a warning with `skip_deleted`.
+        """
         position = self._parts.begin(after)
         log = self._parts.log.fork()
-        asked = {asyncio.create_task(reader.wait()): reader for reader in self._readers(log, position)}
+        polls = {asyncio.create_task(reader.wait()): reader for reader in self._readers(log, position)}
         try:
             while True:
-                done, _ = await asyncio.wait(asked, return_when=asyncio.FIRST_COMPLETED)
+                done, _ = await asyncio.wait(polls, return_when=asyncio.FIRST_COMPLETED)
                 for task in done:
-                    reader, page = asked.pop(task), task.result()
+                    reader, page = polls.pop(task), task.result()
                     offset = position.offsets[reader.partition]
                     if not skip_deleted and 0 < offset < page.start_offset:
                         raise EventsDeleted(self._deleted(reader.partition, offset, page))
                     batch = await self._decode(reader, page, position, needed)
                     moved, position = batch.position != position, batch.position
-                    asked[asyncio.create_task(reader.wait())] = reader
+                    polls[asyncio.create_task(reader.wait())] = reader
                     if moved:
                         yield batch
         finally:
-            for task in asked:
+            for task in polls:
                 task.cancel()
             try:
-                await asyncio.gather(*asked, return_exceptions=True)
+                await asyncio.gather(*polls, return_exceptions=True)
             finally:  # closing the store may cancel it a second time
                 await log.close()
 
     async def _decode(
         self, reader: PartitionReader, page: EventPage, start: Position, needed: Collection[type] | None = None
     ) -> Batch:
-        """The events of the reader's last page, which begins at `start`, without receipts. Raises UnknownEvent."""
+        """Decode the reader's latest page, which begins at `start`, into a batch without receipts.
+
+        Raise UnknownEvent for an undecodable event, unless it cannot be of a `needed` type.
+        """
         parts, partition = self._parts, reader.partition
         if page.start_offset > start.offsets[partition]:
             logger.warning("%s; their events are missing", self._deleted(partition, start.offsets[partition], page))
@@ -101,7 +116,7 @@ class EventFeed:
         anchors = start.behind(partition, 0, reader.basis).anchors
         records = [stored for stored in page.events if not stored.stream.startswith(RECEIPT_PREFIX)]
         for stored in await parts.reveal(records):
-            # `Position.behind` without its Python calls, which cost more than decoding the event.
+            # This inlines `Position.behind`, whose Python calls cost more than decoding the event.
             position = tuple.__new__(Position, ((*before, stored.offset + 1, *after),))
             position.topic_id, position._anchors = topic_id, anchors
             try:
@@ -124,12 +139,15 @@ class EventFeed:
 
 
 async def end_offsets(log: EventLog) -> tuple[int, ...]:
-    """For each partition, an offset after all acknowledged events."""
+    """Return an offset after all acknowledged events, for each partition."""
     return tuple([await _acknowledged_end(log, partition) for partition in range(log.partitions)])
 
 
 async def _acknowledged_end(log: EventLog, partition: int) -> int:
-    """The last stable offset is not enough: it stays before an open transaction, and before a late commit marker."""
+    """Return an offset after all acknowledged events of a partition.
+
+    The last stable offset is not enough, because an open transaction or a late commit marker holds it back.
+    """
     stable = await log.end(partition)
     try:
         return max(stable, (await log.fetch(partition, stable)).end_offset)

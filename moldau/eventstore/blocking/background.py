@@ -1,4 +1,4 @@
-"""A projection, subscription or other job that runs on a store's thread while its caller goes on."""
+"""Runs a projection, subscription or other job in a store's thread while the caller continues."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ class Background:
 
     def __init__(self, owner: object, lifecycle: Lifecycle, work: Work, name: str) -> None:
         require_background_threads(name)
-        self._owner = owner  # a store that is garbage collected closes
+        self._owner = owner  # keeps the store alive: garbage collection would close it
         self._name = name
         self._pid = os.getpid()
         self._ended = Latch()
@@ -71,6 +71,7 @@ class Background:
         self.stop()
 
     def _finish(self, outcome: Outcome) -> None:
+        """Record how the job ended, and log its error. A closed store counts as a normal stop."""
         if not isinstance(outcome.error, StoreClosed):
             self._outcome = outcome
             if outcome.error is not None:

@@ -1,4 +1,4 @@
-"""One call from a blocking thread into a task on another thread's event loop."""
+"""Connects a blocked calling thread to a task on another thread's event loop."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ class StoreClosed(RuntimeError):
 
 
 class Outcome(NamedTuple):
-    """An error as a value: as a task's own, SystemExit would stop the event loop."""
+    """The result or the exception of a call.
+
+    Exceptions are passed as values, because a SystemExit that escaped from a task would stop the event loop.
+    """
 
     value: Any = None
     error: BaseException | None = None
@@ -28,7 +31,10 @@ class Outcome(NamedTuple):
 
 
 class Call:
-    """The task may `ask` the calling thread for something any number of times, and then has an outcome."""
+    """A call that runs as a task on the store's event loop while the calling thread waits.
+
+    Before the task finishes, it may send any number of requests to the calling thread with `ask`.
+    """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.task: asyncio.Task[Outcome] | None = None
@@ -43,6 +49,7 @@ class Call:
     # -- on the event loop
 
     async def ask(self, request: Any) -> Any:
+        """Send a request to the calling thread, and return its reply."""
         reply: asyncio.Future[Outcome] = self._loop.create_future()
         self._inbox.put((request, reply))
         return (await reply).unwrap()
@@ -57,7 +64,7 @@ class Call:
     # -- in the calling thread
 
     def result(self) -> Any:
-        """Wait for the outcome. Requests are functions, and run here."""
+        """Wait for the task and return its result. Meanwhile, run each function that the task sends with `ask`."""
         with contextlib.closing(self.requests()) as requests:
             for function in requests:
                 try:
@@ -69,7 +76,11 @@ class Call:
         return outcome.value
 
     def requests(self) -> Generator[Any]:
-        """Each is answered when the next is asked for. Leaving early, also by Ctrl-C, cancels the task."""
+        """Yield the task's requests until it finishes, and raise its exception if it fails.
+
+        A request is answered when the iteration resumes. Leaving the iteration early, for example with Ctrl-C, cancels
+        the task.
+        """
         try:
             while True:
                 if self._pid != os.getpid():
@@ -93,6 +104,7 @@ class Call:
         self._on_loop(self._cancel)
 
     def _on_loop(self, function: Callable[..., None], *arguments: Any) -> None:
+        """Schedule a function on the event loop. Do nothing in a forked child."""
         if self._pid == os.getpid():
             with contextlib.suppress(RuntimeError):  # the loop is closed, so the task has ended
                 self._loop.call_soon_threadsafe(function, *arguments)

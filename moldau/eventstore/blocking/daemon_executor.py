@@ -1,7 +1,7 @@
-"""The executors of a store's event loop, and of a subscription's plain handlers.
+"""Thread pools for a store's event loop and for a subscription's synchronous handlers.
 
-Python stops its own executors when the main thread ends, though other threads may still use the store. It also waits
-for their work at exit, which may be a connection attempt.
+The standard executors do not fit. Python stops them when the main thread ends, although other threads may still use the
+store. It also waits for their jobs at exit, and a job may be a slow connection attempt.
 """
 
 from __future__ import annotations
@@ -19,7 +19,9 @@ T = TypeVar("T")
 
 
 class NativeExecutor(ThreadPoolExecutor):  # asyncio accepts no other base class
-    """By default it has a thread for each concurrent job: a job may call the store, and so wait for another job.
+    """An executor that runs jobs in daemon threads of the operating system, even under gevent.
+
+    By default, each concurrent job gets a thread, because a job that calls the store may wait for another job.
 
     Only one thread may submit jobs.
     """
@@ -57,7 +59,10 @@ class NativeExecutor(ThreadPoolExecutor):  # asyncio accepts no other base class
 
 
 class DaemonExecutor(NativeExecutor):
-    """Runs the application's handlers. Under gevent they are greenlets of the main thread, whose sockets they share."""
+    """An executor for the application's handlers.
+
+    Under gevent, the handlers run as greenlets of the main thread, so that they can use its sockets.
+    """
 
     def submit(self, fn: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]:
         hub, pid = main_hub(), os.getpid()
@@ -74,7 +79,7 @@ class DaemonExecutor(NativeExecutor):
 
 
 def run_into(future: Future[T], function: Callable[[], T]) -> None:
-    """Call the function and give its outcome to the future, unless that was cancelled."""
+    """Call the function, and set its result or exception on the future. Do nothing if the future is cancelled."""
     if future.set_running_or_notify_cancel():
         try:
             future.set_result(function())

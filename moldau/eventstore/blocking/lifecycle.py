@@ -1,16 +1,10 @@
-"""A forked child, such as a worker of `gunicorn --preload`, opens its own connections at its first call.
+"""Starts a store's thread on demand, and stops it on close, at exit and before a fork.
 
-- An idle store is closed before `os.fork()`. The parent's next call opens it again, with empty caches. `subprocess` has
-  no such effect.
-- Running calls, iterators and jobs continue only in the parent.
-- If `keys`, `index` or a view is a SQLite file, fork only while the store is idle.
+An idle store is closed before a fork, and the next call reopens it, so the child inherits no connections. This is the
+only safe approach for SQLite, whose locks belong to a process.
 
-Implementation:
-Starts a store's thread when it is needed, and ends it: on closing, at exit and around a fork.
-
-An idle store is closed before a fork and opened again by the next call, so the child inherits nothing of it. That is
-the only safe way with SQLite, which keeps its locks per process. A busy store goes on in the parent. Its copy in the
-child is never used or finalized: closing it would unregister the parent's sockets and checkpoint its databases.
+A busy store keeps running in the parent. The child never uses or finalizes its copy, because closing the copy would
+unregister the parent's sockets and checkpoint the parent's databases.
 """
 
 from __future__ import annotations
@@ -46,7 +40,10 @@ _processes: dict[int, _Process] = {}
 
 
 def _this_process() -> _Process:
-    """Found by the process id, because a fork in C runs no hook."""
+    """Return the registry of this process's store threads, and abandon any that a fork has inherited.
+
+    The registry is looked up by process id, because a fork from C code runs no Python hooks.
+    """
     pid = os.getpid()
     if pid not in _processes:
         for parent in _processes.copy().keys() - {pid}:
@@ -56,7 +53,7 @@ def _this_process() -> _Process:
 
 
 class Lifecycle:
-    """The thread of one `SyncStore`. Each thread gets a new store."""
+    """Starts and stops the thread of one `SyncStore`. Each new thread gets a new `Store`."""
 
     def __init__(self, new_store: Callable[[], Store]) -> None:
         self._new_store = new_store
@@ -67,7 +64,8 @@ class Lifecycle:
         return self in _this_process().running
 
     def submit(self, work: Work, done: Callable[[Outcome], None] | None = None) -> Call:
-        main_hub()  # lets the store's thread find it
+        """Run `work` in the store's thread, and start that thread first if necessary."""
+        main_hub()  # caches the hub for the store's thread
         process = _this_process()
         with process.lock:
             if self.closed:
@@ -106,6 +104,7 @@ class Lifecycle:
 
 
 def _join(threads: Collection[StoreThread], *, cooperative: bool) -> None:
+    """Wait for the threads to end, for at most `STOP_WAIT_S` in total."""
     deadline = time.monotonic() + STOP_WAIT_S
     for thread in threads:
         thread.join(max(deadline - time.monotonic(), 0), cooperative=cooperative)
@@ -114,7 +113,7 @@ def _join(threads: Collection[StoreThread], *, cooperative: bool) -> None:
 
 
 def _at_exit() -> None:
-    """A later exit handler may still use a store, which then opens again."""
+    """Stop all store threads. A store reopens if a later exit handler uses it."""
     process = _this_process()
     with process.lock:
         for lifecycle in list(process.running):
@@ -123,6 +122,7 @@ def _at_exit() -> None:
 
 
 def _stop_idle() -> None:
+    """Stop the threads of all idle stores, and wait for them to end."""
     process = _this_process()
     with process.lock:
         for lifecycle, thread in list(process.running.items()):
@@ -132,11 +132,13 @@ def _stop_idle() -> None:
 
 
 def _before_fork() -> None:
+    """Stop idle stores, and take the lock so that none restarts during the fork."""
     _this_process().lock.acquire()
     _stop_idle()
 
 
 def _in_parent() -> None:
+    """Release the lock that was taken before the fork."""
     _this_process().lock.release()
 
 

@@ -1,19 +1,8 @@
-"""Under gevent, a call blocks only its own greenlet, and `gevent.Timeout` cancels it.
+"""Provides operating system threads, queues and latches that also work under gevent's monkey patches.
 
-- You can apply the patches before or after the import. If a process is patched while it runs a job or an iterator,
-  calls raise `RuntimeError` until that has ended.
-- With `gunicorn --preload`, start jobs in `post_worker_init`, never at import. In a patched master process, plain
-  handlers stall, and their events are parked with `StillRunning`.
-- The function of `atomically` and a subscription's plain handlers run in greenlets of the application's thread.
-  Deciders, projection handlers and async functions run in operating system threads, so they must not use the
-  application's gevent sockets.
-
-Implementation:
-Operating system threads, and waiting for them, with and without gevent's monkey patches.
-
-gevent turns `threading.Thread` into a greenlet. An event loop cannot run in one: it would be the running loop of all
+gevent turns `threading.Thread` into a greenlet. An event loop in a greenlet would count as the running loop of all
 other greenlets too, which breaks a second store and Django's ORM. The patches may be applied after this module is
-imported, so they are looked up at each use.
+imported, so every use checks for them.
 """
 
 from __future__ import annotations
@@ -29,19 +18,22 @@ from typing import Any, Generic, TypeVar
 
 T = TypeVar("T")
 
-_WAIT_MAX_S = 3600.0  # without a timer, gevent takes a wait for another thread to be a deadlock
+_WAIT_MAX_S = 3600.0  # without a timeout, gevent mistakes a wait for another thread for a deadlock
 
 _main_hub: Any = None
 
 
 def active_gevent() -> Any:
-    """The gevent package if it has patched this process, or else None."""
+    """Return the gevent package if it has patched this process, or else None."""
     is_patched = getattr(sys.modules.get("gevent.monkey"), "is_module_patched", None)
     return sys.modules["gevent"] if is_patched and (is_patched("socket") or is_patched("threading")) else None
 
 
 def main_hub() -> Any:
-    """gevent's hub of the main thread, or None. Other threads get it once the main thread has called this."""
+    """Return the main thread's gevent hub, or None without gevent.
+
+    Other threads get None until the main thread has called this function.
+    """
     global _main_hub
     if (gevent := active_gevent()) and (hub := gevent.get_hub()).main_hub:
         _main_hub = hub
@@ -49,12 +41,12 @@ def main_hub() -> Any:
 
 
 def spawn_greenlet(hub: Any, function: Callable[[], None]) -> None:
-    """From any thread: run the function in a new greenlet of the hub's thread."""
+    """Run the function in a new greenlet of the hub's thread. Any thread may call this."""
     hub.loop.run_callback_threadsafe(active_gevent().spawn, function)
 
 
 class Inbox(Generic[T]):
-    """A queue between threads. Under gevent, other greenlets run while one waits."""
+    """A queue between threads. Under gevent, waiting for an item blocks only the current greenlet."""
 
     def __init__(self) -> None:
         gevent = active_gevent()
@@ -72,7 +64,10 @@ class Inbox(Generic[T]):
                 self._wakers.pop()()
 
     def get(self, timeout: float | None = None, *, cooperative: bool = True) -> T:
-        """Raises `queue.Empty` after the timeout. Unless `cooperative`, it blocks all greenlets of the thread."""
+        """Wait for the next item and return it. Raise `queue.Empty` after the timeout.
+
+        With `cooperative=False`, the wait blocks all greenlets of the thread.
+        """
         if not cooperative or not active_gevent():
             return self._items.get(timeout=timeout)
         from gevent import get_hub
@@ -98,7 +93,7 @@ class Inbox(Generic[T]):
 
 
 class Latch:
-    """An event that is set once, and is waited for like an `Inbox`."""
+    """A flag that is set once and that threads or greenlets can wait for."""
 
     def __init__(self) -> None:
         self.is_set = False

@@ -1,4 +1,4 @@
-"""A thread with an event loop and one store, which is opened by the first call. It serves one process."""
+"""Runs one store on an event loop in a dedicated thread. The first call opens the store."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ logger = logging.getLogger("moldau.eventstore")
 
 
 class StoreThread:
-    """The owner must not call `submit` during or after `stop`."""
+    """A thread that runs calls against one store. `submit` must not be called during or after `stop`."""
 
     def __init__(self, new_store: Callable[[], Store]) -> None:
         self._new_store = new_store
@@ -47,11 +47,17 @@ class StoreThread:
 
     @property
     def predates_gevent(self) -> bool:
-        """Whether gevent has patched the process since the start. This loop would never wake its locks' waiters."""
+        """Whether gevent patched the process after this thread started.
+
+        The event loop of such a thread would never wake greenlets that wait for gevent's locks.
+        """
         return not self._uses_gevent and bool(active_gevent())
 
     def submit(self, work: Work, done: Callable[[Outcome], None] | None = None) -> Call:
-        """Start `work` with the caller's context variables. `done` gets the outcome instead of the call."""
+        """Start `work` on the event loop, with the caller's context variables.
+
+        The outcome is passed to `done` if that is given, and otherwise to the returned call.
+        """
         if self.is_current:
             raise RuntimeError(
                 "a SyncStore was called from its own event loop, where it would wait for itself: deciders must not "
@@ -92,7 +98,11 @@ class StoreThread:
             done(task.result())
 
     async def _opened(self) -> Store:
-        """Concurrent calls share an attempt, so that time-outs do not add up. The next call after a failure retries."""
+        """Open the store and return it.
+
+        Concurrent calls share one attempt, so that their timeouts do not add up. After a failure, the next call tries
+        again.
+        """
         if self._opening is None or self._opening.done():
             self._opening = asyncio.create_task(self._open())
             self._opening.add_done_callback(lambda task: task.cancelled() or task.exception())
@@ -103,6 +113,7 @@ class StoreThread:
         return self._store
 
     def _run(self, started: Inbox[Outcome]) -> None:
+        """Create the event loop, pass it to `started`, and run it until `stop` is called."""
         try:
             # gevent's sockets belong to the thread that creates them. Its locks need its selector, which uvloop lacks.
             loop = asyncio.SelectorEventLoop() if self._uses_gevent else asyncio.new_event_loop()
@@ -123,6 +134,7 @@ class StoreThread:
             loop.close()
 
     async def _serve(self) -> None:
+        """Wait for `stop`, then cancel all calls and close the store."""
         await self._stopping.wait()
         await _cancel({task for task in (self._opening, *(call.task for call in self._calls.copy())) if task})
         if self._store is not None:

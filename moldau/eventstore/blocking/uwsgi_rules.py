@@ -1,18 +1,7 @@
-"""Under uWSGI, create the store at import, and start jobs in a function with `@uwsgidecorators.postfork`.
+"""Detects the uWSGI configurations in which a store's thread would deadlock a worker or stall.
 
-uWSGI forks without telling Python, and a thread that runs at that moment can deadlock the worker.
-
-- In the process that forks, each call opens and closes the store, and `start` raises `RuntimeError`. Finish or close
-  iterators before the import ends. None of this applies with `--lazy-apps` or `--py-call-uwsgi-fork-hooks`.
-- Calls work without `--enable-threads`. But `start` then raises `RuntimeError`, because the job would pause between
-  requests.
-- With `--gevent`, call `gevent.monkey.patch_all()` at the top of your module, because `--gevent-monkey-patch` patches
-  only after the jobs have started. In this mode SIGTERM does not close the store, so a subscription's partitions move
-  only after `session.timeout.ms`.
-
-Implementation:
-If another thread holds or awaits the GIL when uWSGI forks in C, the
-worker deadlocks before any of our code runs. So no thread may outlive a call in the process that forks.
+uWSGI forks in C without telling Python. If another thread holds or waits for the GIL at that moment, the worker
+deadlocks before any Python code runs. In the process that forks, no thread may therefore outlive a call.
 """
 
 from __future__ import annotations
@@ -24,7 +13,7 @@ _FORK_HOOK_OPTIONS = ("py-call-uwsgi-fork-hooks", "py-call-fork-hooks", "py-call
 
 
 def forks_without_hooks() -> bool:
-    """Whether uWSGI will fork workers from this process without telling Python."""
+    """Return whether uWSGI will fork workers from this process without telling Python."""
     uwsgi = sys.modules.get("uwsgi")
     if uwsgi is None or not hasattr(uwsgi, "worker_id") or uwsgi.worker_id():
         return False

@@ -38,22 +38,24 @@ _BUILT_IN: dict[str, type] = {FORGOTTEN_TYPE: Forgotten, DELETED_TYPE: Deleted}
 
 
 class MaskedUpcast(bytes):
-    """Replaces the data of a retired event, in memory, after personal values were masked in its upcaster's result.
+    """A stand-in for a retired event's JSON that carries the upcast event with its personal values masked.
 
-    The bytes are empty, so a copy of them reveals nothing.
+    It exists only in memory. The bytes are empty, so a copy of them reveals nothing.
     """
 
     result: Any
 
 
 class EventCodec:
-    """The event types of one store. `upcast` maps a retired type's name to a function that converts its fields.
+    """Encodes and decodes the events of one store.
+
+    `upcast` maps the name of a retired type to a function that converts its fields.
 
     Structs that are stored under their own tag share one decoder, which is the fast path.
     """
 
     def __init__(self, events: EventTypes, upcast: Mapping[str, Upcast]) -> None:
-        """Raises TypeError or ValueError unless each type has a unique name and can be stored."""
+        """Raise TypeError or ValueError if a type has no unique name or cannot be stored."""
         self.names = stored_names(events)
         self.upcast = dict(upcast)
         self.personal_types = frozenset(kind for kind in self.names if check_markers(kind))
@@ -79,14 +81,20 @@ class EventCodec:
         self._one = msgspec.json.Decoder(described(union), dec_hook=decode_hook)
         self._many = msgspec.json.Decoder(list[union], dec_hook=decode_hook)
         self._renamed = RenamedFields("moldau.eventstore", "give the type a new stored name and an upcaster")
-        self._samples = sampling(101)  # of reads
+        self._samples = sampling(101)  # selects the reads that are checked for renamed fields
 
     def encode(self, event: Any) -> EncodedEvent:
-        """Raises TypeError for an event of another store, InvalidEvent for one that could not be read back."""
+        """Return the stored form of an event.
+
+        Raise TypeError if its class is not registered, and InvalidEvent if it could not be read back.
+        """
         return self.round_trip(event)[0]
 
     def round_trip(self, event: Any) -> tuple[EncodedEvent, Any]:
-        """The stored form of an event, and the event that readers will get from it. Raises as `encode`."""
+        """Return the stored form of an event, and the event that readers will decode from it.
+
+        Raise TypeError if its class is not registered, and InvalidEvent if it could not be read back.
+        """
         kind = type(event)
         name = self._tagged.get(kind)
         try:
@@ -116,6 +124,7 @@ class EventCodec:
         return EncodedEvent(name, data), decoded
 
     def _named_round_trip(self, event: Any) -> tuple[EncodedEvent, Any]:
+        """Encode and read back an event whose stored name is not a struct's own tag."""
         name = self.names.get(type(event))
         if name is None:
             raise TypeError(f"{type(event).__name__} is not an event type of this store: add it to `events`")
@@ -125,6 +134,7 @@ class EventCodec:
         return EncodedEvent(name, named.with_name(body)), decoded
 
     def _require_protected(self, event: Any) -> None:
+        """Raise InvalidEvent if the event has personal fields that would be stored unencrypted."""
         if name := unprotected_class(event, encrypted=type(event) in self.personal_types):
             raise InvalidEvent(
                 f"{type(event).__name__} was not appended: the personal fields of its {name} would be stored "
@@ -132,7 +142,7 @@ class EventCodec:
             )
 
     def _require_stable(self, event: Any, data: bytes) -> None:
-        """Raises JsonMismatch if another read of `data` would give another event."""
+        """Raise JsonMismatch if `data` lacks a field whose default could differ on the next read."""
         kind = type(event)
         if kind not in self._with_factories or (kind in self._tagged and _encodes_to(event, data)):
             return
@@ -144,7 +154,7 @@ class EventCodec:
             )
 
     def encode_unchecked(self, event: Any) -> EncodedEvent:
-        """The stored form of an event that was decoded before."""
+        """Encode an event without reading it back. Use this only for events that were decoded before."""
         name = self.names[type(event)]
         named = None if type(event) in self._tagged else self._named[name]
         data = ENCODER.encode(event) if named is None else named.with_name(named.json.encode_unchecked(event))
@@ -154,13 +164,16 @@ class EventCodec:
         return self._classes.get(name)
 
     def may_be(self, stored: StoredEvent, types: Collection[type]) -> bool:
-        """Whether an event that does not decode could be of one of `types`."""
+        """Return whether an event that cannot be decoded might have one of `types`."""
         names = [name for name in (stored.type, self.name_in(stored.data)) if name]
-        tags = [tag_of(each) for each in types]
+        tags = [tag_of(kind) for kind in types]
         return not names or any(name in self.upcast or name in tags or self.class_of(name) in types for name in names)
 
     def decode(self, stored: StoredEvent) -> Any:
-        """Return the event, or a `Split`. Raises UnknownEvent, and KeyMissing for one that is still encrypted."""
+        """Decode a stored event. Return a `Split` if an upcaster turns it into a list of events.
+
+        Raise UnknownEvent if it matches no type, and KeyMissing if it is still encrypted.
+        """
         name, data = stored.type, stored.data
         if data[:_ENCRYPTED_BYTES] == _ENCRYPTED:  # measurably faster than startswith
             raise KeyMissing(f"{place_of(stored)} has encrypted personal fields: pass the store its `keys` database")
@@ -185,13 +198,16 @@ class EventCodec:
             raise UnknownEvent(f"{place_of(stored)}: {error}") from None
 
     def sample(self, events: Sequence[StoredEvent]) -> None:
-        """Check the fields of the oldest event of each type, in some reads. A check in `decode` would slow it down."""
+        """Look for renamed fields in the oldest event of each type.
+
+        Only a sample of reads is checked, because checking every event would slow down decoding.
+        """
         if next(self._samples):
             for oldest in {event.type: event for event in reversed(events[:_SAMPLED_EVENTS])}.values():
                 self._check_fields(oldest)
 
     def _check_fields(self, stored: StoredEvent) -> None:
-        """Warn if the event seems to have a renamed field. `decode` reports what is wrong with an unreadable one."""
+        """Warn if the event seems to have a renamed field. Ignore unreadable events, which `decode` reports."""
         name = self.type_of(stored)
         with contextlib.suppress(*_UNREADABLE):
             kind = None if is_encrypted(stored.data) else self.class_of(name)
@@ -200,45 +216,47 @@ class EventCodec:
                 self._renamed.check(kind, fields.get(WRAPPED, fields), f"the event {name!r} in {place_of(stored)}")
 
     def _decode_current(self, name: str, data: bytes) -> Any:
+        """Decode an event of a type that needs no upcasting."""
         event = self._named.get(name, self._one).decode(data)
         if self._with_factories:
             self._require_stable(event, data)
         return event
 
     def join(self, stored: Sequence[StoredEvent]) -> bytes:
-        """The events as one JSON array; empty if they must be decoded one by one."""
+        """Return the events as one JSON array, or empty bytes if they must be decoded one by one."""
         if not self._only_tagged:
             return b""
         joined = b"[%b]" % b",".join([event.data for event in stored])
         return b"" if _ENCRYPTED in joined else joined
 
     def decode_many(self, stored: Sequence[StoredEvent], joined: bytes = b"") -> list[Any]:
-        """Raises like `decode`. One call of the decoder for all events is much faster than one for each.
+        """Decode a list of events, in a single decoder call if possible, which is much faster.
 
-        `joined`: the result of `join`, if it is at hand.
+        Pass the result of `join` as `joined` if it is already available. The errors are the same as for `decode`.
         """
-        found: list[Any] = []
+        events: list[Any] = []
         if joined := joined or self.join(stored):
             try:
-                found = self._many.decode(joined)
-                if self._with_factories and not _encodes_to(found, joined):
-                    for event, record in zip(found, stored, strict=False):
+                events = self._many.decode(joined)
+                if self._with_factories and not _encodes_to(events, joined):
+                    for event, record in zip(events, stored, strict=False):
                         self._require_stable(event, record.data)
             except _UNREADABLE:
-                found = []  # `decode` finds the event and says why
+                events = []  # `decode` finds the event and says why
         # Joined with others, an empty value or one with two objects can pass for valid JSON.
-        if len(found) == len(stored):
-            return found
-        found = [self.decode(event) for event in stored]
+        if len(events) == len(stored):
+            return events
+        events = [self.decode(event) for event in stored]
         if self.upcast:
-            return [part for event in found for part in (event if type(event) is Split else (event,))]
-        return found
+            return [part for event in events for part in (event if type(event) is Split else (event,))]
+        return events
 
     def type_of(self, stored: StoredEvent) -> str:
         """Return the stored name of a record's type. Other producers may omit the header."""
         return stored.type or self.name_in(stored.data)
 
     def name_in(self, data: bytes) -> str:
+        """Return the type name in an event's JSON, or an empty string if there is none."""
         with contextlib.suppress(*_UNREADABLE, KeyError):
             return msgspec.json.decode(parse_members(data)[self._tag_field], type=str)
         return ""
@@ -247,6 +265,7 @@ class EventCodec:
         return describe(error, discreet=self.discreet)
 
     def _problem(self, stored: StoredEvent, name: str, why: str) -> str:
+        """Return the error message for an event that cannot be decoded."""
         if name not in self._classes:
             return (
                 f"{place_of(stored)} is of type {stored.type!r}: add its struct to `events`, or a function to `upcast`"
@@ -263,7 +282,7 @@ def place_of(stored: StoredEvent) -> str:
 
 
 def _encodes_to(value: Any, data: bytes) -> bool:
-    """If it does, `data` lacks no field. This is much faster than looking for each field."""
+    """Return whether `value` encodes to exactly `data`. This is a fast way to prove that `data` lacks no field."""
     try:
         return ENCODER.encode(value) == data
     except (*_UNREADABLE, TypeError, ValueError):

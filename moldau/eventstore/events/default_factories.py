@@ -1,12 +1,9 @@
-"""A stored event raises `UnknownEvent` if it lacks a field, at any depth, whose default factory varies.
+"""Detects stored events that lack a field whose default factory varies, such as `uuid4` or `date.today`.
 
-Examples are `uuid4` and `date.today`. Use a constant default, or set the field in an upcaster. A factory varies if two
-calls differ, or if its code refers to a clock, randomness, the environment or a context variable. Factories such as
-`list` work, and so does any factory of a field that the event has.
+Such an event would decode differently on each read. A factory varies if two calls give different results, or if its
+code refers to a clock, randomness, the environment or a context variable.
 
-The store does not detect values that validators or `__post_init__` generate, or a default that is computed at import.
-It also misses a slowly changing value, such as today's date, that an upcaster computes or leaves to the factory of a
-struct or dataclass. Return a dict from the upcaster to have those factories checked.
+Values that come from validators or `__post_init__`, and defaults that are computed at import, are not detected.
 """
 
 from __future__ import annotations
@@ -27,13 +24,13 @@ from moldau.eventstore.events.read_back import difference
 from moldau.worker.class_fields import ATOMS, annotation_parts, is_pydantic, resolved_fields
 
 _CONSTANT = (list, dict, set, frozenset, tuple, bytearray, *ATOMS)
-# Two calls in a row do not expose a factory that uses one of these, such as `date.today`.
+# A factory that uses one of these varies, even if two consecutive calls agree, as with `date.today`.
 _CLOCK_METHODS = frozenset({"now", "utcnow", "today"})
 _VARYING_MODULES = frozenset({"time", "random", "secrets", "os", "posix", "socket", "_socket", "getpass", "platform"})
 
 
 class _Watched(NamedTuple):
-    """A field that has a default factory, or that can hold objects with one. `keys` may lead to it in the JSON."""
+    """A field that has a default factory, or whose nested objects may have one. `keys` are its possible JSON keys."""
 
     name: str
     keys: tuple[Any, ...]
@@ -41,14 +38,24 @@ class _Watched(NamedTuple):
 
 
 def has_factories(annotation: Any) -> bool:
-    """Whether values of a type need `varying_default`. It calls no factory, since that may have effects."""
+    """Return whether a type has, at any depth, a default factory that might vary.
+
+    No factory is called, because it may have side effects.
+    """
     return any(isinstance(part, type) and _factories(part) for part in annotation_parts(annotation, set(), deep=True))
 
 
 def varying_default(event: Any, tree: Any) -> str | None:
-    """Return such a field as `Class.name`. `tree` is the JSON that the event was decoded from, or None if unknown."""
-    given = getattr(event, "__pydantic_fields_set__", tree)
-    if isinstance(given, set | dict) and (needed := _needed_keys(event.__class__)) and not needed.difference(given):
+    """Return `Class.name` of a field that was filled by a varying default factory, or None.
+
+    `tree` is the parsed JSON that the event was decoded from, or None if that is unknown.
+    """
+    supplied = getattr(event, "__pydantic_fields_set__", tree)
+    if (
+        isinstance(supplied, set | dict)
+        and (needed := _needed_keys(event.__class__))
+        and not needed.difference(supplied)
+    ):
         return None
     pending = [(event, tree)]
     while pending:
@@ -58,13 +65,13 @@ def varying_default(event: Any, tree: Any) -> str | None:
             pending += _items(value, tree)
             continue
         members = dict(enumerate(tree)) if type(tree) is list else tree if type(tree) is dict else None
-        given = getattr(value, "__pydantic_fields_set__", None)  # includes what validators have supplied
+        supplied = getattr(value, "__pydantic_fields_set__", None)  # includes what validators have supplied
         for name, keys, factory in watched:
             present, inner = members is None, None if keys else tree
             for key in keys:
                 if members and key in members:
                     present, inner = True, members[key]
-            if present if given is None else name in given:
+            if present if supplied is None else name in supplied:
                 if type(member := getattr(value, name, None)) not in ATOMS:
                     pending.append((member, inner))
             elif factory is not None and _varies(value, name, factory):
@@ -73,6 +80,7 @@ def varying_default(event: Any, tree: Any) -> str | None:
 
 
 def _items(value: Any, tree: Any) -> Iterable[tuple[Any, Any]]:
+    """Pair each item of a collection with its part of the parsed JSON `tree`, or with None if that is unknown."""
     if isinstance(value, str | bytes) or not isinstance(value, Collection):
         return ()
     if isinstance(value, Mapping):
@@ -80,7 +88,7 @@ def _items(value: Any, tree: Any) -> Iterable[tuple[Any, Any]]:
             return [(item, tree[key]) for key, item in value.items()]
         value, tree = value.values(), list(tree.values()) if isinstance(tree, dict) else None
     if isinstance(value, set | frozenset) and isinstance(tree, list):
-        # A set has lost the order of its JSON, so one item stands for all of its class.
+        # A set does not keep the order of the JSON array, so one item represents all items of its class.
         samples = {type(item): item for item in value}.values()
         pairs = [(item, node) for item in samples for node in tree if len(samples) == 1 or _has_tag_of(item, node)]
         return [*pairs, *((item, None) for item in value)]
@@ -96,6 +104,7 @@ def _has_tag_of(value: Any, tree: Any) -> bool:
 
 @functools.lru_cache(maxsize=4096)
 def _watched(kind: Any) -> tuple[_Watched, ...] | None:
+    """Return the fields of a class that involve default factories, or None if it is not a class with fields."""
     if (fields := resolved_fields(kind)) is None:
         return None
     factories = _factories(kind)
@@ -109,7 +118,7 @@ def _watched(kind: Any) -> tuple[_Watched, ...] | None:
 
 @functools.lru_cache(maxsize=4096)
 def _needed_keys(kind: Any) -> frozenset[Any] | None:
-    """The keys that make an event stable, for a fast path. None if its nested objects must be checked too."""
+    """Return the JSON keys of the fields with default factories, or None if nested objects have factories too."""
     fields, factories = resolved_fields(kind) or (), _factories(kind)
     if any(has_factories(field.annotation) for field in fields):
         return None
@@ -117,11 +126,13 @@ def _needed_keys(kind: Any) -> frozenset[Any] | None:
 
 
 def _aliases(kind: Any, name: str) -> list[Any]:
+    """Return the top-level JSON keys that pydantic accepts as aliases of a field."""
     alias = kind.__pydantic_fields__[name].validation_alias if is_pydantic(kind) else None
     return [getattr(choice, "path", [choice])[0] for choice in getattr(alias, "choices", [alias]) if choice]
 
 
 def _factories(kind: Any) -> dict[str, Callable[..., Any]]:
+    """Return a class's default factories by field name, except constant ones such as `list`."""
     factories: dict[str, Any]
     if issubclass(kind, msgspec.Struct):
         defaults = zip(reversed(kind.__struct_fields__), reversed(kind.__struct_defaults__), strict=False)
@@ -140,6 +151,7 @@ _VERDICTS: dict[tuple[type, str], bool] = {}
 
 
 def _varies(owner: Any, name: str, factory: Callable[..., Any]) -> bool:
+    """Return whether a field's default factory can give different values. The answer is cached per field."""
     kind = owner.__class__
     if (kind, name) not in _VERDICTS:
         call = factory
@@ -152,9 +164,9 @@ def _varies(owner: Any, name: str, factory: Callable[..., Any]) -> bool:
 
 
 def _has_generated(value: Any) -> bool:
-    """Whether an object, or one in its fields, has the value that a varying factory of its class gives now."""
+    """Return whether an object has, at any depth, a field that seems to come from a varying default factory."""
     for name, factory in _factories(type(value)).items():
-        with contextlib.suppress(TypeError):  # it takes the other fields
+        with contextlib.suppress(TypeError):  # the factory needs the other fields as an argument
             if _uses_environment(factory, {}) and getattr(value, name, None) == factory():
                 return True
     return any(_has_generated(getattr(value, field.name, None)) for field in resolved_fields(value.__class__) or ())
@@ -165,7 +177,7 @@ def _differ(first: Any, second: Any) -> bool:
 
 
 def _uses_environment(target: Any, seen: dict[int, Any]) -> bool:
-    """Whether a function refers to a clock, to randomness, or to the process that it runs in, also through others."""
+    """Return whether a callable refers, even indirectly, to a clock, randomness or the process environment."""
     if id(target) in seen:
         return False
     seen[id(target)] = target
@@ -182,12 +194,12 @@ def _uses_environment(target: Any, seen: dict[int, Any]) -> bool:
         return True
     if _CLOCK_METHODS.intersection(getattr(getattr(target, "__code__", None), "co_names", ())):  # a local import
         return True
-    # A function may pass a class the very fields that have factories, so only its calls can tell.
+    # Skip classes: the function may pass explicit values for the fields that have factories.
     return any(not isinstance(used, type) and _uses_environment(used, seen) for used in _referenced(target))
 
 
 def _referenced(function: Any) -> Iterator[Any]:
-    """The globals and enclosed variables that a function loads, and the attributes that it takes from them."""
+    """Yield the globals and closure variables that a function loads, and the attributes that it reads from them."""
     if (code := getattr(function, "__code__", None)) is None:
         return
     variables = dict(function.__globals__)

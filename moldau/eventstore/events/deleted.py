@@ -14,7 +14,7 @@ class Deleted(msgspec.Struct, frozen=True, tag=DELETED_TYPE):
     seen its events. Every store can read it without listing it in `events`.
 
     Attributes:
-        types: The stored names of the types that the stream's events had. An empty one stands for unknown types.
+        types: The stored names of the types that the stream's events had. An empty name means an unknown type.
         first_offset: The offset that its first event had in its partition.
     """
 

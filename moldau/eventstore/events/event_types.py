@@ -1,4 +1,6 @@
-"""Each class in the `events` argument is stored as a JSON object whose `type` is its stored name.
+"""Assigns stored names to event classes, and adds those names to the events' JSON.
+
+An event is stored as a JSON object whose `type` is the stored name of its class.
 
 If the class has a field called `type`, or its JSON is not an object, its fields are nested:
 
@@ -6,13 +8,6 @@ If the class has a field called `type`, or its JSON is not an object, its fields
     {"type": "paid", "moldau.fields": {"type": "card", "amount": 5}}
 
 Names that start with `moldau.` are reserved. A subclass of an event type needs its own entry in `events`.
-
-A store can mix structs, dataclasses and pydantic models. You can replace a class with one of another kind that has the
-same stored fields. But pydantic encodes `bytes` and long durations differently, and a field called `type` changes the
-stored form. Those cases need a new name and an upcaster.
-
-An event that lacks a field of its class and has an unknown one gives a warning that names both. A process checks one
-event of each type in its first 100 reads, and then in about one read of 100. It can miss a few such events among many.
 """
 
 from __future__ import annotations
@@ -41,22 +36,22 @@ def tag_of(kind: type) -> str | None:
 
 
 def stored_names(events: EventTypes) -> dict[Any, str]:
-    """The stored name of each class. Raises TypeError or ValueError unless both are unique."""
+    """Return the stored name of each event class. Raise TypeError or ValueError for invalid or duplicate entries."""
     names: dict[Any, str] = {}
-    for given, kind in events.items() if isinstance(events, Mapping) else ((None, each) for each in events):
+    for explicit, kind in events.items() if isinstance(events, Mapping) else ((None, kind) for kind in events):
         if not isinstance(kind, type) or not (
             issubclass(kind, msgspec.Struct) or dataclasses.is_dataclass(kind) or is_pydantic(kind)
         ):
             raise TypeError(f"events: {kind!r} is not a msgspec.Struct, a dataclass or a pydantic model")
         if kind in (Forgotten, Deleted):
             continue
-        name = tag_of(kind) if given is None else given
+        name = tag_of(kind) if explicit is None else explicit
         if name is None:
             raise TypeError(
                 f"events: {kind.__name__} needs a tag to be stored under. Pass events={{'its-name': {kind.__name__}}}, "
                 f"or declare {kind.__name__}(Struct, tag='...')"
             )
-        if given is not None and (not isinstance(name, str) or not name or name.startswith("moldau.")):
+        if explicit is not None and (not isinstance(name, str) or not name or name.startswith("moldau.")):
             raise ValueError(f"events: {name!r} cannot be a stored name: use a text that does not start with 'moldau.'")
         if name in names.values():
             raise ValueError(f"events: two types have the tag {name!r}")
@@ -69,7 +64,7 @@ def stored_names(events: EventTypes) -> dict[Any, str]:
 
 
 class NamedType:
-    """An event type whose stored name is added to its JSON here."""
+    """Encodes and decodes an event class whose stored name is not a msgspec tag, such as a dataclass."""
 
     def __init__(self, kind: type, name: str, tag_field: str, *, discreet: bool) -> None:
         try:
@@ -85,6 +80,7 @@ class NamedType:
         self._has_own_tag = issubclass(kind, msgspec.Struct) and kind.__struct_config__.tag_field == tag_field
 
     def with_name(self, body: bytes) -> bytes:
+        """Add the stored name to an event's JSON. Nest the JSON if it is not an object or uses a reserved key."""
         wrap = not body.startswith(b"{")
         if not wrap and (self._quoted_tag_field in body or b'"moldau.' in body):
             members = parse_members(body)
@@ -97,7 +93,10 @@ class NamedType:
         return self._head + b"}" if body == b"{}" else self._fields_head + body[1:]
 
     def decode(self, data: bytes) -> Any:
-        """Raises JsonMismatch, and msgspec's errors for what is not a JSON object."""
+        """Decode an event from JSON that may include its stored name.
+
+        Raise JsonMismatch if the fields do not fit the class, and a msgspec error if the JSON is malformed.
+        """
         if data.startswith(self._fields_head) and not data.startswith(self._wrapped_head):
             return self._decode_fields(b"{" + data[len(self._fields_head) :], data)
         if data.startswith(b"["):
@@ -110,6 +109,7 @@ class NamedType:
         return self._decode_fields(msgspec.json.encode(members), data)
 
     def _decode_fields(self, fields: bytes, whole: bytes) -> Any:
+        """Decode `fields`, which is the JSON without the stored name. If that fails, try the whole JSON."""
         try:
             return self.json.decode(fields)
         except JsonMismatch as mismatch:

@@ -1,4 +1,4 @@
-"""The metadata of new events: what the caller passes, on top of what the surrounding `event_context` sets."""
+"""Builds the metadata of new events from the caller's values and the surrounding `event_context`."""
 
 from __future__ import annotations
 
@@ -47,14 +47,17 @@ def event_context(cause: Recorded | None = None, /, **metadata: Any) -> Iterator
 
 
 def encode_metadata(given: Mapping[str, Any] | None) -> bytes:
-    """The stored metadata for events that are appended now; empty if there is none. Raises InvalidEvent."""
+    """Merge metadata with the current `event_context`, and return it as JSON, or empty bytes if there is none.
+
+    Raise InvalidEvent if it cannot be stored as JSON.
+    """
     ambient = _AMBIENT.get()
     if not given and not ambient:
         return b""
     metadata = {**ambient, **(given or {})}
     try:
         data = msgspec.json.encode(metadata)
-        if b"null" in data:  # which is also what NaN and Infinity become
+        if b"null" in data:  # NaN and Infinity are encoded as null too
             json.dumps(msgspec.to_builtins(metadata, str_keys=True), allow_nan=False)
     except (TypeError, ValueError, RecursionError) as error:
         raise InvalidEvent(f"nothing was appended, because the metadata cannot be stored as JSON: {error}") from None

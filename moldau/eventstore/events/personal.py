@@ -1,4 +1,4 @@
-"""What users see of forgetting: the marker for personal fields, and the event that announces it."""
+"""Defines the marker for personal fields, and the event that announces a forgotten subject."""
 
 from __future__ import annotations
 

@@ -1,12 +1,10 @@
-"""`Personal` markers are found and checked in structs, dataclasses and pydantic models.
+"""Finds and validates `Personal` markers in structs, dataclasses and pydantic models.
 
-- Markers work in nested objects, in optional fields, on items of lists and on values of mappings. To hide the keys of a
-  mapping or the length of a list, mark the whole field.
-- A mask is checked against its field's type when the store is created. An event whose validators reject its masks is
-  not appended.
-- A subject is a `str`, `UUID` or `int` of up to 1,000 bytes.
-- Markers in a subclass, or in an object in an `Any` field, are never ignored. Either the values are encrypted, or the
-  append raises `InvalidEvent`. Then name the class in the field's type.
+Markers work in nested objects, optional fields, list items and mapping values. Masks are checked against their fields'
+types when the store is created.
+
+A marker is never ignored, even in a subclass or inside an `Any` field: either the value is encrypted, or the append
+raises `InvalidEvent`.
 """
 
 from __future__ import annotations
@@ -51,7 +49,7 @@ _Rule = _Marked | _Items | None  # None: only the classes of the objects inside 
 
 
 def check_markers(kind: type) -> bool:
-    """Whether an event type has personal fields. Raises TypeError for a marker that cannot work."""
+    """Return whether an event type has personal fields. Raise TypeError for an invalid marker."""
     if not any(_markers(kind, set(), deep=True)):
         return False
     _check_subjects(kind, {}, frozenset())
@@ -61,9 +59,10 @@ def check_markers(kind: type) -> bool:
 def personal_values(
     event: Any, tree: Any, stream: str, path: Path = (), *, stored: bool = False
 ) -> list[PersonalValue]:
-    """The marked values of an event whose JSON is `tree`. Raises JsonMismatch if one cannot be located.
+    """Return an event's personal values and their paths in its parsed JSON, `tree`.
 
-    An event that is `stored` may be older than its subject field; the stream is its subject then.
+    Raise JsonMismatch if a value cannot be located. With `stored`, a missing subject defaults to the stream's name,
+    because an old event may predate its subject field.
     """
     search = _Search(stream, stored)
     search.visit(None, event, tree, path, ())
@@ -80,31 +79,36 @@ def _markers(annotation: Any, seen: set[Any], *, deep: bool) -> Iterator[Persona
 
 @functools.lru_cache(maxsize=4096)
 def _rules(kind: Any) -> tuple[tuple[Field, _Rule], ...] | None:
+    """Return each field of a class with the rule that locates its personal values, or None for other types."""
     fields = fields_of(kind)
     return None if fields is None else tuple((field, _rule(kind, field, field.annotation)) for field in fields)
 
 
 def _rule(owner: type, field: Field, annotation: Any) -> _Rule:
+    """Return a rule that says where an annotation has `Personal` markers, or None if it has none.
+
+    Raise TypeError for a marker in an unsupported place.
+    """
     if not any(_markers(annotation, set(), deep=False)):
         return None
     where, annotation = f"{owner.__name__}.{field.name}", resolved(annotation)
     origin, arguments = get_origin(annotation), get_args(annotation)
     if origin is Annotated:
-        marker = next((each for each in arguments[1:] if isinstance(each, Personal)), None)
+        marker = next((extra for extra in arguments[1:] if isinstance(extra, Personal)), None)
         if marker is None:
             return _rule(owner, field, arguments[0])
-        if any(each.subject != marker.subject for each in _markers(annotation, set(), deep=True)):
+        if any(inner.subject != marker.subject for inner in _markers(annotation, set(), deep=True)):
             raise TypeError(f"{where} is personal and contains a value of another subject: mark its parts instead")
         return _Marked(marker, _checked_mask(owner, field, annotation, marker))
     if origin in (typing.Union, types.UnionType):
-        members = [each for each in arguments if each not in (types.NoneType, msgspec.UnsetType)]
+        members = [member for member in arguments if member not in (types.NoneType, msgspec.UnsetType)]
         if len(members) == 1:
             return _rule(owner, field, members[0])
     elif isinstance(origin, type) and issubclass(origin, Mapping):
         if len(arguments) == 2 and not any(_markers(arguments[0], set(), deep=True)):
             return _Items((_rule(owner, field, arguments[1]),))
     elif isinstance(origin, type) and issubclass(origin, Collection) and fields_of(origin) is None:
-        return _Items(tuple(_rule(owner, field, each) for each in arguments if each is not ...))
+        return _Items(tuple(_rule(owner, field, item) for item in arguments if item is not ...))
     raise TypeError(
         f"{where}: Personal cannot mark a key of a mapping, a member of a union or of a TypedDict, or a type argument. "
         "Mark the whole field instead"
@@ -112,6 +116,7 @@ def _rule(owner: type, field: Field, annotation: Any) -> _Rule:
 
 
 def _checked_mask(owner: type, field: Field, annotation: Any, marker: Personal) -> Any:
+    """Return the marker's mask as parsed JSON. Raise TypeError if it does not fit the field."""
     pydantic = is_pydantic(owner)
     try:
         data = TypedJson[Any](Any, discreet=False, pydantic=pydantic).encode_unchecked(marker.mask)
@@ -126,6 +131,7 @@ def _checked_mask(owner: type, field: Field, annotation: Any, marker: Personal) 
 
 
 def _run_field_validators(owner: Any, name: str, mask: bytes) -> None:
+    """Raise JsonMismatch if a pydantic model's validators reject `mask` for the field `name`."""
     try:
         owner.__pydantic_validator__.validate_json(msgspec.json.encode({name: msgspec.Raw(mask)}), by_name=True)
     except Exception as error:  # noqa: BLE001 - validators may need the other fields; each append checks those
@@ -135,6 +141,7 @@ def _run_field_validators(owner: Any, name: str, mask: bytes) -> None:
 
 
 def _check_subjects(kind: type, outer: Mapping[str, _Rule], enclosing: frozenset[type]) -> None:
+    """Raise TypeError if a marker's subject is not an unencrypted field of this class or an enclosing one."""
     rules = _rules(kind) or ()
     visible = {**outer, **{field.name: rule for field, rule in rules}}
     for field, _ in rules:
@@ -150,7 +157,10 @@ def _check_subjects(kind: type, outer: Mapping[str, _Rule], enclosing: frozenset
 
 
 class _Search:
-    """Walks an event and its JSON together. The objects tell which member of a union each one is."""
+    """Collects personal values by walking an event and its JSON together.
+
+    The JSON alone would not show which member of a union a value is.
+    """
 
     def __init__(self, stream: str, stored: bool) -> None:
         self._stored = stored
@@ -158,6 +168,7 @@ class _Search:
         self.found: list[PersonalValue] = []
 
     def visit(self, rule: _Rule, value: Any, tree: Any, path: Path, owners: tuple[Any, ...]) -> None:
+        """Collect the personal values in `value`. `owners` are the enclosing objects, innermost first."""
         if value is None or value is msgspec.UNSET:
             return
         if isinstance(rule, _Marked):
@@ -195,17 +206,18 @@ class _Search:
                 self._require_none(None, extra, owners)
 
     def _require_none(self, rule: _Rule, value: Any, owners: tuple[Any, ...]) -> None:
-        """A custom serializer has changed the shape, so a personal value could be anywhere."""
+        """Raise JsonMismatch if `value`, which a custom serializer has moved or omitted, holds personal data."""
         before = len(self.found)
         self.visit(rule, value, None, (), owners)
         if len(self.found) > before:
             raise JsonMismatch(f"a serializer of {type(owners[0]).__name__} moves or omits a personal field")
 
     def _subject(self, marker: Personal, owners: tuple[Any, ...]) -> str:
+        """Return whose data a marked value is: the content of its subject field, or else the stream's name."""
         if marker.subject is None:
             return self._stream
         name = marker.subject
-        holders = (each for each in owners if any(field.name == name for field in fields_of(each.__class__) or ()))
+        holders = (owner for owner in owners if any(field.name == name for field in fields_of(owner.__class__) or ()))
         subject = getattr(next(holders, None), name, None)
         if subject == "" or not (isinstance(subject, str | UUID) or type(subject) is int):
             if self._stored:

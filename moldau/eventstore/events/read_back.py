@@ -1,13 +1,9 @@
-"""Every event is decoded again before it is appended. Errors name classes and fields, but never values.
+"""Compares a value with its decoded copy, to reject values that would lose data when they are stored.
 
-- A struct that is stored under its own tag is read back with its declared types. For example, a `UUID` in a `str` field
-  comes back as a string. NaN and a float in an `int` field are rejected.
-- Any other event must be equal after decoding. For example, a tuple in an `Any` field is rejected.
-- To keep the class of a nested object, declare all its possible classes, as in `method: Card | CreditCard`. In a struct
-  or dataclass, these classes must be tagged structs.
-- An object with more fields or attributes than its declared class is rejected at any depth, also in snapshots and the
-  states of processes. In a tagged struct, a subclass that adds nothing is read back as the declared class, and a
-  warning is logged once.
+A struct that is stored under its own tag may come back converted to its declared types, such as a `UUID` in a `str`
+field. `loss` accepts such conversions. Any other event must come back equal, which `difference` checks.
+
+Error messages name classes and fields but never values, which may be personal.
 """
 
 from __future__ import annotations
@@ -32,12 +28,15 @@ logger = logging.getLogger("moldau.eventstore")
 
 
 def difference(given: Any, read: Any, path: str = "$") -> str | None:
-    """The path of the first value that differs, without keys of mappings. Also for classes without `__eq__`."""
+    """Return the path of the first value that differs between two objects, or None if they are equal.
+
+    Classes without `__eq__` are compared by their attributes. The path omits mapping keys, which may be personal.
+    """
     if given == read:
         return None
     if type(given) is not type(read):
         return path
-    if isinstance(given, datetime):  # in an hour that a change of clocks repeats or skips, `==` is always false
+    if isinstance(given, datetime):  # `==` across zones is false in an hour that daylight saving repeats or skips
         same = given.utcoffset() == read.utcoffset() and given.replace(tzinfo=None) == read.replace(tzinfo=None)
         return None if same else path
     if (names := _compared_attributes(given)) is not None:
@@ -52,15 +51,17 @@ def difference(given: Any, read: Any, path: str = "$") -> str | None:
 
 
 def _compared_attributes(value: Any) -> list[str] | None:
+    """Return the attributes by which to compare an object, or None if it is not compared by attributes."""
     if (fields := resolved_fields(value.__class__)) is not None:
         return [*(field.name for field in fields), "__pydantic_extra__", "__pydantic_private__"]
     return (sorted(attribute_names(value)) or None) if value.__class__.__eq__ is object.__eq__ else None
 
 
 def is_plain(given: Any, read: Any) -> bool:
-    """Whether a struct holds only atoms, lists, tuples and structs without personal fields, which kept their classes.
+    """Return whether a struct is simple enough to skip the slower checks `loss` and `unprotected_class`.
 
-    If so, neither `loss` nor `unprotected_class` finds anything. This is several times faster than they are.
+    It may contain only scalars, lists, tuples and structs without personal fields. Each container must have the same
+    class in the decoded copy, `read`.
     """
     pending, kind, values = [(given, read)], None, None
     for value, twin in pending:
@@ -82,13 +83,16 @@ def is_plain(given: Any, read: Any) -> bool:
 
 @functools.lru_cache(maxsize=4096)
 def _plain_values_getter(kind: Any) -> Callable[[Any], tuple[Any, ...]] | None:
+    """Return a getter for the values of a list, a tuple or a struct without personal fields, or else None."""
     if kind in (list, tuple) or (issubclass(kind, msgspec.Struct) and not _personal_fields(kind, deep=False)):
         return _values_getter(kind)
     return None
 
 
 def loss(given: Any, read: Any) -> str | None:
-    """Describe what `read` lacks because an object in `given` was decoded as another class, or by a lossy codec.
+    """Describe the data that `given` loses when it is decoded as `read`, or return None if nothing is lost.
+
+    Data is lost when an object is decoded as a class with fewer fields, or by a lossy codec.
 
     Unlike `difference`, it accepts values that were converted to their declared types. It does not rely on `==`, which
     an entity may define by its id alone.
@@ -128,7 +132,7 @@ def loss(given: Any, read: Any) -> str | None:
 
 @functools.lru_cache(maxsize=4096)
 def _values_getter(kind: Any) -> Callable[[Any], tuple[Any, ...]] | None:
-    """A function that returns the items of a list or tuple, or the values of an object's fields."""
+    """Return a function that gets the items or field values of a `kind` object, or None for other types."""
     if kind in (list, tuple):
         return tuple
     if issubclass(kind, msgspec.Struct):
@@ -140,10 +144,12 @@ def _values_getter(kind: Any) -> Callable[[Any], tuple[Any, ...]] | None:
 
 
 def _item_pairs(given: Iterable[Any], read: Iterable[Any]) -> Iterable[tuple[Any, Any]]:
+    """Pair the original items with the decoded ones. Return no pairs if all items are scalars."""
     return () if ATOMS.issuperset(map(type, given)) else zip(given, read, strict=True)
 
 
 def _field_pairs(given: Any, read: Any) -> list[tuple[Any, Any]]:
+    """Pair each original field value that is not a scalar with its decoded value."""
     pairs = []
     for name, key, _ in resolved_fields(read.__class__) or ():
         value = given.get(key) if isinstance(given, dict) else getattr(given, name, None)
@@ -153,7 +159,11 @@ def _field_pairs(given: Any, read: Any) -> list[tuple[Any, Any]]:
 
 
 def _loss_in_set(given: Iterable[Any], read: Iterable[Any]) -> str | None:
-    """A set has no order, so an item without an equal one has lost something only if that holds for any counterpart."""
+    """Describe the data that items lose when they are decoded into a set, or return None.
+
+    A set has no order. An item without an equal counterpart is therefore compared with all candidates, and is reported
+    only if every comparison shows a loss.
+    """
     twins = {item: item for item in read}
     for item in given:
         try:
@@ -166,6 +176,7 @@ def _loss_in_set(given: Iterable[Any], read: Iterable[Any]) -> str | None:
 
 
 def _class_change(given: Any, read: Any) -> str | None:
+    """Describe the field or encryption that an object loses by being decoded as another class, or return None."""
     kind, declared = given.__class__, read.__class__
     fields = resolved_fields(kind)
     if isinstance(given, dict) and not hasattr(read, "__pydantic_fields__"):  # a model may have aliases and extras
@@ -179,7 +190,7 @@ def _class_change(given: Any, read: Any) -> str | None:
             if name not in names:
                 shown = "(an extra field)" if name in _extras(given) else name  # its name is data
                 return f"`{kind.__name__}.{shown}` would be lost, since its object is decoded as {declared.__name__}"
-    # Personal values are found through the classes of the given objects.
+    # Encryption follows the markers of the original object's class, not of the declared class.
     for deep in (False, True):
         if unmarked := set(_personal_fields(declared, deep=deep)).difference(_personal_fields(kind, deep=deep)):
             return f"`{declared.__name__}.{min(unmarked)}` is personal, but would not be encrypted in a {kind.__name__}"
@@ -201,7 +212,7 @@ def _extras(value: Any) -> dict[str, Any]:
 
 
 def _undeclared(value: Any) -> set[str]:
-    """The attributes that are not fields, without cached properties."""
+    """Return the names of an object's attributes that are neither fields nor cached properties."""
     names = {name for name in getattr(value, "__dict__", ()) if not hasattr(type(value), name)}
     names.update(_extras(value), getattr(value, "__pydantic_private__", None) or ())
     return names - {"__orig_class__", *(field.name for field in resolved_fields(value.__class__) or ())}
@@ -210,7 +221,8 @@ def _undeclared(value: Any) -> set[str]:
 def unprotected_class(event: Any, *, encrypted: bool) -> str | None:
     """Return the class name of an object whose personal values would be stored in plain text.
 
-    `encrypted`: the event's type declares personal fields, so all its objects are searched for them.
+    `encrypted` means that the event's type declares personal fields. All its markers then take effect, except inside
+    classes that have a codec.
     """
     pending, classes = [event], set[Any]()
     while pending:

@@ -6,4 +6,4 @@ from typing import Any
 
 
 class Split(list[Any]):
-    """The events that stand for one record, in order."""
+    """The events that an upcaster has made from one record, in order."""

@@ -1,12 +1,7 @@
-"""Events, snapshots and the states of processes are converted to JSON and back by their declared types.
+"""Converts events, snapshots and process states to JSON and back, according to their declared types.
 
-Structs and dataclasses can contain pydantic models. Moldau imports pydantic only if you use it. For models:
-
-- Defaults are stored too, so all fields read back as set. For a partial update, use a dict instead of `exclude_unset`.
-- Fields are stored under their names. Aliases are accepted when reading. Computed fields are not stored.
-- An event is rejected if a validator changes an already validated value, or if an excluded field differs from its
-  default.
-- `SecretStr` and `SecretBytes` are stored in plain text, unless they are marked as `Personal`.
+Structs and dataclasses use msgspec, and may contain pydantic models. pydantic is imported only when a model needs it.
+The real values of `SecretStr` and `SecretBytes` are stored, because pydantic's placeholder could not be read back.
 """
 
 from __future__ import annotations
@@ -42,10 +37,10 @@ class JsonMismatch(ValueError):
 
 
 class TypedJson(Generic[T]):
-    """For all that msgspec supports, such as structs and dataclasses, and for pydantic models, also inside those.
+    """A JSON encoder and decoder for one msgspec or pydantic type.
 
-    With `discreet`, errors never quote a value. `pydantic` applies pydantic's rules to a type that is not a model.
-    Raises TypeError for a type that JSON cannot represent.
+    With `discreet`, errors never quote a value. `pydantic` applies pydantic's rules to a type that is not a model. The
+    constructor raises TypeError if JSON cannot represent the type.
     """
 
     def __init__(self, kind: type[T] | Any, *, discreet: bool = True, pydantic: bool = False) -> None:
@@ -59,11 +54,11 @@ class TypedJson(Generic[T]):
             self._dump, self._load = ENCODER.encode, msgspec.json.Decoder(described(kind), dec_hook=decode_hook).decode
 
     def encode(self, value: T) -> bytes:
-        """Raises JsonMismatch unless `decode` would return an equal value."""
+        """Return a value's JSON. Raise JsonMismatch if it would not decode to an equal value."""
         return self.round_trip(value)[0]
 
     def round_trip(self, value: T) -> tuple[bytes, T]:
-        """The JSON, and the value that it decodes to. Raises as `encode`."""
+        """Return a value's JSON and its decoded copy. Raise JsonMismatch if the copy differs."""
         data = self.encode_unchecked(value)
         decoded = self.decode(data)
         try:
@@ -78,15 +73,15 @@ class TypedJson(Generic[T]):
         return data, decoded
 
     def encode_unchecked(self, value: T) -> bytes:
-        """Raises JsonMismatch only for a value that has no JSON form."""
+        """Return a value's JSON without reading it back. Raise JsonMismatch if it has no JSON form."""
         try:
             return self._dump(value)
         except (msgspec.MsgspecError, TypeError, ValueError, RecursionError) as error:
             reason = describe(error, discreet=self._discreet)
-        raise JsonMismatch(reason)  # outside the handler, so that it has no context that quotes the value
+        raise JsonMismatch(reason)  # outside `except`, because the chained error could quote the value
 
     def decode(self, data: bytes) -> T:
-        """Raises JsonMismatch."""
+        """Decode JSON. Raise JsonMismatch if it does not fit the type."""
         try:
             decoded: T = self._load(data)
         except (msgspec.MsgspecError, TypeError, ValueError, RecursionError) as error:
@@ -97,7 +92,10 @@ class TypedJson(Generic[T]):
 
 
 def describe(error: Exception, *, discreet: bool) -> str:
-    """Why encoding or decoding failed. Validators and enums quote values, so `discreet` omits their texts."""
+    """Return a message that explains an encoding or decoding error.
+
+    `discreet` omits any text that may quote a value, such as the messages of validators and enums.
+    """
     if isinstance(error, JsonMismatch):
         return str(error)
     if about_codec := _ABOUT_CODECS.search(str(error)):  # msgspec and pydantic wrap it
@@ -119,13 +117,16 @@ def describe(error: Exception, *, discreet: bool) -> str:
 
 
 def check_depth(data: bytes) -> None:
-    """Raises RecursionError for JSON that is nested so deeply that a reader might fail on it."""
+    """Raise RecursionError if JSON is nested so deeply that a reader might fail to decode it."""
     if len(data) > 2 * _SPARE_DEPTH:
         msgspec.json.decode(b"[" * _SPARE_DEPTH + data + b"]" * _SPARE_DEPTH, type=msgspec.Raw)
 
 
 class _PydanticJson:
-    """Fields are stored under their names, because an alias for writing need not be one for reading."""
+    """Converts a type to JSON and back with pydantic.
+
+    Fields are stored under their names, because a serialization alias may not be accepted when reading.
+    """
 
     def __init__(self, kind: Any) -> None:
         import pydantic
@@ -147,6 +148,7 @@ class _PydanticJson:
 
 
 def _with_secrets(tree: Any, original: Any) -> Any:
+    """Replace pydantic's secret placeholders in parsed JSON with the real values from `original`."""
     if tree == _HIDDEN_SECRET and hasattr(original, "get_secret_value"):
         secret = original.get_secret_value()
         return secret.decode() if isinstance(secret, bytes) else secret
@@ -163,7 +165,7 @@ def _nested(kind: Any) -> _PydanticJson:
 
 
 def encode_with_codec(value: Any) -> Any:
-    """Raises TypeError if the value's class has no registered codec."""
+    """Encode a value with its class's registered codec. Raise TypeError if there is none."""
     if (codec := codec_of(type(value))) is None:
         raise TypeError(f"objects of type {type(value).__name__} have no JSON form: use register_codec")
     return codec.dump(value)
@@ -177,10 +179,10 @@ def _encode_hook(value: Any) -> Any:
 
 
 def decode_hook(kind: Any, tree: Any) -> Any:
-    """Lets msgspec decode pydantic's types, and classes with a registered codec."""
+    """Decode the types that msgspec does not know: pydantic types, UUID subclasses and classes with a codec."""
     if (codec := codec_of(kind)) is not None:
         return codec.load(tree)
-    if isinstance(kind, type) and issubclass(kind, UUID) and isinstance(tree, str):  # msgspec only encodes a subclass
+    if isinstance(kind, type) and issubclass(kind, UUID) and isinstance(tree, str):  # msgspec cannot decode subclasses
         return kind(tree)
     if kind is object or not hasattr(kind, "__get_pydantic_core_schema__"):
         return tree  # msgspec checks that it is an instance
@@ -192,5 +194,5 @@ def decode_hook(kind: Any, tree: Any) -> Any:
 
 ENCODER = msgspec.json.Encoder(enc_hook=_encode_hook)
 
-# Untyped JSON that encodes to the same digits again.
+# Parses untyped JSON and keeps the digits of floats, so that encoding it again changes no number.
 parse_exactly = msgspec.json.Decoder(float_hook=lambda digits: msgspec.Raw(digits.encode())).decode

@@ -1,15 +1,9 @@
-"""An upcaster is a pure, synchronous function that gets the fields of a retired event, without `type`.
+"""Runs upcasters, the user's functions that convert retired event types to current ones.
 
-It returns one of these:
+An upcaster gets the old event's fields. It returns an event, a dict with an event's stored form, or a list of either. A
+dict may name another retired type, so upcasters can be chained. An empty list drops the event.
 
-- An event whose class is in `events`. JSON values in the event are converted to their declared types.
-- A dict with an event's stored form. Its `type`, or your structs' `tag_field`, is a name in `events` or in `upcast`. So
-  one upcaster can pass an event to the next.
-- A list of events or dicts, which share the stored version. Their `event_id`s are `STREAM@V`, `STREAM@V.1` and so on.
-  An empty list drops the event.
-
-Any other result, including `None`, raises `UnknownEvent`. An upcaster is called twice for each event, and different
-results raise that error too. Derive new values from the old fields, for example with `uuid5`.
+Each upcaster is called twice per event, to detect results that would differ from one read to the next.
 """
 
 from __future__ import annotations
@@ -38,14 +32,17 @@ _parse_fields = msgspec.json.Decoder(dict[str, Any]).decode
 
 
 class UpcastFailed(Exception):
-    """The codec adds the event's location, and raises UnknownEvent."""
+    """An upcaster failed. `EventCodec` turns this into an UnknownEvent with the event's location."""
 
     def __init__(self, name: str, problem: str) -> None:
         super().__init__(f"the upcaster of {name!r} {problem}")
 
 
 class Upcasters:
-    """`names` has the stored name of each current class, and `decode(name, data)` decodes one of them."""
+    """Applies a store's upcasters and validates their results.
+
+    `names` maps each current class to its stored name. `decode(name, data)` decodes an event of a current class.
+    """
 
     def __init__(
         self,
@@ -67,7 +64,11 @@ class Upcasters:
         self._models_with_factories = {kind for kind in names if is_pydantic(kind) and has_factories(kind)}
 
     def convert(self, name: str, data: bytes, *, discreet: bool, earlier: tuple[str, ...] = ()) -> Any:
-        """Return the current event, or a `Split`. Raises UpcastFailed and, unless `discreet`, what upcasters raise."""
+        """Upcast a retired event's JSON, and return the current event or a `Split` of events.
+
+        Raise UpcastFailed for an invalid result. With `discreet`, UpcastFailed also replaces the upcaster's own
+        exceptions, which may quote personal values.
+        """
         result, chain = self._call(name, data, discreet), (*earlier, name)
         if isinstance(result, list):
             converted = Split()
@@ -83,6 +84,7 @@ class Upcasters:
         return converted
 
     def _call(self, name: str, data: bytes, discreet: bool) -> Any:
+        """Parse a retired event's JSON, and call its upcaster with the fields."""
         try:
             fields = _parse_fields(data)
         except _NO_JSON as error:
@@ -97,6 +99,7 @@ class Upcasters:
         raise UpcastFailed(name, f"raised {failure}")
 
     def _event(self, result: Any, chain: tuple[str, ...], discreet: bool) -> Any:
+        """Turn one result of an upcaster into a current event. `chain` names the upcasters that have run."""
         if type(result) in self._names:
             if type(result) in self._models_with_factories and (field := varying_default(result, None)):
                 raise _varying(chain[-1], field)
@@ -111,12 +114,13 @@ class Upcasters:
         )
 
     def _from_dict(self, fields: dict[str, Any], chain: tuple[str, ...], discreet: bool) -> Any:
+        """Decode a dict that an upcaster returned, or pass it to the next upcaster if its type is retired too."""
         name, target = chain[-1], fields.get(self._tag_field)
         if not isinstance(target, str) or target not in self._targets:
-            found = "" if discreet or target is None else f" (it is {target!r})"
+            detail = "" if discreet or target is None else f" (it is {target!r})"
             raise UpcastFailed(
                 name,
-                f"returned a dict whose {self._tag_field!r} does not name a type in `events` or `upcast`{found}. "
+                f"returned a dict whose {self._tag_field!r} does not name a type in `events` or `upcast`{detail}. "
                 f"Return it like {{**fields, {self._tag_field!r}: {self._closest_type(fields)!r}}}",
             )
         if target in chain:
@@ -131,6 +135,8 @@ class Upcasters:
         return self.convert(target, data, discreet=discreet, earlier=chain)
 
     def _closest_type(self, fields: dict[str, Any]) -> str:
+        """Return the name of the event type whose fields best match `fields`, as a hint for an error message."""
+
         def distance(kind: Any) -> int:
             return len({field.key for field in fields_of(kind) or ()}.symmetric_difference(fields))
 
@@ -138,7 +144,10 @@ class Upcasters:
 
 
 def _with_declared_types(event: Any) -> Any:
-    """Convert the old JSON values in a struct or dataclass, which checks nothing. Those that do not fit stay."""
+    """Return the event with raw JSON values in its fields converted to their declared types.
+
+    The constructors of structs and dataclasses convert nothing. A value that does not fit is left unchanged.
+    """
     for name, _, annotation in resolved_fields(event.__class__) or ():
         value = getattr(event, name, None)
         if type(value) is not annotation and value is not None and _is_json(value):
@@ -161,7 +170,10 @@ def _is_json(value: Any) -> bool:
 
 
 def _same_json(first: Any, second: Any) -> bool:
-    """Not `==`, which a class may lack, and which skips fields with `compare=False`."""
+    """Return whether two values encode to the same JSON.
+
+    `==` is not enough: a class may not define it, and it skips fields with `compare=False`.
+    """
     try:
         return ENCODER.encode(first) == ENCODER.encode(second)
     except _NO_JSON:

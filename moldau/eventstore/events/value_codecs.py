@@ -1,8 +1,7 @@
-"""The codecs that `register_codec` adds for your own value classes apply to the whole program.
+"""Keeps the process-wide registry of codecs for users' value classes, and connects it to pydantic.
 
-They work in all kinds of events, in personal fields, and in the program's other pydantic models. Values of a class
-without `__eq__` are compared by their attributes. Structs, dataclasses, models and collections cannot have a codec. In
-a pydantic model, a codec does not apply to a class that pydantic supports itself, or that is written in C.
+Structs, dataclasses, models and collections cannot have a codec. Inside a pydantic model, a codec does not apply to a
+class that pydantic already supports or that is written in C.
 """
 
 from __future__ import annotations
@@ -116,7 +115,7 @@ def has_personal_attributes(kind: type) -> bool:
 
 
 def apply_to_models(annotation: Any, seen: set[Any]) -> None:
-    """Rebuild the pydantic models that were defined before a codec that they need, the innermost first."""
+    """Rebuild the pydantic models in a type that were defined before their codecs, innermost first."""
     for kind in annotation_parts(annotation, set(), deep=False) if _CODECS else ():
         if not isinstance(kind, type) or kind in seen:
             continue
@@ -137,6 +136,7 @@ def _rebuild(model: Any) -> None:
 
 
 def _lacks_codec(schema: Any) -> bool:
+    """Return whether a pydantic schema includes a class without using its registered codec."""
     if not isinstance(schema, dict):
         return isinstance(schema, list | tuple) and any(map(_lacks_codec, schema))
     if schema.get("type") == "is-instance":
@@ -145,6 +145,7 @@ def _lacks_codec(schema: Any) -> bool:
 
 
 def _pydantic_schema(source: Any, handler: Any) -> Any:
+    """Return a pydantic schema that validates and serializes a class with its registered codec."""
     from pydantic import PydanticSchemaGenerationError
     from pydantic_core import PydanticSerializationUnexpectedValue, core_schema
 

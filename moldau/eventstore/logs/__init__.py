@@ -1,1 +1,1 @@
-"""Where events are stored: a topic on Moldau or Apache Kafka, or memory. Events are opaque bytes here."""
+"""Stores events, as opaque bytes, in a Moldau or Apache Kafka topic or in memory."""

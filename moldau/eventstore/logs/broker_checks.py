@@ -1,4 +1,4 @@
-"""Finds out whether a partition's leader checks versions, with appends that no Moldau broker accepts."""
+"""Tests whether a partition's leader checks stream versions, by sending an append that it must reject."""
 
 from __future__ import annotations
 
@@ -13,11 +13,14 @@ CANARY = "moldau.canary"
 
 
 class BrokerTooOld(StoreError):
-    """The leader is of a release that ignores `moldau.expect`. Nothing was appended."""
+    """The leader runs a release that ignores `moldau.expect`. Nothing was appended."""
 
 
 class BrokerChecks:
-    """The methods raise like `AsyncTopic.append`, and StoreError if the leader accepts a wrong version."""
+    """Verifies that a topic's leaders support conditional appends, and caches the results.
+
+    The methods raise StoreError if a leader accepts a wrong version, and pass on the errors of `AsyncTopic.append`.
+    """
 
     def __init__(self, topic: AsyncTopic) -> None:
         self._topic = topic
@@ -26,11 +29,12 @@ class BrokerChecks:
         self._checks_expect: dict[int, tuple[LeaderAndEpoch | None, bool]] = {}
 
     async def require_versions(self, partition: int) -> None:
+        """Raise StoreError if the broker does not check stream versions."""
         if not self.checks_versions:
             await self._probe(partition)
 
     async def require_expect(self, partition: int) -> None:
-        """Raises BrokerTooOld."""
+        """Raise BrokerTooOld if the partition's leader does not support the `moldau.expect` header."""
         leader, is_supported = self._checks_expect.get(partition, (None, False))
         if leader is None or leader != self._topic.leaders[partition]:
             is_supported = await self._probe(partition)
@@ -41,7 +45,11 @@ class BrokerChecks:
             )
 
     async def _probe(self, partition: int) -> bool:
-        """Send a wrong version with a malformed check. Whether the broker rejects it for the check."""
+        """Send an invalid append, and return whether the leader supports the `moldau.expect` header.
+
+        The append has a wrong version and a malformed header. Only a broker that knows the header mentions it in the
+        rejection. Raise StoreError if the append is accepted.
+        """
         topic, number = self._topic, 0
         while partition_of_stream(f"{CANARY}-{number}".encode(), len(topic.leaders)) != partition:
             number += 1
@@ -51,7 +59,7 @@ class BrokerChecks:
             await topic.append(partition, batch.data)
         except KafkaError as error:
             is_supported = EXPECT_HEADER.decode() in (error.message or "")
-            # POLICY_VIOLATION: the limit of streams is reached, so it tracks them.
+            # POLICY_VIOLATION means that the stream limit is reached, which proves that the broker tracks versions.
             if not (is_supported or batch.conflict(error) or error.code is ErrorCode.POLICY_VIOLATION):
                 raise
             self.checks_versions = True

@@ -1,31 +1,12 @@
-"""On Moldau, the time of a load depends on the length of the stream, not on the size of the topic.
+"""Reads individual streams from the Moldau broker that leads their partition.
 
-- A read never returns uncommitted or aborted events. It waits for events that are still being synced or replicated.
-- An open transaction delays only the reads of streams that it has written. `read_all` and `subscribe` return a
-  partition's later events when its open transactions have ended.
-- A read that is still blocked after 10 seconds raises an error that names the stream and the cause. The error is both a
-  `StoreError` and `Unreachable`, and you can repeat the read.
-- A read has every event that was acknowledged before the call, with one exception. A replaced leader responds until it
-  learns of the change or its lease expires, by default within 2.8 seconds. A `load` or the rejection of a command can
-  then rest on an earlier committed state. An append cannot. A store that has used the new leader never returns to the
-  old one. Brokers before 0.4 have no lease.
-- The lease follows `moldau.broker.silence.max.ms` and `broker.session.timeout.ms`, so give brokers and controllers the
-  same values. Keep `replica.fetch.wait.max.ms` below a third of the lease.
-- Reads need READ on the topic, and count against the consumer byte rate quota.
-- A store keeps one connection per leader for reads, and up to 16 more for reads that wait for transactions. Further
-  waiting reads poll every 20 ms.
-- On a tiered topic, the leader downloads each chunk with events of the stream, 4 MiB by default. So give long-lived
-  streams snapshots, or enough `local.retention.*`. Such a read delays no other one, and its 10 seconds apply to each
-  download. A damaged object raises `StoreError` at once. Subscriptions and projections that follow the topic wait for
-  an unreadable object, and log a warning.
-- While a broker older than 0.3 leads a partition, the store copies that partition into its local index.
+A read must see everything that was acknowledged before it, so it needs a request that starts after the call. Callers
+that arrive while a request is in flight share the next request.
 
-Implementation:
-Reads single streams from the leader of their partition.
+A shared request never waits. If a stream is blocked by a transaction, replication or a download, its caller asks again
+on a dedicated connection, called a lane.
 
-A read must see what was acknowledged before it, so it needs a request that starts after the call. Callers that arrive
-while a request is in flight share the next one. That request never waits for a transaction: a caller whose stream is
-blocked asks again by itself, on a connection that nobody else uses meanwhile.
+While a broker older than 0.3 leads a partition, reads use a local index instead.
 """
 
 from __future__ import annotations
@@ -50,7 +31,7 @@ from moldau.eventstore.logs.loss_watch import LossWatch
 from moldau.eventstore.logs.outages import with_retries
 
 QUERIES_MAX = 256  # a request takes no further callers once it has this many
-WAIT_S = 0.5  # of one request for a blocked stream
+WAIT_S = 0.5  # how long one request waits for a blocked stream
 WAITING_MAX = 16  # connections per broker for such requests; further callers poll
 POLL_S = 0.02
 
@@ -58,22 +39,22 @@ _REMOTE = (ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE, ErrorCode.KAFKA_STORAGE_ERR
 
 
 class StreamBlocked(StoreError, ReadStalled):
-    """A stream stayed unreadable until the timeout. Like any outage, it passes: the read may be repeated."""
+    """A stream was still unreadable at the timeout. This is temporary, so the read may be retried."""
 
 
 class NoConfirmedLeader(KafkaError, ReadStalled):
-    """An outage. It is also a KafkaError, as which earlier releases have raised it."""
+    """No leader responded in time. This is also a KafkaError, for compatibility with earlier releases."""
 
 
 class _Answer(NamedTuple):
-    """The pages of a caller's first queries. `blocked` is the reason if the next one could not be answered yet."""
+    """The pages for the queries answered so far. `blocked` is the error code of the first blocked query."""
 
     pages: list[StreamPage]
     blocked: int = ErrorCode.NONE
 
 
 class _Call(NamedTuple):
-    """The future's result is None if the leader does not know stream queries."""
+    """One caller's queued queries. The future's result is None if the leader does not support them."""
 
     queries: Sequence[StreamQuery]
     encoded: list[StreamQueryData]
@@ -81,7 +62,10 @@ class _Call(NamedTuple):
 
 
 class BrokerStreams:
-    """`index`: the file for a local copy of the streams, which is needed only with brokers of earlier releases."""
+    """Reads streams from partition leaders, and combines concurrent reads into one request.
+
+    `index` is the path of the local index, which only brokers of earlier releases require.
+    """
 
     def __init__(self, log: EventLog, topic: AsyncTopic, connection: Connection, losses: LossWatch, index: str) -> None:
         self._losses = losses
@@ -97,10 +81,14 @@ class BrokerStreams:
 
     @property
     def history(self) -> int:
+        """A counter that increases whenever the log is found to have lost records."""
         return self._losses.losses + (0 if self._local is None else self._local.history)
 
     async def read_streams(self, queries: Sequence[StreamQuery]) -> Sequence[StreamPage]:
-        """As `EventLog.read_streams`."""
+        """Return a page for each query, waiting for blocked streams until the timeout.
+
+        All queries must be for streams of the same partition.
+        """
         if not queries:
             return []
         partition = self._log.partition_of(queries[0].stream)
@@ -132,6 +120,7 @@ class BrokerStreams:
         return pages
 
     def _has_earlier_release(self, partition: int) -> bool:
+        """Return whether the partition's current leader is known not to support stream queries."""
         known = self._earlier_release.get(partition)
         return known is not None and known == self._topic.leaders[partition]
 
@@ -154,6 +143,7 @@ class BrokerStreams:
         )
 
     def _ask_together(self, partition: int, queries: Sequence[StreamQuery]) -> asyncio.Future[_Answer | None]:
+        """Queue the queries for the partition's next shared request, and return a future for the result."""
         call = _Call(queries, [_encode(query) for query in queries], asyncio.get_running_loop().create_future())
         queue = self._queued.get(partition)
         if queue is None:
@@ -163,6 +153,7 @@ class BrokerStreams:
         return call.future
 
     async def _send_queued(self, partition: int, queue: deque[_Call]) -> None:
+        """Send the queued calls in shared requests, one request at a time, until the queue is empty."""
         calls: list[_Call] = []
         try:
             while queue:
@@ -185,6 +176,7 @@ class BrokerStreams:
                 _fail([*calls, *queue], self._closed())
 
     async def _ask_waiting(self, partition: int, queries: Sequence[StreamQuery]) -> _Answer | None:
+        """Query a blocked stream with a long poll on a dedicated connection, or poll briefly if none is free."""
         if not self._free_lanes:
             await asyncio.sleep(POLL_S)
             return await self._ask_together(partition, queries)
@@ -201,6 +193,7 @@ class BrokerStreams:
     async def _fetch(
         self, partition: int, queries: list[StreamQueryData], lane: int = 0, wait_s: float = 0
     ) -> FetchedStreams | None:
+        """Send stream queries to the leader, with retries. Return None if it does not support them."""
         topic, losses = self._topic, self._losses
 
         async def attempt() -> FetchedStreams | None:
@@ -254,7 +247,7 @@ def _fail(calls: Sequence[_Call], error: Exception) -> None:
 
 
 def _distribute(partition: int, calls: Sequence[_Call], fetched: FetchedStreams | None) -> list[_Call]:
-    """Give each call its results. Returns the calls for which the response had no room."""
+    """Pass each call its part of a shared response, and return the calls that did not fit into the response."""
     events = {} if fetched is None else _events_of(partition, fetched, [q for call in calls for q in call.queries])
     left, start = [], 0
     for call in calls:
@@ -272,7 +265,10 @@ def _distribute(partition: int, calls: Sequence[_Call], fetched: FetchedStreams 
 
 
 def _events_of(partition: int, fetched: FetchedStreams, queries: Sequence[StreamQuery]) -> dict[str, list[StoredEvent]]:
-    """The events of the queried streams, oldest first. A batch may also hold other streams, and deleted records."""
+    """Return the fetched events of each queried stream, oldest first.
+
+    The batches may also contain other streams and records before the log start offset, which are skipped.
+    """
     if not fetched.batches:
         return {}
     events: dict[str, list[StoredEvent]] = {query.stream: [] for query in queries}
@@ -280,10 +276,11 @@ def _events_of(partition: int, fetched: FetchedStreams, queries: Sequence[Stream
     for batch in fetched.batches:
         for offset, time_ms, stream, version, type, id, data, _, metadata in read_events(batch, keys):
             if offset >= fetched.start_offset:
-                own = events[stream]
-                if own and version <= own[-1].version:  # it started again after a deletion that this leader missed
-                    own.clear()
-                own.append(StoredEvent(stream, version, partition, offset, time_ms, type, id, data, metadata))
+                kept = events[stream]
+                # The stream restarted after a deletion that this leader missed.
+                if kept and version <= kept[-1].version:
+                    kept.clear()
+                kept.append(StoredEvent(stream, version, partition, offset, time_ms, type, id, data, metadata))
     return events
 
 
@@ -293,18 +290,22 @@ def _answer(
     fetched: FetchedStreams,
     events: dict[str, list[StoredEvent]],
 ) -> _Answer:
+    """Build a page for each query from the response, up to the first blocked query."""
     pages: list[StreamPage] = []
     for query, result in zip(queries, results, strict=False):
         if result.error_code:
             return _Answer(pages, result.error_code)
         selected = _select(query, result.version, events.get(query.stream, ()))
-        found = IdMatch(result.id_version, result.id_offset) if result.id_version else None
-        pages.append(StreamPage(selected, result.version, fetched.start_offset, fetched.end_offset, found))
+        id_match = IdMatch(result.id_version, result.id_offset) if result.id_version else None
+        pages.append(StreamPage(selected, result.version, fetched.start_offset, fetched.end_offset, id_match))
     return _Answer(pages)
 
 
 def _select(query: StreamQuery, version: int, events: Sequence[StoredEvent]) -> list[StoredEvent]:
-    """The events that a query asks for, up to the first gap: those beyond it came with another query's batches."""
+    """Return the events that a query asks for, up to the first gap in their versions.
+
+    Events after a gap were fetched only because they are in another query's batches.
+    """
     if not events or query.limit <= 0 or version == DELETED_VERSION:
         return []
     after, upto = query.after, version if query.upto is None else min(query.upto, version)

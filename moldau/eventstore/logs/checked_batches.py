@@ -1,4 +1,4 @@
-"""The batches of a commit on a topic with conditional append, and the meaning of their rejections. No I/O."""
+"""Builds the batches of a commit for brokers with conditional append, and interprets their rejections."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _CONFLICT = re.compile(r"MOLDAU_VERSION_CONFLICT expected=(\d+) actual=(\d+)( pe
 
 
 class CheckedBatch(NamedTuple):
-    """An encoded batch with what it writes and checks."""
+    """An encoded batch, together with its writes and the stream versions that it checks."""
 
     partition: int
     writes: Sequence[StreamWrite]
@@ -34,23 +34,26 @@ class CheckedBatch(NamedTuple):
         return sum([len(write.events) for write in self.writes])
 
     def conflict(self, error: KafkaError) -> Conflict | None:
-        """The conflict that a rejection of this batch reports, if it is one."""
-        found = _CONFLICT.fullmatch(error.message or "")
-        if found is None:
+        """Convert the broker's rejection of this batch to a Conflict. Return None for any other error."""
+        match = _CONFLICT.fullmatch(error.message or "")
+        if match is None:
             return None
-        if found[4] is None:
+        if match[4] is None:
             streams = [write.stream for write in self.writes for _ in write.events]
             stream = streams[error.record if isinstance(error, ProduceError) else 0]
         else:
-            stream = list(self.checks)[int(found[4])]
-        return (PendingConflict if found[3] else Conflict)(stream, int(found[1]), int(found[2]))
+            stream = list(self.checks)[int(match[4])]
+        return (PendingConflict if match[3] else Conflict)(stream, int(match[1]), int(match[2]))
 
 
 class CommitPlan(NamedTuple):
-    """`writes` are sent in their order. `checks` are sent after them, when all written streams are held.
+    """The batches of one commit, in the order of sending.
 
-    The receipt has its own `nonce` as id, which tells this commit from another run with the same id. It is the first
-    record of its batch, so that a repeated commit is rejected for its receipt and not for one of its streams.
+    `checks` are sent after `writes`, when all written streams are locked.
+
+    The receipt is the record that proves the commit. Its id is `nonce`, which distinguishes this attempt from others
+    with the same transaction id. It comes first in its batch, so that a repeated commit conflicts on the receipt rather
+    than on one of its streams.
     """
 
     receipt: str
@@ -67,7 +70,10 @@ def checked_batch(
 
 
 def check_only_batch(partition: int, checks: Mapping[str, int]) -> CheckedBatch:
-    """Checks on a record of their own. Only the current leader can replicate it; a deposed one could answer a read."""
+    """Return a batch that checks stream versions and writes only a placeholder record.
+
+    A read would not be enough: a deposed leader can still answer reads, but it cannot replicate a record.
+    """
     nonce = secrets.token_hex(8)
     carrier = StreamWrite(f"{RECEIPT_PREFIX}{partition}:check:{nonce}", 0, [EncodedEvent(CHECK_TYPE, b"{}")])
     return checked_batch(partition, [carrier], checks, nonce)
@@ -80,10 +86,12 @@ def plan_commit(
     trace: str,
     partition_of: Callable[[str], int] | None,
 ) -> CommitPlan:
-    """The arguments are those of `EventLog.commit`; `partition_of` is None if the topic has one partition.
+    """Group a commit's writes and version checks into batches by partition.
 
-    Writes go in the order of their partitions, so of two transactions that write the same streams, one gets them all.
-    The last write carries the checks of its own partition: the broker makes them at the moment that it holds all.
+    The last item of `writes` is the commit's receipt. `partition_of` is None if the topic has one partition.
+
+    Batches are ordered by partition, so that one of two competing transactions locks all the streams. The last batch
+    also carries the checks for its partition, because all written streams are locked by then.
     """
     *events, receipt = writes
     nonce = secrets.token_hex(8)
@@ -97,7 +105,7 @@ def plan_commit(
         checked.setdefault(partition_of(stream), {})[stream] = version
     last = max(written)
     batches = [
-        checked_batch(partition, own, checked.pop(last, {}) if partition == last else {}, id, trace, nonce)
-        for partition, own in sorted(written.items())
+        checked_batch(partition, group, checked.pop(last, {}) if partition == last else {}, id, trace, nonce)
+        for partition, group in sorted(written.items())
     ]
-    return CommitPlan(receipt.stream, nonce, batches, [check_only_batch(*each) for each in checked.items()])
+    return CommitPlan(receipt.stream, nonce, batches, [check_only_batch(*item) for item in checked.items()])

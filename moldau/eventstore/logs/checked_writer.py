@@ -1,22 +1,12 @@
-"""On Moldau, a commit is one record batch in one partition, and a Kafka transaction across partitions.
+"""Writes events to a topic whose brokers check stream versions.
 
-- A transaction's id decides the partition of its receipt. With several partitions, a transaction with an id therefore
-  usually needs several synced writes in a row. One partition is the fastest.
-- The events for each partition must fit into `max.message.bytes`.
-- Commits across partitions need the ACL `write on transactional-id prefixed TOPIC`.
-- The coordinator aborts such a commit after `transaction.timeout.ms` in the store's `settings` (default 4000). A killed
-  or frozen client therefore delays others by less than 5 seconds. The function's own time does not count.
-- A reader of all events may see a transaction's events in one partition before those in another.
+A write to one partition is a single batch, which is retried until its outcome is known. Retries are safe, because the
+broker recognizes a stream's latest append by its `moldau.id`.
 
-Implementation:
-Writes to a topic with conditional append: the broker checks stream versions.
-
-A write to one partition is one Produce request with one batch, retried until its outcome is known. Retries are safe
-because the broker recognizes a stream's latest append by its `moldau.id`.
-
-A commit to several partitions is a Kafka transaction: append, then check the streams that were only read, then commit.
-Its appends hold their streams, and no stream that it read has changed or is held when it is checked, so there is a
-moment at which all of it was true. It never waits for a stream while it holds one, so there are no deadlocks.
+A commit across partitions is a Kafka transaction: it appends, checks the streams that were only read, and commits. The
+appends lock their streams, and a check fails if its stream has changed or is locked. There is therefore a moment at
+which all the conditions were true together. A transaction never waits for a stream while it holds a lock, so deadlocks
+are impossible.
 """
 
 from __future__ import annotations
@@ -57,7 +47,7 @@ T = TypeVar("T")
 
 
 class _CommitInDoubt(MoldauError):
-    """EndTxn failed. `ends` is the result if it took effect."""
+    """EndTxn failed, so the outcome is unknown. `ends` are the end offsets if the commit took effect."""
 
     def __init__(self, ends: Mapping[int, int]) -> None:
         self.ends = ends
@@ -65,7 +55,10 @@ class _CommitInDoubt(MoldauError):
 
 @dataclass(eq=False, repr=False)
 class CheckedWriter:
-    """`append` and `commit` are those of `EventLog`. `admit` is passed to the transactional producers."""
+    """Implements `EventLog.append` and `EventLog.commit` for brokers that check versions.
+
+    `admit` is passed on to the transactional producers.
+    """
 
     log: EventLog
     topic: AsyncTopic
@@ -80,6 +73,7 @@ class CheckedWriter:
         self._warnings = LogLimiter(logger)
 
     async def append(self, stream: str, events: Sequence[EncodedEvent], expected: int, id: str, trace: str = "") -> int:
+        """Append events to a stream at version `expected`, and return the offset of the first event."""
         partition, begun, failure = self.log.partition_of(stream), time.monotonic(), None
         data = encode_append(stream, expected, events, id, time.time_ns() // 1_000_000, trace)
         losses = self.watch.losses
@@ -96,6 +90,8 @@ class CheckedWriter:
     async def _retry_append(
         self, batch: CheckedBatch, losses: int | None, failure: MoldauError | None, spent_s: float
     ) -> int:
+        """Append a batch with retries. `failure` is the error of an earlier attempt, which took `spent_s`."""
+
         async def attempt() -> int:
             nonlocal failure
             first, failure = failure, None
@@ -108,7 +104,10 @@ class CheckedWriter:
         return await self._with_retries(attempt, spent_s)
 
     async def _require_history(self, batches: Sequence[CheckedBatch], losses: int | None) -> None:
-        """`losses` is their number when the write was decided; None if it depends on no event."""
+        """Raise HistoryChanged if the log has lost records since the write was decided.
+
+        `losses` is the loss count at that time, or None if the write depends on no earlier event.
+        """
         await self.watch.verify([batch.partition for batch in batches])
         if losses not in (None, self.watch.losses):
             raise HistoryChanged(*batches[0].writes[-1][:2])
@@ -116,6 +115,7 @@ class CheckedWriter:
     async def commit(
         self, writes: Sequence[StreamWrite], checks: Mapping[str, int], id: str, trace: str = ""
     ) -> Mapping[int, int]:
+        """Write to several streams atomically, and return the end offset for each written partition."""
         plan = plan_commit(writes, checks, id, trace, self.log.partition_of if self.log.partitions > 1 else None)
         try:
             if len(plan.writes) == 1 and not plan.checks:
@@ -125,11 +125,15 @@ class CheckedWriter:
             partition = plan.writes[0].partition
             if len(writes) > 1 or plan.receipt == receipt_name(partition, id):
                 raise
-        # The receipt of a command without events. Such brokers never stored one.
+        # The only write is the receipt of a command without events, which old brokers never stored.
         self._warnings.warn("Until the brokers are upgraded, the ids of commands without events are not remembered")
         return {partition: await self.log.end(partition)}
 
     async def _commit_batch(self, plan: CommitPlan) -> Mapping[int, int]:
+        """Commit a plan that consists of one batch, and return the end offset by partition.
+
+        A retry can conflict with its own first attempt. The stored receipt shows whether that attempt succeeded.
+        """
         (batch,), sent, losses = plan.writes, 0, self.watch.losses
 
         async def attempt() -> int | Conflict:
@@ -160,6 +164,10 @@ class CheckedWriter:
         raise outcome
 
     async def _commit_transaction(self, plan: CommitPlan) -> Mapping[int, int]:
+        """Commit a plan in a Kafka transaction, with retries, and return the end offsets by partition.
+
+        If EndTxn fails, the stored receipt shows whether the commit took effect.
+        """
         if self._producers is None:
             self._producers = ProducerPool(self.connection, self.topic, admit=self.admit, size=self.producers_max)
         producers, loop = self._producers, asyncio.get_running_loop()
@@ -190,6 +198,7 @@ class CheckedWriter:
         raise outcome
 
     async def _transact(self, plan: CommitPlan, losses: int, producer: TransactionalProducer) -> Mapping[int, int]:
+        """Run one attempt of a transaction: send the writes, send the checks, and commit."""
         await self._require_history([*plan.writes, *plan.checks], losses)
         ends = {batch.partition: await self._send(batch, producer.append) + batch.records for batch in plan.writes}
         checks = (self._send(batch, producer.append) for batch in plan.checks)
@@ -203,7 +212,10 @@ class CheckedWriter:
         return ends
 
     async def _settled_receipt(self, name: str) -> StoredEvent | None:
-        """The receipt once it is readable, or None once no write of it is open or unreplicated. Raises Unreachable."""
+        """Wait until a commit's outcome is certain, and return its receipt, or None if it was not stored.
+
+        Raise Unreachable if the receipt's write is still uncommitted or unreplicated at the timeout.
+        """
         absent = check_only_batch(self.log.partition_of(name), {name: 0})
 
         async def attempt() -> StoredEvent | None:
@@ -220,6 +232,7 @@ class CheckedWriter:
         return await self._with_retries(attempt)
 
     async def _send(self, batch: CheckedBatch, append: Callable[[int, bytes], Awaitable[int]]) -> int:
+        """Send a batch with `append`, and return its base offset. Raise Conflict for a wrong version."""
         try:
             offset = await append(batch.partition, batch.data)
         except KafkaError as error:
@@ -236,6 +249,7 @@ class CheckedWriter:
         return offset
 
     async def _with_retries(self, call: Callable[[], Awaitable[T]], spent_s: float = 0) -> T:
+        """Retry a call for the rest of the timeout. Name the missing ACL in authorization errors."""
         try:
             return await with_retries(call, self.connection.timeout_s - spent_s)
         except KafkaError as error:
@@ -246,7 +260,7 @@ class CheckedWriter:
             raise
 
     async def close(self) -> None:
-        """The other connections belong to the topic."""
+        """Close the transactional producers. The topic owns all other connections."""
         producers, self._producers = self._producers, None
         if producers is not None:
             await producers.close()

@@ -1,4 +1,6 @@
-"""Each partition's list of deleted streams, by which readers hide events before they reach the stream's marker.
+"""Maintains each partition's list of deleted streams.
+
+The list lets a reader hide a stream's events before the reader has reached the stream's deletion marker.
 
 The list is the stream `moldau.receipt.PARTITION:deleted`, so readers of earlier releases skip it. An entry is written
 in one batch with its marker.
@@ -24,7 +26,10 @@ _DIGEST = struct.Struct(">I")
 
 
 class _Entry(msgspec.Struct, tag=DELETION_TYPE, omit_defaults=True):
-    """`digests` stand for the stream's records from the offset `since`, once the cleaner has removed them."""
+    """An entry in the list of deleted streams.
+
+    `digests` identify the stream's records from the offset `since`, even after the log cleaner has removed them.
+    """
 
     stream: str
     digests: bytes = b""
@@ -35,7 +40,7 @@ _decode = msgspec.json.Decoder(_Entry).decode
 
 
 def had_record(listed: StoredEvent, anchor: Anchor) -> bool:
-    """Return whether an anchor's record was among the events of the stream that an entry of the list names."""
+    """Return whether the record that `anchor` identifies belonged to the deleted stream in `listed`."""
     entry = _decode(listed.data)
     if anchor.stream_hash != stream_hash(entry.stream):
         return False
@@ -47,7 +52,7 @@ def list_name(partition: int) -> str:
 
 
 def list_entry(stream: str, anchors: Iterable[Anchor], since: int) -> EncodedEvent:
-    """`anchors` are those of all the stream's events from the offset `since`."""
+    """Return the list entry for a deleted stream. `anchors` identify its events from the offset `since`."""
     digests = b"".join(_DIGEST.pack(anchor.digest) for anchor in anchors)
     return EncodedEvent(DELETION_TYPE, msgspec.json.encode(_Entry(stream, digests, since)))
 
@@ -57,7 +62,7 @@ def _by_stream(records: Sequence[StoredEvent]) -> dict[str, StoredEvent]:
 
 
 async def read_list(log: EventLog, partition: int, offset: int) -> Deletions:
-    """Read the list backwards, as far as `offset`."""
+    """Return the streams that were deleted at `offset` or later, by reading the partition's list backwards."""
     query, streams = StreamQuery(list_name(partition), limit=1, backwards=True), dict[str, StoredEvent]()
     (page,) = await log.read_streams([query])
     end_offset = page.end_offset
@@ -71,7 +76,7 @@ async def read_list(log: EventLog, partition: int, offset: int) -> Deletions:
 
 
 class ListScanner:
-    """Finds a partition's list where brokers cannot serve one stream. It parses only batches that have an entry."""
+    """Scans a partition for its deleted streams, on brokers that do not support stream queries."""
 
     def __init__(self, topic: AsyncTopic, partition: int) -> None:
         self._topic = topic
@@ -79,20 +84,23 @@ class ListScanner:
         self._known = -1, 0, Deletions({}, 0)  # the topic's `interruptions`, the first offset, and the result
 
     async def read(self, offset: int) -> Deletions:
-        """Raises like `AsyncTopic.fetch`. A reader that takes a page per call scans the rest of the log only once."""
+        """Return the streams that were deleted at `offset` or later.
+
+        The result is cached, so a reader that calls this for every page scans the log only once.
+        """
         topic, partition, key = self._topic, self._partition, list_name(self._partition).encode()
         end, start = await topic.end(partition), await topic.start(partition)
         interruptions, first, (streams, scanned) = self._known
         if interruptions != topic.interruptions or not first <= offset <= scanned:
             interruptions, first, streams, scanned = topic.interruptions, offset, {}, offset
         streams, scanned = dict(streams), max(scanned, start)
-        while scanned < end and (found := await topic.fetch(partition, scanned)).next_offset > scanned:
-            for batch in found.batches:
+        while scanned < end and (fetched := await topic.fetch(partition, scanned)).next_offset > scanned:
+            for batch in fetched.batches:
                 if batch.codec or key in bytes(batch.data()):
                     streams |= _by_stream([
                         StoredEvent(stream, version, partition, at, time_ms, type, id, data)
                         for at, time_ms, stream, version, type, id, data, _, _ in read_events(batch, {key})
                     ])  # fmt: skip
-            scanned = found.next_offset
+            scanned = fetched.next_offset
         self._known = interruptions, first, Deletions(streams, scanned)
-        return Deletions({name: each for name, each in streams.items() if each.offset >= offset}, scanned)
+        return Deletions({name: entry for name, entry in streams.items() if entry.offset >= offset}, scanned)

@@ -50,7 +50,10 @@ _COLUMNS = "stream, version, partition, offset, time_ms, type, id, data"
 
 
 class StreamIndex:
-    """`identity` is the log's. An index that was built from another log is emptied."""
+    """A SQLite copy of a log's events, indexed by stream.
+
+    `identity` identifies the log. A file that was built from another log is emptied.
+    """
 
     def __init__(self, path: str, identity: str) -> None:
         self._database = sqlite3.connect(path, isolation_level=None, timeout=10)
@@ -62,7 +65,7 @@ class StreamIndex:
         run("PRAGMA synchronous=OFF" if not path else "PRAGMA synchronous=NORMAL")
         run(f"PRAGMA cache_size=-{CACHE_KIB}")
         self._database.executescript(_TABLES)
-        run("BEGIN IMMEDIATE")  # or two processes that start together could both empty it
+        run("BEGIN IMMEDIATE")  # otherwise two processes that start together could both empty the index
         about = dict(run("SELECT name, value FROM about"))
         if about != {"identity": identity, "format": FORMAT}:
             for table in ("events", "metadata", "faults", "trimmed", "positions", "about"):
@@ -71,20 +74,21 @@ class StreamIndex:
         run("COMMIT")
 
     def position(self, partition: int) -> int:
-        """The next offset to index."""
+        """Return the next offset to index."""
         return self._offsets(partition)[0]
 
     def start(self, partition: int) -> int:
-        """The log start offset."""
+        """Return the log start offset."""
         return self._offsets(partition)[1]
 
     @property
     def history(self) -> int:
+        """The number of times that a partition was cleared because its log had lost records."""
         count: int = self._database.execute("PRAGMA user_version").fetchone()[0]
         return count
 
     def place(self, partition: int) -> tuple[int, Anchor | None]:
-        """The next offset to index, and the anchor of the last event."""
+        """Return the next offset to index, and an anchor that identifies the last indexed event."""
         query = "SELECT stream, version - 1, version FROM events WHERE partition = ? ORDER BY rowid DESC LIMIT 1"
         with self.consistent_read():
             position = self.position(partition)
@@ -110,10 +114,10 @@ class StreamIndex:
     def add(
         self, partition: int, page: EventPage, partition_of: Callable[[str], int] | None = None, history: int = 0
     ) -> None:
-        """Index a page that was fetched at `position`. Another process may have indexed it meanwhile.
+        """Add a fetched page to the index, skipping events that another process has already added.
 
-        With `partition_of`, a stream that has a record in another partition than its own counts as corrupt. The page is
-        ignored unless `history` is still that of the index.
+        With `partition_of`, a record in the wrong partition marks its stream as corrupt. `history` is the value of
+        `self.history` before the fetch. If that has changed, the page is ignored.
         """
         run = self._database.execute
         if self._offsets(partition) == (page.next_offset, page.start_offset):
@@ -139,7 +143,10 @@ class StreamIndex:
             run("INSERT OR REPLACE INTO positions VALUES (?, ?, ?)", values)
 
     def _continuing(self, events: list[StoredEvent], partition_of: Callable[[str], int] | None) -> list[StoredEvent]:
-        """The events that continue their streams. Exact copies are skipped, because mirrors deliver at least once."""
+        """Return the events that continue their streams, and mark streams with a wrong version as corrupt.
+
+        Exact duplicates are skipped, because mirrors deliver at least once.
+        """
         run = self._database.execute
         accepted: dict[tuple[str, int], StoredEvent] = {}
         versions: dict[str, int] = {}  # -1 for a corrupt stream
@@ -149,8 +156,8 @@ class StreamIndex:
             current = versions.get(stream)
             if current is None:
                 current = versions[stream] = -1 if has_faults and self._fault(stream) else self._stored_version(stream)
-                if partition_of is not None and (own := partition_of(stream)) != event.partition:
-                    problem = f"belongs in partition {own}"
+                if partition_of is not None and (home := partition_of(stream)) != event.partition:
+                    problem = f"belongs in partition {home}"
             if current < 0 or current == DELETED_VERSION:
                 continue
             # The first version is not checked: earlier ones may have been deleted, which a load reports.
@@ -159,15 +166,16 @@ class StreamIndex:
             ):
                 versions[stream], accepted[stream, version] = version, event
             elif problem or not (0 < version <= current and self._is_copy(event, accepted.get((stream, version)))):
-                found = f"version {version}" if version else "no moldau.version header"
-                problem = problem or f"has {found} where version {current + 1} was due"
+                actual = f"version {version}" if version else "no moldau.version header"
+                problem = problem or f"has {actual} where version {current + 1} was due"
                 run("INSERT INTO faults VALUES (?, ?, ?, ?)", (stream, event.partition, event.offset, problem))
                 versions[stream] = -1
         return list(accepted.values())
 
     def _is_copy(self, event: StoredEvent, unsaved: StoredEvent | None) -> bool:
+        """Return whether an event duplicates `unsaved`, or else the indexed event with the same version."""
         originals = [unsaved] if unsaved else self.select(StreamQuery(event.stream, event.version - 1, event.version))
-        return any(each._replace(offset=event.offset, time_ms=event.time_ms) == event for each in originals)
+        return any(other._replace(offset=event.offset, time_ms=event.time_ms) == event for other in originals)
 
     def _fault(self, stream: str) -> tuple[int, int, str] | None:
         query = "SELECT partition, offset, problem FROM faults WHERE stream = ?"
@@ -175,7 +183,7 @@ class StreamIndex:
         return row
 
     def require_intact(self, stream: str) -> None:
-        """Raises StreamCorrupt."""
+        """Raise StreamCorrupt if the stream has a record with a wrong version or in the wrong partition."""
         if (fault := self._fault(stream)) is not None:
             partition, offset, problem = fault
             raise StreamCorrupt(
@@ -185,7 +193,10 @@ class StreamIndex:
             )
 
     def _offsets(self, partition: int) -> tuple[int, int]:
-        """The next offset to index and the log start offset. Raises StoreError."""
+        """Return the next offset to index and the log start offset.
+
+        Raise StoreError if another process has reused the file for a different topic.
+        """
         identity, next_offset, start_offset = self._database.execute(
             "SELECT value, next_offset, start_offset FROM about LEFT JOIN positions ON partition = ? "
             "WHERE name = 'identity'",
@@ -199,17 +210,20 @@ class StreamIndex:
         return next_offset or 0, start_offset or 0
 
     def version(self, stream: str) -> int:
-        """The newest version of a stream, also if all its events were trimmed after they were indexed; 0 for none."""
+        """Return a stream's latest version, even if retention has deleted its events, or 0 if it is unknown."""
         query = "SELECT coalesce(max(version), 0) FROM trimmed WHERE log = ? AND stream = ?"
         return self._stored_version(stream) or self._database.execute(query, (self._identity, stream)).fetchone()[0]
 
     def _stored_version(self, stream: str) -> int:
-        """A process with another index may start a trimmed stream anew, and then that counts."""
+        """Return the highest version among a stream's indexed events, or 0.
+
+        Trimmed versions are ignored, because a process with another index may have restarted the stream.
+        """
         row = self._database.execute("SELECT max(version) FROM events WHERE stream = ?", (stream,)).fetchone()
         return row[0] or 0
 
     def select(self, query: StreamQuery) -> Sequence[StoredEvent]:
-        """The events that a query asks for."""
+        """Return the events that a query asks for."""
         text = (
             f"SELECT {_COLUMNS}, coalesce(metadata, x'') FROM events LEFT JOIN metadata USING (stream, version) "
             f"WHERE stream = ? AND version > ? AND version <= ? ORDER BY version {'DESC' * query.backwards} LIMIT ?"
@@ -219,7 +233,7 @@ class StreamIndex:
 
     @contextmanager
     def consistent_read(self) -> Iterator[None]:
-        """Reads inside it do not see what another process indexes meanwhile."""
+        """Run the block in a read transaction, so that it sees no changes from other processes."""
         self._database.execute("BEGIN")
         try:
             yield
@@ -227,7 +241,7 @@ class StreamIndex:
             self._database.execute("COMMIT")
 
     def appended(self, stream: str, id: str) -> tuple[int, int, int] | None:
-        """First version, last version and last offset of what was appended with `id`."""
+        """Return the first version, last version and last offset of the append with `id`, or None."""
         if not self._has_ids and self.version(stream) > ID_INDEX_THRESHOLD:
             self._database.execute("CREATE INDEX IF NOT EXISTS ids ON events (stream, id)")
             self._has_ids = True

@@ -67,6 +67,7 @@ class IndexUpdater:
             self._ended[partition] = number, None
 
     async def _verify(self, partition: int) -> None:
+        """Clear a partition's index if the log no longer has the last indexed event."""
         interruptions, history = self._log.interruptions, self._index.history
         position, anchor = self._index.place(partition)
         if position and not await has_history(self._log, partition, position, anchor):
@@ -78,6 +79,7 @@ class IndexUpdater:
         return None
 
     async def _read_to_end(self, partition: int) -> None:
+        """Index a partition up to its current end. Raise StoreError if an open transaction blocks it too long."""
         index, end, held = self._index, -1, 0
         while True:
             if self._verified.get(partition) != self._log.interruptions:

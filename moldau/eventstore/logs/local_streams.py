@@ -1,4 +1,4 @@
-"""Reads streams from a local copy of their partition, for brokers that cannot serve one stream."""
+"""Reads streams from a local copy of their partition, for brokers that do not support stream queries."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from moldau.eventstore.logs.log import IdMatch, StreamPage, StreamQuery
 
 
 class LocalStreams:
-    """`path`: the index file; temporary if empty."""
+    """Answers stream queries from a local index. `path` is its file, or empty for a temporary file."""
 
     def __init__(self, log: IndexSource, path: str, wait_past: WaitPast | None = None) -> None:
         self._log = log
@@ -25,11 +25,11 @@ class LocalStreams:
         return self.index.history
 
     async def high_watermark(self, partition: int, offset: int) -> int:
-        """The offset after every replicated record, committed or not. `offset` is one that was indexed."""
+        """Return the offset after all replicated records, committed or not. `offset` must already be indexed."""
         return (await self._log.fetch(partition, offset)).end_offset
 
     async def read_streams(self, queries: Sequence[StreamQuery]) -> Sequence[StreamPage]:
-        """As `EventLog.read_streams`."""
+        """Bring the index up to date, and return a page for each query. The streams must share a partition."""
         partition = self._log.partition_of(queries[0].stream)
         while True:
             history = self.history
@@ -43,13 +43,13 @@ class LocalStreams:
         index.require_intact(query.stream)
         if (version := index.version(query.stream)) == DELETED_VERSION:
             query = StreamQuery(query.stream, limit=0)
-        found = index.appended(query.stream, query.id) if query.id else None
+        appended = index.appended(query.stream, query.id) if query.id else None
         return StreamPage(
             index.select(query) if query.limit else [],
             version,
             index.start(partition),
             index.position(partition),
-            None if found is None else IdMatch(*found[1:]),
+            None if appended is None else IdMatch(*appended[1:]),
         )
 
     def close(self) -> None:

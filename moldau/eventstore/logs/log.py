@@ -35,7 +35,10 @@ class StoredEvent(NamedTuple):
 
     @property
     def import_nonce(self) -> bytes:
-        """What tells an imported event from the same one in a repeated import. Other events have their own times."""
+        """The metadata of an imported event, or empty bytes for any other event.
+
+        An import keeps the original timestamps, so only the metadata distinguishes two imports of the same event.
+        """
         return self.metadata if self.metadata.startswith(_IMPORTED) else b""
 
 
@@ -54,7 +57,9 @@ class EventPage(NamedTuple):
 
 
 class StreamQuery(NamedTuple):
-    """Asks for up to `limit` events with `after < version <= upto`: the oldest of them, or `backwards` the newest.
+    """A query for up to `limit` events of a stream, with `after < version <= upto`.
+
+    It selects the oldest of these events, or the newest with `backwards`.
 
     With `id`, it also asks for the append to this stream that had this id, at any version.
     """
@@ -68,7 +73,7 @@ class StreamQuery(NamedTuple):
 
 
 class IdMatch(NamedTuple):
-    """The last event of the append that had an id."""
+    """The version and offset of the last event that was appended with a given id."""
 
     version: int
     offset: int
@@ -77,9 +82,10 @@ class IdMatch(NamedTuple):
 class StreamPage(NamedTuple):
     """The result of a query. All fields describe the same moment.
 
-    `events` are consecutive and in the order asked for. There may be fewer than `limit`, but at least one if any in the
-    range remains in the log. `version` is the stream's; with `DELETED_VERSION` there are no events. `start_offset` is
-    the log start offset, and `end_offset` is past the stream's last event and not past the high watermark.
+    `events` are consecutive and in the requested order. There may be fewer than `limit`, but there is at least one if
+    the log has any in the range. `version` is the stream's current version. A deleted stream has `DELETED_VERSION` and
+    no events. `start_offset` is the log start offset. `end_offset` is after the stream's last event, and at most the
+    high watermark.
     """
 
     events: Sequence[StoredEvent]
@@ -91,7 +97,10 @@ class StreamPage(NamedTuple):
 
     @property
     def basis(self) -> object:
-        """What was read from a page with an equal basis is still in the log, unless its stream was deleted."""
+        """A token that changes when the log loses records or its start offset moves.
+
+        While it stays equal, events that were read earlier are still in the log, unless their stream was deleted.
+        """
         return self.start_offset, self.history
 
 
@@ -104,7 +113,7 @@ class StreamWrite(NamedTuple):
 
 
 class Deletions(NamedTuple):
-    """The streams that were deleted from some offset up to `end_offset`, with their entries in `deletions`."""
+    """The streams that were deleted in an offset range up to `end_offset`, each with its deletion record."""
 
     streams: Mapping[str, StoredEvent]
     end_offset: int
@@ -126,14 +135,14 @@ class EventLog(Protocol):
 
     @property
     def history(self) -> int:
-        """It changes when records that `read_streams` or a write has seen are found lost.
+        """A counter that increases when records that this client has read or written turn out to be lost.
 
-        A write during which it changes raises HistoryChanged, unless it appends to a new stream.
+        If it changes during a write to an existing stream, the write raises HistoryChanged.
         """
 
     @property
     def interruptions(self) -> int:
-        """While it stays the same, all pages of `fetch` are of one history."""
+        """A counter of broken connections and leader changes. While it stays the same, no records were lost."""
 
     @property
     def removes_deleted(self) -> bool:
@@ -145,8 +154,8 @@ class EventLog(Protocol):
     async def append(self, stream: str, events: Sequence[EncodedEvent], expected: int, id: str, trace: str = "") -> int:
         """Append events atomically to a stream at version `expected`, and return the first offset.
 
-        Safe to call again with the same `id`. Raises Conflict, also if a response was lost and the retry found that
-        others had appended since: look for the id then.
+        A retry with the same `id` is safe. Raise Conflict if the stream has another version. A conflict can also follow
+        a successful append whose response was lost, so the caller should then look for the id.
         """
 
     async def commit(
@@ -154,36 +163,40 @@ class EventLog(Protocol):
     ) -> Mapping[int, int]:
         """Append to several streams, all or nothing, while each stream in `checks` is at its version.
 
-        The last write has a receipt's name, and a deletion marker needs a check of its stream. Returns the offset after
-        the events for each partition that was written. Raises Conflict like `append`: look for the receipt then.
+        The last write must be a receipt. A stream that gets a deletion marker must also be in `checks`. Return the
+        offset after the events for each written partition. A Conflict can follow a lost response, so the caller should
+        then look for the receipt.
         """
 
     async def read_streams(self, queries: Sequence[StreamQuery]) -> Sequence[StreamPage]:
-        """Answer queries about streams of one partition, each no earlier than the one before it.
+        """Return a page for each query. The streams must share a partition, and are read in order.
 
         The pages contain everything that was acknowledged before the call, and nothing that may still be lost or
         aborted. An open transaction that has written to one of the streams is waited for.
         """
 
     async def fetch(self, partition: int, offset: int, wait_s: float = 0) -> EventPage:
-        """Events from `offset` on, with receipts: at least one, if any exist. Only a `fork` may wait (`wait_s`)."""
+        """Return a page of events and receipts from `offset`, with at least one record if any exists.
+
+        Only a handle from `fork` may use `wait_s`.
+        """
 
     async def deleted_since(self, partition: int, offset: int) -> Deletions:
-        """The streams that were deleted at `offset` or later. `fetch` does not hide their events."""
+        """Return the streams that were deleted at `offset` or later. `fetch` does not hide their events."""
 
     async def end(self, partition: int) -> int:
-        """The offset after the last readable event."""
+        """Return the offset after the last readable event."""
 
     def fork(self) -> EventLog:
-        """A separate handle for `fetch` and `end`, whose long polls block no other caller. The caller must close it."""
+        """Return a separate handle whose long polls block no other caller. The caller must close it."""
 
     def sibling(self, suffix: str, *, retention_ms: int = -1, create: bool = True) -> EventLog:
-        """The log `TOPIC-suffix` beside this open one, with as many partitions. The caller must open and close it.
+        """Return the log `TOPIC-suffix`, with the same number of partitions. The caller must open and close it.
 
         Without `create`, opening raises NotFound if it does not exist.
         """
 
     def partition_of(self, stream: str) -> int:
-        """The partition that holds a stream."""
+        """Return the partition that holds a stream."""
 
     async def close(self) -> None: ...

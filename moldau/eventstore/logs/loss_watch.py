@@ -19,7 +19,10 @@ logger = logging.getLogger("moldau.eventstore")
 
 
 class LossWatch:
-    """`losses` counts the times that a batch was gone. A batch that the cleaner has removed counts too."""
+    """Detects lost records by looking up the newest known batch after each interruption.
+
+    `losses` counts how often that batch was missing, even if the log cleaner removed it.
+    """
 
     def __init__(self, topic: AsyncTopic) -> None:
         self.losses = 0
@@ -32,17 +35,24 @@ class LossWatch:
         return self._verified.get(partition) == self._topic.interruptions
 
     def read(self, partition: int, batches: Sequence[RecordBatch]) -> None:
+        """Remember the newest batch that was read from a partition."""
         known, _ = self._newest.setdefault(partition, (-1, 0))
         if batches and batches[-1].base_offset > known:
             self._newest[partition] = batches[-1].base_offset, batches[-1].base_timestamp
 
     def wrote(self, partition: int, offset: int, batch: bytes) -> None:
-        """A client that has read nothing has no states, and may lack the right to look a batch up."""
+        """Remember a written batch as the newest in its partition, if the client has read that partition.
+
+        A client that only writes has no cached states to protect, and may lack the permission to look a batch up.
+        """
         if partition in self._newest and offset > self._newest[partition][0]:
             self._newest[partition] = offset, batch
 
     async def verify(self, partitions: Iterable[int]) -> None:
-        """Call it before each request whose batches are noted. Raises Unreachable, KafkaError."""
+        """Check the partitions for lost records, if there was an interruption since their last check.
+
+        Call this before each request whose batches are passed to `read` or `wrote`.
+        """
         for partition in partitions:
             while not self.is_verified(partition):
                 check = self._checks.get(partition)
@@ -60,6 +70,7 @@ class LossWatch:
             check.cancel()
 
     async def _check(self, partition: int) -> None:
+        """Look up the partition's newest known batch, and count a loss if it is missing."""
         interruptions, (offset, known) = self._topic.interruptions, self._newest.get(partition, (-1, 0))
         time_ms = known if isinstance(known, int) else next(iter(read_batches(known))).base_timestamp
         if offset >= 0 and not await self._has(partition, offset, time_ms):
@@ -72,6 +83,7 @@ class LossWatch:
         self._verified[partition] = interruptions
 
     async def _has(self, partition: int, offset: int, time_ms: int) -> bool:
+        """Return whether the batch with this offset and timestamp still exists, or is before the log start."""
         await self._topic.end(partition)  # it fails until a new leader's high watermark is current
         try:
             batches = (await self._topic.fetch(partition, offset, one_batch=True)).batches

@@ -132,19 +132,22 @@ class MemoryLog:
         return stored[-1].version if (stored := self._streams.get(stream)) else 0
 
     def _write(self, stream: str, events: Sequence[EncodedEvent], id: str, trace: str) -> int:
+        """Store events, wake waiting readers, and return the first offset. The caller holds the lock."""
         partition, stored = self.partition_of(stream), self._streams.setdefault(stream, [])
         log = self._events[partition]
         first, now_ms = len(log), self._now_ms()
         for new in events:
             version = DELETED_VERSION if new.type == DELETED_TYPE else len(stored) + 1
-            time_ms, own = (new.time_ms, new.id) if isinstance(new, DatedEvent) else (now_ms, id)
-            event = StoredEvent(stream, version, partition, len(log), time_ms, new.type, own, new.data, new.metadata)
+            time_ms, write_id = (new.time_ms, new.id) if isinstance(new, DatedEvent) else (now_ms, id)
+            event = StoredEvent(
+                stream, version, partition, len(log), time_ms, new.type, write_id, new.data, new.metadata
+            )
             if trace:
                 self._traces[partition, event.offset] = trace
             log.append(event)
             stored.append(event)
-            if own:
-                self._ids[stream, own] = IdMatch(version, event.offset)
+            if write_id:
+                self._ids[stream, write_id] = IdMatch(version, event.offset)
         waiting, self._waiting = self._waiting, {}
         for more, loop in waiting.items():
             with contextlib.suppress(RuntimeError):  # its loop is closed
@@ -200,7 +203,7 @@ class MemoryLog:
                     await self._wait_for(log, offset)
         with self._lock:
             events = log[offset : offset + PAGE]
-            traces = {each.offset: trace for each in events if (trace := self._traces.get((partition, each.offset)))}
+            traces = {event.offset: trace for event in events if (trace := self._traces.get((partition, event.offset)))}
             return EventPage(events, offset + len(events), len(log), traces=traces)
 
     async def _wait_for(self, log: Sequence[StoredEvent], offset: int) -> None:

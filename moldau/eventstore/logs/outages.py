@@ -30,9 +30,9 @@ class HistoryChanged(Conflict):
 
 
 def is_outage(error: BaseException) -> bool:
-    """Whether the cluster or the key database is unavailable, so that a long-running reader should try again.
+    """Return whether an error is a temporary outage of the cluster or the key database, and worth a retry.
 
-    TLS worked when the store was opened, so its failure means that a broker's certificate changed before our files did.
+    A TLS failure counts too. TLS worked when the store was opened, so a certificate rotation is probably under way.
     """
     if isinstance(error, KafkaError):
         return error.code.retriable

@@ -26,7 +26,10 @@ class StreamSummary(NamedTuple):
 
 
 class RecentStreams(NamedTuple):
-    """`streams` are newest first. `has_more`: there are others. `scan_limited`: a bound ended the search early."""
+    """The most recently written streams, newest first.
+
+    `has_more` means that further streams exist. `scan_limited` means that a limit ended the search early.
+    """
 
     streams: list[StreamSummary]
     has_more: bool
@@ -42,7 +45,7 @@ async def recent_streams(
     scan_offsets: int = SCAN_OFFSETS,
     scan_bytes: int = SCAN_BYTES,
 ) -> RecentStreams:
-    """Up to `limit` streams of an open log whose names start with `prefix`.
+    """Return up to `limit` of the most recently written streams whose names start with `prefix`.
 
     The partitions share `scan_offsets` and `scan_bytes` equally. Events after an open transaction are not seen.
     """
@@ -54,11 +57,13 @@ async def recent_streams(
         # Within a partition the offsets decide, because the clocks of writers differ.
         streams += sorted(scan.found.values(), key=lambda each: -each.offset)[: limit + 1]
     if log.partitions > 1:
-        streams.sort(key=lambda each: -each.time_ms)
+        streams.sort(key=lambda summary: -summary.time_ms)
     return RecentStreams(streams[:limit], len(streams) > limit, scan_limited)
 
 
 class _PartitionScan:
+    """Reads one partition backwards, and collects the latest event of each stream."""
+
     def __init__(self, log: EventLog, partition: int, prefix: str, receipts: bool, bytes_max: int) -> None:
         self.found: dict[str, StreamSummary] = {}
         self._deleted: set[str] = set()
@@ -70,7 +75,7 @@ class _PartitionScan:
         self._start_offset = 0
 
     async def run(self, wanted: int, offsets_max: int) -> bool:
-        """Find `wanted` streams, or all. False if a bound was reached first."""
+        """Scan backwards until `wanted` streams are found or the log starts. Return False if a limit stops it."""
         high = await self._log.end(self._partition)
         lowest, window = high - offsets_max, _FIRST_WINDOW
         while high > self._start_offset and len(self.found) < wanted:
@@ -81,7 +86,10 @@ class _PartitionScan:
         return True
 
     async def _read_window(self, offset: int, high: int) -> bool:
-        """A window counts only if it was read to its end, because its later events replace the earlier ones."""
+        """Collect the streams between two offsets. Return False if the byte limit is reached first.
+
+        An incomplete window is discarded, because its unread part may hold newer events of the same streams.
+        """
         latest: dict[str, StreamSummary] = {}
         while offset < high:
             if self._bytes_left < 0:

@@ -23,7 +23,7 @@ logger = logging.getLogger("moldau.eventstore")
 
 
 async def keep_events(topic: AsyncTopic, settings: DescribeConfigsResponse, *, may_alter: bool) -> None:
-    """Remove the limits that the topic only inherits from the brokers, and warn about those that remain."""
+    """Remove the retention limits that the topic inherits from the brokers, and warn about any that remain."""
     limits = [config for config in settings.results[0].configs if config.name in _LIMITS and _is_limited(config.value)]
     inherited = [config.name for config in limits if config.config_source in _BROKER_SOURCES]
     if inherited and may_alter and await _set_unlimited(topic, inherited):
@@ -39,7 +39,10 @@ async def keep_events(topic: AsyncTopic, settings: DescribeConfigsResponse, *, m
 
 
 async def _set_unlimited(topic: AsyncTopic, keys: list[str]) -> bool:
-    """Return whether it succeeded. A store must also open without `alter-configs`, or without a controller."""
+    """Set the given retention settings to -1, and return whether that succeeded.
+
+    Errors are not raised, because a store must also open without `alter-configs` permission or a controller.
+    """
     resource = AlterConfigsResource(_TOPIC, topic.name, [AlterableConfig(key, _SET, "-1") for key in keys])
     request = IncrementalAlterConfigsRequest([resource])
     try:

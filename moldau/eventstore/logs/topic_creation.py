@@ -20,9 +20,10 @@ from moldau.security.tenants.settings import TOPIC_MAX
 
 
 async def create_topic(topic: AsyncTopic, partitions: int, factor: int | None, configs: Mapping[str, str]) -> None:
-    """Create a topic unless it exists; without a replication `factor`, with the best that fits. Raises KafkaError.
+    """Create a topic if it does not exist. Raise KafkaError if the cluster rejects it.
 
-    A topic whose records expire anyway is fitted to the bounds of its tenant. One that keeps them for ever is not.
+    Without a replication `factor`, the best one that fits the cluster is used. Settings are adjusted to the tenant's
+    limits, but unlimited retention is never shortened.
     """
     is_permanent = configs.get("retention.ms") == "-1"
     while True:
@@ -44,11 +45,13 @@ async def create_topic(topic: AsyncTopic, partitions: int, factor: int | None, c
 
 
 async def _create(topic: AsyncTopic, partitions: int, factor: int | None, configs: Mapping[str, str]) -> None:
+    """Send CreateTopics requests until the cluster accepts a replication factor."""
+
     async def request(replication_factor: int, *, validate_only: bool) -> CreatableTopicResult:
         wanted = CreatableTopic(topic.name, partitions, replication_factor)
         wanted.configs = [CreatableTopicConfig(key, value) for key, value in configs.items()]
-        asked = CreateTopicsRequest([wanted], 30_000, validate_only)
-        return (await topic.ask_controller(asked, CreateTopicsResponse)).topics[0]
+        message = CreateTopicsRequest([wanted], 30_000, validate_only)
+        return (await topic.ask_controller(message, CreateTopicsResponse)).topics[0]
 
     dry_run = await request(BROKER_DEFAULT, validate_only=True)
     for candidate in factors_to_try(dry_run.replication_factor) if factor is None else [factor]:

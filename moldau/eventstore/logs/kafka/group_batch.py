@@ -14,7 +14,7 @@ _TIME_BYTES_MAX = 10
 
 
 def encode_group(writes: Sequence[tuple[WriteRequest, StreamWrite]], now_ms: int) -> bytes:
-    """One batch, because only the records of one batch are certain to get consecutive offsets."""
+    """Encode several callers' writes as one record batch, which guarantees consecutive offsets."""
     parts: list[bytes] = []
     count = 0
     for request, write in writes:

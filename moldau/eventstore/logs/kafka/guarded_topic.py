@@ -1,14 +1,8 @@
-"""A store asks each broker whether it checks versions, so a mixed cluster never gets an unchecked append.
+"""Ensures that each writer produces only to the kind of broker that it is designed for.
 
-Open stores continue when you start the other kind of broker on the same data directory, and during a live migration
-from Kafka to Moldau. A live migration from Moldau rejects a topic with `moldau.append.condition`. A transaction that
-writes to leaders of both kinds fails with `StoreError`.
-
-Implementation:
-Keeps a writer away from brokers of the other kind, in a mixed cluster or after a migration.
-
-The kind belongs to a connection: a broker cannot be replaced without closing it. So each connection is asked once,
-before its first Produce.
+Moldau brokers check stream versions, and Apache Kafka brokers do not. A cluster can have both kinds during a migration.
+A broker cannot be replaced without closing its connections, so each connection is checked once, before its first
+Produce request.
 """
 
 from __future__ import annotations
@@ -42,7 +36,7 @@ _SETTINGS = [
 
 
 class OtherBrokerKind(StoreError):
-    """A partition's leader needs the other writer. The request was not sent to it."""
+    """A partition's leader is the wrong kind of broker for this writer. The request was not sent."""
 
 
 def settings_request(topic: str) -> DescribeConfigsRequest:
@@ -50,7 +44,10 @@ def settings_request(topic: str) -> DescribeConfigsRequest:
 
 
 def settings_in(response: DescribeConfigsResponse) -> Mapping[str, str]:
-    """Apache Kafka omits a setting that it does not know, or hides its value. Raises KafkaError."""
+    """Return the topic settings in a DescribeConfigs response. Raise KafkaError if it reports an error.
+
+    Apache Kafka omits an unknown setting or hides its value. Such settings are left out.
+    """
     (result,) = response.results
     if result.error_code:
         code = ErrorCode(result.error_code)
@@ -61,7 +58,10 @@ def settings_in(response: DescribeConfigsResponse) -> Mapping[str, str]:
 
 
 class GuardedTopic(AsyncTopic):
-    """Produces only to brokers that check this topic's versions, or with `checked=False` only to those that do not."""
+    """A topic client that produces to only one kind of broker.
+
+    `checked` selects between brokers that check stream versions and brokers that do not.
+    """
 
     def __init__(self, connection: Connection, name: str, *, checked: bool) -> None:
         super().__init__(connection, name)
@@ -69,7 +69,7 @@ class GuardedTopic(AsyncTopic):
         self._kinds: WeakKeyDictionary[AsyncBrokerConnection, bool] = WeakKeyDictionary()
 
     async def admit(self, link: AsyncBrokerConnection) -> None:
-        """Call before each Produce on a connection. Raises OtherBrokerKind, Unreachable, KafkaError."""
+        """Raise OtherBrokerKind if a connection leads to the wrong kind of broker. Call this before each Produce."""
         if link not in self._kinds:
             self._learn(link, await link.ask(settings_request(self.name), DescribeConfigsResponse))
         if self._kinds[link] != self.checked:
@@ -79,6 +79,7 @@ class GuardedTopic(AsyncTopic):
             )
 
     def _learn(self, link: AsyncBrokerConnection, response: DescribeConfigsResponse) -> None:
+        """Remember whether the broker on this connection checks stream versions."""
         self._kinds[link] = settings_in(response).get(CONDITION) == KEY_VERSION
 
     def _produce(self, partition: int, leader: LeaderAndEpoch, request: ProduceRequest) -> Awaitable[ProduceResponse]:
@@ -90,6 +91,7 @@ class GuardedTopic(AsyncTopic):
     async def _admit_and_produce(
         self, partition: int, leader: LeaderAndEpoch, request: ProduceRequest
     ) -> ProduceResponse:
+        """Verify that the leader is the right kind of broker, and then send the Produce request."""
         while True:
             link = self._links.get((leader.address, SHARED))
             if link is not None and not link.closed and link in self._kinds:
@@ -98,7 +100,7 @@ class GuardedTopic(AsyncTopic):
                     await self.admit(link)
                 # Nothing suspends before the request is sent on this link.
                 return await self._ask_leader(partition, leader, request, ProduceResponse)
-            # Asked like any request to a leader, so that a frozen one is given up after an election.
-            found = await self._ask_leader(partition, leader, settings_request(self.name), DescribeConfigsResponse)
+            # `_ask_leader` stops waiting for a frozen leader once another broker is elected.
+            response = await self._ask_leader(partition, leader, settings_request(self.name), DescribeConfigsResponse)
             if link is not None and not link.closed:
-                self._learn(link, found)
+                self._learn(link, response)

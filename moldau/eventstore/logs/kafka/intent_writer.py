@@ -1,11 +1,13 @@
-"""Writes to a topic whose brokers do not check versions: by transactional intent, with group commit.
+"""Writes events to brokers that do not check versions, by validating each Kafka transaction before its commit.
+
+Waiting requests share a transaction, which has three steps:
 
     1. Check the waiting requests against the committed events, up to some offset in each partition.
     2. Produce the events in a Kafka transaction.
     3. Commit only if each batch got exactly that offset, and the partitions that were only read have not grown.
 
-So nothing was written between the check and the write, by any client. Step 3 alone makes writes safe. Processes also
-take turns (`Transactions.begin`), but only so that they do not abort each other.
+Step 3 proves that no client wrote between the check and the write, and is sufficient for safety. Processes also take
+turns (`Transactions.begin`), but only so that they do not abort each other.
 """
 
 from __future__ import annotations
@@ -28,10 +30,10 @@ from moldau.eventstore.logs.log import EncodedEvent, StreamWrite
 from moldau.eventstore.logs.outages import HistoryChanged
 
 GROUP_BYTES = 512 << 10  # half of Kafka's default `message.max.bytes`; one request may be larger
-_RECORD_OVERHEAD = 200  # headers, generously
+_RECORD_OVERHEAD = 200  # a generous estimate of a record's headers, in bytes
 _FIRST_PAUSE_S = 0.005
 _LONGEST_PAUSE_S = 0.25
-_RETRIES_MIN = 3  # of an interrupted transaction, even if reading a long partition has used up the time
+_RETRIES_MIN = 3  # retries of an interrupted transaction, even if indexing a long partition has used up the timeout
 
 T = TypeVar("T")
 
@@ -41,19 +43,19 @@ class Interrupted(Unreachable):
 
 
 class Transactions(Protocol):
-    """One Kafka transaction after another."""
+    """Runs Kafka transactions, one at a time."""
 
     async def begin(self) -> None:
         """Start a transaction, and wait until it is this writer's turn."""
 
     async def produce(self, partition: int, batch: bytes) -> int:
-        """Returns the base offset, once the batch is replicated."""
+        """Produce a batch, and return its base offset once it is replicated."""
 
     async def commit(self) -> None:
-        """After an error, the transaction may or may not be committed."""
+        """Commit the transaction. If this fails, the transaction may still have been committed."""
 
     async def abort(self) -> None:
-        """End the transaction, if one is open. One whose `commit` failed may turn out committed."""
+        """Abort the open transaction, if any. After a failed `commit`, it may turn out to be committed."""
 
 
 @dataclass(slots=True)
@@ -66,7 +68,7 @@ class _Caller:
 
 
 class IntentWriter:
-    """`append` and `commit` are those of `EventLog`."""
+    """Implements `EventLog.append` and `EventLog.commit` for brokers that do not check versions."""
 
     def __init__(
         self, streams: LocalStreams, transactions: Transactions, timeout_s: float, backoff: Backoff | None = None
@@ -95,6 +97,7 @@ class IntentWriter:
         return await self._submit(WriteRequest(writes, checks, id, trace, is_append=False))
 
     async def _submit(self, request: WriteRequest) -> Ends:
+        """Queue a write for the next transaction, and return its end offsets once it is committed."""
         loop = asyncio.get_running_loop()
         request.history = self._streams.history
         size = sum(
@@ -122,7 +125,9 @@ class IntentWriter:
                 await asyncio.sleep(backoff.failed())
 
     async def _write_group(self) -> None:
-        # Most conflicts need no transaction, and a long partition is read without holding up other processes.
+        """Validate the next group of waiting requests, and write them in one transaction."""
+        # Plan once before taking a turn: most conflicts need no transaction, and indexing a long partition should not
+        # hold up other processes.
         if not (await self._plan()).accepted:
             return
         await self._transactions.begin()
@@ -135,26 +140,31 @@ class IntentWriter:
         await self._commit(plan)
 
     async def _commit(self, plan: Plan) -> None:
+        """Commit the transaction, and pass each accepted request its end offsets."""
         for request, ends in plan.accepted.items():
             request.sent = ends
         await self._transactions.commit()
-        # The markers follow EndTxn. Once they are there, read_committed consumers see the events.
+        # Wait for the commit markers, which follow EndTxn, so that read_committed consumers see the events.
         with suppress(MoldauError):
             await _all(map(self._streams.catch_up, plan.batches))
         for request, ends in plan.accepted.items():
             self._settle(request, ends)
 
     async def _plan(self) -> Plan:
+        """Update the index and plan the next transaction. Complete the requests that need no write."""
         streams = self._streams
         group = self._group = self._next_group()
         partitions = {streams.partition_of(name) for request in group for name, _ in request.expectations()}
         await _all(map(streams.catch_up, sorted(partitions)))
-        plan = plan_group([each for each in group if each in self._waiting], streams.index, streams.partition_of)
+        plan = plan_group(
+            [request for request in group if request in self._waiting], streams.index, streams.partition_of
+        )
         for request, outcome in plan.settled.items():
             self._settle(request, outcome)
         return plan
 
     def _next_group(self) -> list[WriteRequest]:
+        """Return the oldest waiting requests that can share one transaction."""
         group: list[WriteRequest] = []
         size = 0
         for request, caller in self._waiting.items():
@@ -167,15 +177,19 @@ class IntentWriter:
         return group
 
     async def _produce(self, plan: Plan) -> None:
+        """Produce the plan's batches. Raise Interrupted if another client wrote to a partition first."""
         now_ms = time.time_ns() // 1_000_000
         batches = {partition: encode_group(writes, now_ms) for partition, writes in plan.batches.items()}
-        offsets = await _all(self._transactions.produce(*each) for each in batches.items())
+        offsets = await _all(self._transactions.produce(*item) for item in batches.items())
         for partition, offset in zip(batches, offsets, strict=True):
             if offset != plan.positions[partition]:
                 raise _overtaken(partition)
 
     async def _verify_unchanged(self, plan: Plan) -> None:
-        """After the writes, so that of two transactions that read what the other writes, at least one notices."""
+        """Raise Interrupted if a partition that was only read has grown since the plan was made.
+
+        This runs after the writes. If two transactions each read what the other writes, at least one then notices.
+        """
         read = [partition for partition in plan.positions if partition not in plan.batches]
         ends = await _all(self._streams.high_watermark(partition, plan.positions[partition]) for partition in read)
         for partition, end in zip(read, ends, strict=True):
@@ -183,6 +197,11 @@ class IntentWriter:
                 raise _overtaken(partition)
 
     def _failed(self, error: Exception) -> None:
+        """Decide which requests to fail and which to retry after an error.
+
+        Retriable errors fail only requests that have timed out. After any other error, the group's requests are retried
+        one by one, to find the request that caused it.
+        """
         if isinstance(error, Unreachable | NotFound) or (isinstance(error, KafkaError) and error.code.retriable):
             now = asyncio.get_running_loop().time()
             retries = _RETRIES_MIN if isinstance(error, Interrupted) else 0
@@ -206,11 +225,11 @@ class IntentWriter:
             caller.result.set_result(outcome)
 
     async def _abort(self) -> None:
-        with suppress(MoldauError):  # the next `begin` ends it, or another process, or the coordinator
+        with suppress(MoldauError):  # the next `begin`, another process or the coordinator will end the transaction
             await self._transactions.abort()
 
     async def close(self) -> None:
-        """Calls that still wait fail; their outcome is unknown."""
+        """Stop writing, and fail the waiting calls. Their writes may or may not be stored."""
         task, self._task = self._task, None
         for request in list(self._waiting):
             self._settle(request, StoreError("the store was closed during a write, which may or may not be stored"))
@@ -229,7 +248,10 @@ def _overtaken(partition: int) -> Interrupted:
 
 
 async def _all(calls: Iterable[Awaitable[T]]) -> list[T]:
-    """Run calls concurrently. An error is raised only after all have ended, so none reaches into the next attempt."""
+    """Run calls concurrently and return their results.
+
+    An error is raised only after all calls have ended, so that none overlaps with a retry.
+    """
     pending = list(calls)
     if len(pending) < 2:
         return [await call for call in pending]

@@ -1,7 +1,6 @@
-"""On brokers that do not check versions, the client reads from a local index and writes in transactions.
+"""Assembles the reader and the writer for brokers that do not check versions.
 
-Use one `index` file for each topic. Processes on one machine can share the file. A write takes about seven requests in
-a row, which the waiting writes of a process share. Offsets have gaps, because each transaction ends with a marker.
+Reads use a local index, and writes use Kafka transactions.
 
 If a stream has lost all its records or its deletion marker, only the local indexes that had it know its version. Any
 other process logs a warning, and starts the stream anew.
@@ -20,7 +19,10 @@ from moldau.eventstore.logs.log import EventLog
 
 
 class KafkaStreams:
-    """Takes over `log`, a fork that fetches through `topic`. `index`: the index file; temporary if empty."""
+    """Holds the reader and the writer for a topic on Apache Kafka.
+
+    It owns `log`, which must fetch through `topic`. `index` is the path of the index, or empty for a temporary file.
+    """
 
     def __init__(
         self, connection: Connection, log: EventLog, topic: GuardedTopic, index: str, replication_factor: int | None

@@ -1,4 +1,4 @@
-"""Decides which waiting writes go into one Kafka transaction. Pure: it only reads the local index."""
+"""Decides from the local index which waiting writes go into the next Kafka transaction."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ Ends = dict[int, int]  # for each partition that was written, the offset after t
 
 @dataclass(slots=True, eq=False)
 class WriteRequest:
-    """One call of `append` (`is_append`) or `commit`.
+    """One waiting call of `append` or `commit`.
 
-    `sent`: where its events are in the latest transaction that was asked to commit. It is set until the outcome of that
-    transaction is known.
+    `sent` holds the request's end offsets in the latest transaction that tried to commit. They show later whether that
+    commit succeeded.
     """
 
     writes: Sequence[StreamWrite]
@@ -27,7 +27,7 @@ class WriteRequest:
     trace: str
     is_append: bool
     sent: Ends | None = None
-    history: int = 0  # of the index, when the request was made
+    history: int = 0  # the index's loss counter when the request was made
 
     def expectations(self) -> list[tuple[str, int]]:
         return list(expectations(self.writes, self.checks).items())
@@ -35,10 +35,11 @@ class WriteRequest:
 
 @dataclass(slots=True)
 class Plan:
-    """`positions`: for each partition that the accepted requests touch, the offset up to which they were checked.
+    """The contents of one Kafka transaction.
 
-    `accepted` holds each request's ends if the batches start at these positions. `settled` requests need no write.
-    A request in neither waits for the next transaction.
+    `positions` holds the offset up to which each partition was checked. `accepted` holds each request's end offsets,
+    assuming that the batches start at those positions. `settled` requests need no write. All other requests wait for
+    the next transaction.
     """
 
     positions: dict[int, int] = field(default_factory=dict)
@@ -48,7 +49,10 @@ class Plan:
 
 
 def plan_group(requests: Iterable[WriteRequest], index: StreamIndex, partition_of: Callable[[str], int]) -> Plan:
-    """The index must have been updated after the requests were made, and after they were last sent."""
+    """Check requests against the index, and plan a transaction with the ones that can be written together.
+
+    The index must have been updated since the requests were made or last sent.
+    """
     plan = Plan()
     written: set[str] = set()
     ends: Ends = {}
@@ -63,17 +67,17 @@ def plan_group(requests: Iterable[WriteRequest], index: StreamIndex, partition_o
                 continue  # no conflict yet: the earlier write may still be aborted
             for partition in set(map(partition_of, streams)) - plan.positions.keys():
                 ends[partition] = plan.positions[partition] = index.position(partition)
-            own = plan.accepted[request] = {}
+            offsets = plan.accepted[request] = {}
             for write in request.writes:
                 partition = partition_of(write.stream)
-                own[partition] = ends[partition] = ends[partition] + len(write.events)
+                offsets[partition] = ends[partition] = ends[partition] + len(write.events)
                 plan.batches.setdefault(partition, []).append((request, write))
                 written.add(write.stream)
     return plan
 
 
 def _outcome(request: WriteRequest, index: StreamIndex, partition_of: Callable[[str], int]) -> Ends | StoreError | None:
-    """The result that the committed events already determine, if they do."""
+    """Return a request's result or error if the committed events already decide it, or None if it needs a write."""
     stream, expected, events = request.writes[-1]
     if request.history != index.history:
         return HistoryChanged(*request.writes[0][:2])

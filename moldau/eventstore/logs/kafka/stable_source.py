@@ -13,7 +13,10 @@ _CLEANUP_S = 20  # twice Kafka's default `transaction.abort.timed.out.transactio
 
 
 class StableSource:
-    """Implements `IndexSource`. `log` fetches through `topic`, and nobody else waits on its long polls."""
+    """An `IndexSource` that can wait for open transactions.
+
+    `log` must fetch through `topic`, and must not be shared, because long polls block its connections.
+    """
 
     def __init__(self, log: EventLog, topic: AsyncTopic, queue: TurnQueue) -> None:
         self.partitions, self.identity = log.partitions, log.identity
@@ -30,7 +33,7 @@ class StableSource:
         return self._log.interruptions
 
     async def fetch(self, partition: int, offset: int) -> EventPage:
-        """Never waits for an open transaction. The page's end is past everything that was acknowledged.
+        """Fetch a page whose end offset is after all acknowledged events, without waiting for open transactions.
 
         Until its followers have fetched, a new leader has an old high watermark. Fetch returns it, while ListOffsets
         fails (KIP-207). So a page counts only if ListOffsets has succeeded in the same leader epoch before.
@@ -51,12 +54,15 @@ class StableSource:
         return None if leader is None else leader.epoch
 
     async def wait_past(self, partition: int, offset: int) -> EventPage:
-        """The page at `offset`, once the transaction that is open there has ended. Raises StoreError."""
+        """Wait for the open transaction at `offset` to end, and return the page there.
+
+        Try to abort a writer that holds its turn too long. Raise StoreError if the transaction stays open.
+        """
         clock, queue = asyncio.get_running_loop().time, self._queue
         started = since = clock()
         while True:
             page = await self._log.fetch(partition, offset, POLL_MS / 1000)
-            if page.next_offset > offset or page.end_offset <= offset:  # the latter after a restore
+            if page.next_offset > offset or page.end_offset <= offset:  # a restore can shorten the log
                 return page
             if clock() - started > queue.timeout_ms / 1000 + _CLEANUP_S:
                 raise StoreError(

@@ -1,14 +1,4 @@
-"""A store on Apache Kafka needs these ACLs. An error names those that are missing.
-
-- Every program needs `read,describe-configs on topic TOPIC`, and `create` if the topic does not exist.
-- A writer also needs `write on topic TOPIC`, `read,write,create on topic TOPIC-turns` and
-  `write on transactional-id prefixed TOPIC`.
-
-The same holds for the topics of snapshots, subscriptions and processes, whose names start with `TOPIC-`.
-
-Implementation:
-The Kafka transactions of one store handle: its producer and its place in the queue.
-"""
+"""Runs a store's Kafka transactions, each of which first waits for its turn in the writers' queue."""
 
 from __future__ import annotations
 
@@ -29,7 +19,10 @@ from moldau.eventstore.logs.topic_creation import create_topic
 
 
 class QueuedTransactions:
-    """Implements `Transactions`. The queue's topic is created by the first `begin`, so readers need no right to it."""
+    """Runs Kafka transactions in turns with other processes.
+
+    The first `begin` creates the queue's topic, so programs that only read need no permission for it.
+    """
 
     def __init__(
         self, connection: Connection, topic: GuardedTopic, queue: turns.TurnQueue, replication_factor: int | None
@@ -77,6 +70,7 @@ class QueuedTransactions:
 
     @asynccontextmanager
     async def _explained(self) -> AsyncIterator[None]:
+        """Turn fencing errors into Interrupted, and name the missing ACLs in authorization errors."""
         try:
             yield
         except ProducerFenced as error:
@@ -89,7 +83,7 @@ class QueuedTransactions:
             raise KafkaError(error.code, explanation(self._connection, await self._missing_rights())) from None
 
     async def _missing_rights(self) -> list[RequiredAcl]:
-        """All that a writer needs, if the cluster does not reveal which are missing."""
+        """Return the ACLs that the writer lacks, or all required ACLs if the cluster does not reveal which."""
         queue = self._queue
         rights = [
             RequiredAcl("write", "transactional-id", queue.transactional_id, prefix=self._topic.name),

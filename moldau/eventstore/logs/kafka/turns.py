@@ -1,21 +1,10 @@
-"""Writing processes queue in the topic `TOPIC-turns`, which holds no data.
+"""Lets writing processes take turns, using the single partition of `TOPIC-turns` as a queue.
 
-The topic keeps its records for an hour, and is recreated if it is deleted.
+A transaction starts with a ticket, a record whose key is its transactional id. The last stable offset points to the
+first ticket whose transaction is still open, so the brokers keep the order. A waiting process aborts a transaction that
+holds its turn for too long.
 
-A killed writer delays all writers, and the readers of the partitions that it wrote to. A waiting process aborts the
-open transaction after 30% of `transaction.timeout.ms` in the store's `settings` (default 10000, at least 1000). A
-writer that was only slow tries again. Each further dead process in the queue adds about a second.
-
-Projections, subscriptions, other consumers and programs without the right to the transactional ids abort nothing. They
-wait at most for that whole timeout, plus the brokers' `transaction.abort.timed.out.transaction.cleanup.interval.ms`
-(default 10000).
-
-Implementation:
-The queue in which the processes of a store take turns: the one partition of the topic `TOPIC-turns`.
-
-A transaction starts with a ticket, a record whose key is its transactional id. The partition's last stable offset is
-the first ticket whose transaction is still open, so the brokers keep the queue: first come, first served. No write
-depends on it for safety, and the topic may be deleted at any time.
+No write depends on the queue for safety, and the topic may be deleted at any time.
 """
 
 from __future__ import annotations
@@ -39,21 +28,24 @@ CONFIGS = {"cleanup.policy": "delete", "retention.ms": "3600000", "segment.ms": 
 POLL_MS = 250
 
 _TIMEOUT_SETTING, _DEFAULT_TIMEOUT_MS = "transaction.timeout.ms", 10_000
-_PATIENCE = 0.3  # of the transaction timeout
-_NEXT_PATIENCE = 0.2  # of the first: processes often die together
+_PATIENCE = 0.3  # the share of the transaction timeout after which a blocking writer is aborted
+_NEXT_PATIENCE = 0.2  # shortens that wait for further writers, because processes often die together
 
 logger = logging.getLogger("moldau.eventstore")
 
 
 def transaction_timeout_ms(connection: Connection) -> int:
-    given = str(connection.settings.get(_TIMEOUT_SETTING, _DEFAULT_TIMEOUT_MS))
-    if not given.isdecimal() or int(given) < 1000:
-        raise ValueError(f"{_TIMEOUT_SETTING} must be a number of at least 1000, not {given!r}")
-    return int(given)
+    text = str(connection.settings.get(_TIMEOUT_SETTING, _DEFAULT_TIMEOUT_MS))
+    if not text.isdecimal() or int(text) < 1000:
+        raise ValueError(f"{_TIMEOUT_SETTING} must be a number of at least 1000, not {text!r}")
+    return int(text)
 
 
 class TurnQueue(AsyncTopic):
-    """`patience_s`: for how long a process may keep its turn before those who wait abort its transaction."""
+    """The queue in which writing processes wait for their turn.
+
+    A process may hold its turn for `patience_s` before the others abort its transaction.
+    """
 
     def __init__(self, connection: Connection, event_topic: str) -> None:
         super().__init__(connection, event_topic + SUFFIX)
@@ -64,6 +56,7 @@ class TurnQueue(AsyncTopic):
         self._last_turn = -2
 
     def ticket(self) -> bytes:
+        """Return the batch that a transaction writes to join the queue."""
         return bytes(build_batch([Record(0, time.time_ns() // 1_000_000, self.transactional_id.encode(), b"")]))
 
     async def wait_for(self, ticket: int) -> None:
@@ -71,7 +64,7 @@ class TurnQueue(AsyncTopic):
         clock = asyncio.get_running_loop().time
         started = since = clock()
         head, patience_s = -1, self.patience_s
-        is_first = ticket in (0, self._last_turn + 2)  # only the marker of its own last transaction is between them
+        is_first = ticket in (0, self._last_turn + 2)  # only our last transaction's marker is in between
         while not is_first and not await self._is_stable(ticket - 1):
             if clock() - started > self.timeout_ms / 1000:
                 raise Interrupted(f"other processes kept their turn in {self.name} for {clock() - started:.0f} s")
@@ -83,6 +76,7 @@ class TurnQueue(AsyncTopic):
         self._last_turn = ticket
 
     async def _is_stable(self, offset: int) -> bool:
+        """Poll once, and return whether all transactions up to `offset` have ended."""
         try:
             return (await self.fetch(0, offset, POLL_MS)).next_offset > offset
         except KafkaError as error:
@@ -91,9 +85,9 @@ class TurnQueue(AsyncTopic):
             return True  # retention has deleted the earlier tickets
 
     async def evict(self, ticket: int | None = None) -> None:
-        """Abort the transaction of a ticket, by default of the one whose turn it is, by taking its id.
+        """Abort the transaction that owns a ticket by fencing its producer. The default is the head of the queue.
 
-        A failure is no error: a reader may lack the permission, and the coordinator aborts the transaction later.
+        Errors are ignored: a reader may lack the permission, and the coordinator aborts the transaction later anyway.
         """
         with suppress(MoldauError):
             if not self.leaders:
@@ -108,9 +102,10 @@ class TurnQueue(AsyncTopic):
                 logger.warning("Aborted the transaction of %s, which blocked the store: it stopped or is slow", owner)
 
     async def _owner(self, ticket: int) -> str:
+        """Return the transactional id in the record at the offset `ticket`, or an empty string."""
         leader = await self._leader(0)
-        asked = FetchPartition(0, leader.epoch, ticket, partition_max_bytes=1024)
-        request = FetchRequest(max_wait_ms=0, topics=[FetchTopic(self.name, self.id, [asked])])  # read_uncommitted
+        partition = FetchPartition(0, leader.epoch, ticket, partition_max_bytes=1024)
+        request = FetchRequest(max_wait_ms=0, topics=[FetchTopic(self.name, self.id, [partition])])  # read_uncommitted
         response = await self._ask_leader(0, leader, request, FetchResponse)
         records = response.responses[0].partitions[0].records if response.responses else None
         batch = next(read_batches(records or b"", cut_tail=True), None)

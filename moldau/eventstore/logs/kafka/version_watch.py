@@ -1,12 +1,7 @@
-"""Readers notice the wrong versions that Apache Kafka accepts from a plain producer.
+"""Logs records with wrong stream versions, which Apache Kafka accepts from plain producers and mirrors.
 
-After a record with a wrong or missing version, or in the wrong partition, its stream raises `StreamCorrupt` with the
-record's offset. Other streams are not affected. To repair the stream, copy the topic without that record. Projections,
-subscriptions and `read_all` get the record. They log an error if they have seen the stream's previous event in the same
-run.
-
-An exact copy of an earlier event, as a mirror may write after a restart, counts once in its stream. Readers of all
-events get it twice, and log that error.
+Projections, subscriptions and `read_all` still receive such a record. A gap or duplicate is noticed only if the reader
+has seen the stream's previous event in the same run.
 """
 
 from __future__ import annotations
@@ -24,8 +19,8 @@ logger = logging.getLogger("moldau.eventstore")
 class VersionWatch:
     """Logs an error for each page with a record that does not continue its stream.
 
-    It cannot raise one: a reader that starts in the middle of the log knows only the streams that it has seen since, so
-    the same record would stop it in one run and not in the next.
+    It raises no exception, because a reader that starts in the middle of the log knows only some of the streams. The
+    same record would then stop one run but not the next.
     """
 
     def __init__(self, topic: str) -> None:
@@ -33,6 +28,7 @@ class VersionWatch:
         self._partitions: dict[int, tuple[int, dict[str, int]]] = {}  # the next offset, and versions
 
     def observe(self, partition: int, offset: int, page: EventPage) -> None:
+        """Track the stream versions in a page fetched at `offset`, and log an error if any is out of sequence."""
         expected_offset, versions = self._partitions.get(partition, (-1, {}))
         if offset != expected_offset or page.start_offset > offset or len(versions) > STREAMS_MAX:
             versions = {}
