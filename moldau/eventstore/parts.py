@@ -1,4 +1,4 @@
-"""The parts of a store that its readers and writers share. Not public."""
+"""Holds the internal components that a store's readers and writers share."""
 
 from __future__ import annotations
 
@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True)
 class StoreParts:
+    """A store's log, codec, encryption and tracer, with helpers that combine them."""
+
     topic: str
     log: EventLog
     codec: EventCodec
@@ -33,7 +35,10 @@ class StoreParts:
             raise RuntimeError("the store is not open: use it inside `async with`")
 
     async def encode(self, stream: str, events: Sequence[Any], metadata: bytes) -> tuple[list[EncodedEvent], list[Any]]:
-        """The stored form of new events, and the events that readers will get from it. Raises InvalidEvent."""
+        """Encode and encrypt new events. Return their stored forms, and the events as readers will decode them.
+
+        Raise InvalidEvent if an event cannot be stored.
+        """
         if type(events) in self.codec.names:
             raise TypeError(f"events must be a list: write [{type(events).__name__}(...)]")
         stored, read_back = [], []
@@ -46,7 +51,10 @@ class StoreParts:
         return stored, read_back
 
     async def reveal(self, events: Sequence[StoredEvent], subjects: set[str] | None = None) -> Sequence[StoredEvent]:
-        """Prepare events for decoding: decrypt them as `FieldEncryption.reveal` does, and look for renamed fields."""
+        """Decrypt or mask the personal fields of stored events, and warn about renamed fields.
+
+        The subjects whose values were revealed are added to `subjects`.
+        """
         if events:
             events = events if self.privacy is None else await self.privacy.reveal(events, subjects)
             self.codec.sample(events)
@@ -54,17 +62,21 @@ class StoreParts:
 
     @property
     def generation(self) -> int:
+        """A counter that increases whenever decrypted values may have become outdated."""
         return 0 if self.privacy is None else self.privacy.keyring.generation
 
     async def forgot_since(self, generation: int) -> bool:
-        """Whether values that were revealed at this `generation` may be outdated."""
+        """Return whether a subject may have been forgotten since the key cache had this `generation`."""
         if self.privacy is None:
             return False
         await self.privacy.keyring.refresh()
         return self.privacy.keyring.generation != generation
 
     def recorded(self, revealed: StoredEvent, position: Position) -> list[Recorded]:
-        """The events of a record: one, unless an upcaster splits it. Anchors `position`. Raises UnknownEvent."""
+        """Decode a decrypted record into one `Recorded` event, or into several if an upcaster splits it.
+
+        The record also becomes the anchor of `position`. Raise UnknownEvent if it cannot be decoded.
+        """
         stream, version, partition, offset, time_ms, _, id, _, metadata = revealed
         event = self.codec.decode(revealed)
         position._record = revealed
@@ -87,14 +99,17 @@ class StoreParts:
         return self.recorded(revealed, self.position_after(stored.stream, stored.offset + 1))
 
     def position_after(self, stream: str, next_offset: int) -> Position:
-        """A position that covers only the stream's partition."""
+        """Return a position with `next_offset` in the stream's partition, and 0 in all others."""
         log = self.log
         offsets = [0] * log.partitions
         offsets[log.partition_of(stream)] = next_offset
         return Position(tuple(offsets), log.identity)
 
     def begin(self, after: Position | None) -> Position:
-        """Where a reader starts. Raises ForeignPosition."""
+        """Return a reader's start position: `after`, or else the beginning of the topic.
+
+        Raise ForeignPosition if `after` belongs to another topic.
+        """
         partitions, identity = self.log.partitions, self.log.identity
         if after is None:
             return Position((0,) * partitions, identity)

@@ -1,6 +1,7 @@
 """Turns off psycopg's prepared statements on connections that go through a pooler, such as PgBouncer.
 
-A pooler may run each transaction in another server session, where a statement's name is unknown or another client's.
+A pooler may run each transaction in a different server session. There, a statement's name may be unknown, or may belong
+to another client.
 """
 
 from __future__ import annotations
@@ -12,14 +13,17 @@ from sqlalchemy import Engine, event
 
 
 def detect_poolers(engine: Engine) -> Engine:
-    """Check each new connection of `engine`, and return the engine."""
+    """Make `engine` disable prepared statements on connections through a pooler, and return the engine."""
     if engine.dialect.name == "postgresql" and engine.dialect.driver == "psycopg":
         event.listen(engine.pool, "connect", _prepare_only_if_direct)
     return engine
 
 
 def _prepare_only_if_direct(connection: Any, record: Any) -> None:
-    """A pooler announces an invented process id at login, because it must route cancel requests itself."""
+    """Disable prepared statements if the connection goes through a pooler.
+
+    A pooler announces its own process id at login, to route cancel requests. That id differs from the server's.
+    """
     driver = record.driver_connection
     with closing(connection.cursor()) as cursor:
         cursor.execute("SELECT pg_backend_pid()")

@@ -1,4 +1,6 @@
-"""The position of a reader of all events: an offset per partition and the topic id. As text:
+"""Defines a reader's position in a store: an offset for each partition, and the topic id.
+
+A position has these text forms:
 
 3,0,5@0f6c…   the offsets, then the topic's id in hex
 3,0,5         without an id: accepted for any topic with as many partitions
@@ -17,7 +19,7 @@ CHECKSUM_LENGTH = 4
 
 
 def id_checksum(id: str) -> str:
-    """Return the checksum of a write's id, which tells it from another write that gets its offset after a loss."""
+    """Return the checksum of a write's id, which distinguishes writes that get the same offset after a data loss."""
     return f"{zlib.crc32(id.encode()) & 0xFFFF:04x}"
 
 
@@ -26,7 +28,7 @@ def stream_hash(stream: str) -> int:
 
 
 class Anchor(NamedTuple):
-    """Identifies a record, even if a restore has given its offset to another.
+    """Identifies a record, even if another record gets its offset after a restore.
 
     Attributes:
         offset: The offset of the record.
@@ -70,7 +72,7 @@ class Anchor(NamedTuple):
 
 
 def newer(one: Anchor | None, other: Anchor) -> Anchor:
-    """Return the anchor with the higher offset. Its record proves the other's too."""
+    """Return the anchor with the higher offset. If its record still exists, the earlier record was not lost either."""
     return one if one is not None and one.offset > other.offset else other
 
 
@@ -98,7 +100,7 @@ class Position(_Offsets):
     topic_id: str = ""
     write_checksum: str = ""
     _anchors: tuple[Anchor | None, ...] = ()
-    _record: StoredEvent | None = None  # each event has a position, and few are stored, so its anchor is made on demand
+    _record: StoredEvent | None = None  # the anchor is computed on demand, because few positions are ever stored
 
     def __new__(cls, offsets: tuple[int, ...], topic_id: str = "", anchors: tuple[Anchor | None, ...] = ()) -> Self:
         position = tuple.__new__(cls, (offsets,))

@@ -55,7 +55,7 @@ async def recent_streams(
         scan = _PartitionScan(log, partition, prefix, receipts, scan_bytes // log.partitions)
         scan_limited |= not await scan.run(limit + 1, max(1, scan_offsets // log.partitions))
         # Within a partition the offsets decide, because the clocks of writers differ.
-        streams += sorted(scan.found.values(), key=lambda each: -each.offset)[: limit + 1]
+        streams += sorted(scan.found.values(), key=lambda summary: -summary.offset)[: limit + 1]
     if log.partitions > 1:
         streams.sort(key=lambda summary: -summary.time_ms)
     return RecentStreams(streams[:limit], len(streams) > limit, scan_limited)

@@ -1,26 +1,10 @@
-"""A store keeps its events in one topic, which it creates with unlimited retention.
+"""Implements the event log on a topic: creates the topic, fetches from it, and selects a reader and a writer.
 
-If an existing topic only inherits its retention from the brokers, the store makes it unlimited when it opens. This
-needs the permission `alter-configs`. A retention that is set on the topic itself is kept.
+Moldau brokers check stream versions and answer queries for single streams. For Apache Kafka, `logs.kafka` does both in
+the client. Each writer rejects a leader of the other kind, and the write then goes to the other writer.
 
-On Apache Kafka, a store rejects a topic that is compacted, or whose first record is not an event. A store warns if
-retention is limited. While a request is in flight, the store refreshes its metadata twice a second, so it finds a new
-leader without waiting for a timeout.
-
-If the topic is deleted and created again, its id changes:
-
-- An open store raises `TopicIdChanged`. Open the store again.
-- Reading after an old position raises `ForeignPosition`. Projections stop until you rebuild them, and subscriptions
-  stop until you pass `skip_deleted`.
-- The `index` file is rebuilt. Old snapshots and parked events are ignored.
-- Encryption keys belong to the topic's name, so forgotten subjects stay forgotten. To start afresh, also delete the
-  topic `TOPIC-keys` and the key database.
-
-Implementation:
-An event log on a topic: creates it, fetches from it, and chooses how streams are read and written.
-
-Where brokers check versions (Moldau), they also serve single streams. Elsewhere (Apache Kafka), `logs.kafka` does both
-in the client. Each writer refuses a leader of the other kind, and the write then goes to the other writer.
+The topic must keep all its events. It is therefore created with unlimited retention, and a compacted topic is rejected
+on Apache Kafka.
 """
 
 from __future__ import annotations
@@ -75,7 +59,9 @@ T = TypeVar("T")
 
 
 class TopicLog:
-    """`partitions` applies when the topic is created. With 0 the topic must already exist, and is not altered.
+    """An `EventLog` that is stored in a topic.
+
+    `partitions` applies only when the topic is created. With 0, the topic must already exist and is not altered.
 
     `operations` are the ACL operations to recommend to a user who may not open the topic.
     """
@@ -107,7 +93,7 @@ class TopicLog:
             self, self._topic, connection, self._losses, admit=self._topic.admit, producers_max=producers_max
         )
         self._streams = BrokerStreams(self, self._topic, connection, self._losses, index)
-        self._is_checked = True  # by the brokers
+        self._is_checked = True  # whether the brokers check versions
         self._came_from_kafka = False  # known even if the topic is empty
         self._kafka: KafkaStreams | None = None
         self._watch: VersionWatch | None = None
@@ -125,7 +111,7 @@ class TopicLog:
         return self._is_checked
 
     async def run(self, use: Callable[[TopicLog], Awaitable[T]]) -> T:
-        """Open the log, await `use`, and close the log. For tools, which have no store."""
+        """Open the log, await `use`, and close the log. Tools use this instead of a store."""
         try:
             await self.open()
             return await use(self)
@@ -169,7 +155,7 @@ class TopicLog:
         return await self._with_retries(describe)
 
     async def keeps_deleted(self) -> str:
-        """Where the events of a stream that is deleted now will stay; empty if the brokers remove all of them."""
+        """Return a message that says where a deleted stream's events would remain, or "" if all are removed."""
         if not self.removes_deleted:
             return f"the brokers of {self._topic.name} keep its events"
         if settings_in(await self._describe()).get("remote.storage.enable", "").strip().lower() == "true":
@@ -177,13 +163,14 @@ class TopicLog:
         return ""
 
     async def require_own_times(self) -> None:
-        """Raises StoreError if the brokers replace the times of records."""
+        """Raise StoreError if the brokers overwrite the timestamps of records."""
         if settings_in(await self._describe()).get("message.timestamp.type") == "LogAppendTime":
             raise StoreError(
                 f"The topic {self._topic.name} would replace the original times: set message.timestamp.type=CreateTime"
             )
 
     async def _check_settings(self) -> None:
+        """Detect whether the brokers check versions, and validate the topic's settings and retention."""
         response = await self._describe()
         name, values = self._topic.name, settings_in(response)
         self._is_checked = values.get(CONDITION) == KEY_VERSION
@@ -194,7 +181,10 @@ class TopicLog:
             await keep_events(self._topic, response, may_alter=self.partitions > 0)
 
     async def _require_event_topic(self, values: Mapping[str, str]) -> None:
-        """On Moldau, a topic without conditional append is accepted only if it holds events: it came from Kafka."""
+        """Raise StoreError if a topic without conditional append is compacted or is not an event topic.
+
+        On Moldau, such a topic is accepted only if the store was migrated from Kafka.
+        """
         name = self._topic.name
         if "compact" in values.get("cleanup.policy", ""):
             raise StoreError(
@@ -299,25 +289,26 @@ class TopicLog:
         return self._kafka
 
     async def fetch(self, partition: int, offset: int, wait_s: float = 0) -> EventPage:
-        waits_ms = [int(wait_s * 1000)]  # a retry returns at once, so that the reader checks its history
+        """Return a page of events from `offset`, or from the log start if that offset was deleted."""
+        waits_ms = [int(wait_s * 1000)]  # only the first attempt waits, so that the reader soon checks for losses
 
         async def fetch() -> EventPage:
             first = offset
             try:
-                found = await self._topic.fetch(partition, first, waits_ms.pop() if waits_ms else 0)
+                fetched = await self._topic.fetch(partition, first, waits_ms.pop() if waits_ms else 0)
             except KafkaError as error:
                 if error.code is not ErrorCode.OFFSET_OUT_OF_RANGE:
                     raise
                 first = await self._start_after_deletion(partition, offset)
-                found = await self._topic.fetch(partition, first)
+                fetched = await self._topic.fetch(partition, first)
             events, traces = [], dict[int, str]()
-            for batch in found.batches:
+            for batch in fetched.batches:
                 for at, time_ms, stream, version, type, id, data, trace, metadata in read_events(batch):
                     if at >= first:
                         events.append(StoredEvent(stream, version, partition, at, time_ms, type, id, data, metadata))
                         if trace:
                             traces[at] = trace
-            page = EventPage(events, found.next_offset, found.end_offset, found.start_offset, traces)
+            page = EventPage(events, fetched.next_offset, fetched.end_offset, fetched.start_offset, traces)
             if self._watch is not None:
                 self._watch.observe(partition, offset, page)
             return page
@@ -325,7 +316,7 @@ class TopicLog:
         return await self._with_retries(fetch)
 
     async def _start_after_deletion(self, partition: int, offset: int) -> int:
-        """The log start offset after an out-of-range fetch. Raises EventsLost if the log ends before `offset`."""
+        """Return the log start offset after an out-of-range fetch. Raise EventsLost if the log ends before `offset`."""
         start = await self._topic.start(partition)
         if offset < start:
             return start

@@ -1,1 +1,1 @@
-"""Personal fields: encrypted with a key per subject, and forgotten by deleting that key."""
+"""Encrypts personal fields with one key per subject, and erases them by deleting that key."""

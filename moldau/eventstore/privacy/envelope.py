@@ -1,4 +1,6 @@
-"""Encrypted data describes itself, so reading it needs no event classes.
+"""Defines the formats of encrypted events, snapshots and process states.
+
+Encrypted data describes itself, so decrypting it needs no event classes.
 
 An event has one entry per subject in its first member, and a placeholder where each value was:
 
@@ -8,9 +10,8 @@ An event has one entry per subject in its first member, and a placeholder where 
 `values` is a nonce of 12 bytes, then AES-256-GCM of the JSON array of the values, padded with spaces to a multiple of
 16 bytes. The stream, the type, the subject, the key id, the paths and the masks are authenticated with it.
 
-Implementation:
-Derived data is a line `{"SUBJECT": KEY_ID, ...}`, a nonce and the ciphertext, under a key that is derived from the keys
-of all its subjects. Without subjects, the data follows the line as it is.
+Snapshots and process states are "sealed": a line `{"SUBJECT": KEY_ID, ...}` is followed by a nonce and the ciphertext.
+The key is derived from the keys of all those subjects. Without subjects, the data follows the line unencrypted.
 """
 
 from __future__ import annotations
@@ -47,12 +48,15 @@ class Key(NamedTuple):
 
 
 class Entry(msgspec.Struct):
+    """One subject's encrypted values in an event, with their paths and masks."""
+
     subject: str
     key: str
     masks: list[tuple[Path, msgspec.Raw]]
     values: bytes = b""
 
     def context(self, stream: str, type: str) -> bytes:
+        """Return the associated data that AES-GCM authenticates together with the values."""
         return _encode([ENVELOPE, stream, type, self.subject, self.key, self.masks])
 
 
@@ -64,25 +68,28 @@ _ENVELOPE_DECODER = msgspec.json.Decoder(_Envelope)
 
 
 def encrypt_event(stream: str, type: str, tree: Any, values: Sequence[PersonalValue], keys: Mapping[str, Key]) -> bytes:
-    """Changes `tree`, which must be a JSON object."""
+    """Return an event's JSON with its personal values encrypted. `tree`, the parsed object, is changed in place."""
     entries = []
     for subject, key in keys.items():
-        own = [each for each in values if each.subject == subject]
-        entry = Entry(subject, key.id, [(each.path, msgspec.Raw(_encode(each.mask))) for each in own])
-        plain = _encode([each.value for each in own])
+        personal = [value for value in values if value.subject == subject]
+        entry = Entry(subject, key.id, [(item.path, msgspec.Raw(_encode(item.mask))) for item in personal])
+        plain = _encode([item.value for item in personal])
         entry.values = _encrypt(key.secret, plain + b" " * (-len(plain) % _PADDING), entry.context(stream, type))
         entries.append(entry)
-    replace(tree, ((each.path, PLACEHOLDER) for each in values if each.subject in keys))
+    replace(tree, ((value.path, PLACEHOLDER) for value in values if value.subject in keys))
     return _encode({ENVELOPE: entries, **tree})
 
 
 def entries_of(data: bytes) -> list[Entry]:
-    """Raises one of DAMAGED."""
+    """Return the per-subject entries of an encrypted event. Invalid data raises an error listed in `DAMAGED`."""
     return _ENVELOPE_DECODER.decode(data).entries
 
 
 def decrypt_event(stored: StoredEvent, entries: Sequence[Entry], keys: Mapping[str, Key | None]) -> bytes:
-    """The event's plain JSON, with masks for the subjects whose key is None. Raises one of DAMAGED."""
+    """Return an event's decrypted JSON, with masks for the subjects whose key is None.
+
+    Invalid data raises an error listed in `DAMAGED`.
+    """
     tree = parse_exactly(stored.data)
     del tree[ENVELOPE]
     for entry in entries:
@@ -96,6 +103,7 @@ def decrypt_event(stored: StoredEvent, entries: Sequence[Entry], keys: Mapping[s
 
 
 def replace(tree: Any, values: Iterable[tuple[Path, Any]]) -> None:
+    """Set each value at its path in the parsed JSON `tree`."""
     for path, value in values:
         holder = tree
         for step in path[:-1]:
@@ -104,17 +112,18 @@ def replace(tree: Any, values: Iterable[tuple[Path, Any]]) -> None:
 
 
 def seal(data: bytes, keys: Mapping[str, Key]) -> bytes:
+    """Encrypt data so that reading it needs all of `keys`. A header line lists their ids."""
     head = _encode({subject: keys[subject].id for subject in sorted(keys)})
     return head + b"\n" + (_encrypt(_derived(keys), data, head) if keys else data)
 
 
 def key_ids_of(sealed: bytes) -> dict[str, str]:
-    """By subject. Raises one of DAMAGED."""
+    """Return the key ids in the header of sealed data, by subject."""
     return msgspec.json.decode(sealed[: sealed.index(b"\n")], type=dict[str, str])
 
 
 def unseal(sealed: bytes, keys: Mapping[str, Key]) -> bytes:
-    """Raises one of DAMAGED."""
+    """Decrypt the result of `seal`. Invalid data raises an error listed in `DAMAGED`."""
     head, _, body = sealed.partition(b"\n")
     return _decrypt(_derived(keys), body, head) if keys else body
 

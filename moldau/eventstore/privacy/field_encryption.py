@@ -1,13 +1,10 @@
-"""The personal fields of new events are encrypted with AES-256-GCM, and those of stored events decrypted or masked.
+"""Encrypts the personal fields of new events, and decrypts or masks them in stored events.
 
-- Each record lists its own encrypted fields and masks, so fields can be renamed. Other Kafka clients, and Moldau before
-  0.3, see `(encrypted)`.
-- An upcaster gets the plain values or the masks. If it splits an event, the markers of all parts apply. Return the same
-  number of parts for masks, so that their ids stay the same.
-- A field that becomes personal later is masked in old events too, but their records keep the plain value.
-- For a forgotten subject, only the mask or `None` can be appended. Even the retry of an earlier append raises
-  `SubjectForgotten`.
-- Errors name the field but never its value, and omit the messages of validators and upcasters.
+Each record lists its own encrypted fields and masks, so fields can be renamed. A field that becomes personal later is
+masked when old events are read, but their records keep the plain value. For a forgotten subject, only the mask or
+`None` can be appended.
+
+Errors name fields but never values, and omit the messages of validators and upcasters.
 """
 
 from __future__ import annotations
@@ -42,14 +39,17 @@ class _PersonalPart(NamedTuple):
 
 
 class FieldEncryption:
-    """Only a store with `keys` has one. It works on stored JSON. Methods raise KeyMissing and KeysUnavailable."""
+    """Encrypts and decrypts personal fields in stored JSON. Methods may raise KeyMissing and KeysUnavailable."""
 
     def __init__(self, codec: EventCodec, keyring: Keyring) -> None:
         self._codec = codec
         self.keyring = keyring
 
     async def protect(self, stream: str, event: Any, encoded: EncodedEvent) -> EncodedEvent:
-        """The event with its personal fields encrypted. Raises InvalidEvent, SubjectForgotten."""
+        """Return the encoded event with its personal fields encrypted.
+
+        Raise SubjectForgotten if it has a value of a forgotten subject, and InvalidEvent if it cannot be encrypted.
+        """
         if type(event) not in self._codec.personal_types:
             return encoded
         name = type(event).__name__
@@ -63,13 +63,13 @@ class FieldEncryption:
             raise InvalidEvent(f"{name} was not appended: personal values need an event with named fields")
         self._check_masks(name, encoded, values)
         keys = {}
-        for subject in dict.fromkeys(each.subject for each in values):
+        for subject in dict.fromkeys(value.subject for value in values):
             if not is_subject(subject):
                 raise InvalidEvent(f"{name} was not appended: {SUBJECT_RULE}")
             key = await self.keyring.key_for_writing(subject)
             if key is not None:
-                keys[subject] = key  # also for a value that equals its mask: a plain False would betray each True
-            elif any(each.subject == subject and each.value != each.mask for each in values):
+                keys[subject] = key  # encrypt values that equal the mask too: a plain False would reveal every True
+            elif any(item.subject == subject and item.value != item.mask for item in values):
                 raise SubjectForgotten(
                     f"{name} was not appended: it has a personal value of {subject!r}, which was forgotten. "
                     "Use a new subject for a person who returns"
@@ -79,9 +79,12 @@ class FieldEncryption:
         return encoded._replace(data=envelope.encrypt_event(stream, encoded.type, tree, values, keys))
 
     def _check_masks(self, name: str, encoded: EncodedEvent, values: Sequence[PersonalValue]) -> None:
-        """A validator that rejects the masks would make the stream unreadable at `forget`, when it is too late."""
-        subjects = {each.subject for each in values}
-        for forgotten in [subjects, *({each} for each in subjects)] if len(subjects) > 1 else [subjects]:
+        """Raise InvalidEvent if the event could not be decoded with masks in place of its personal values.
+
+        Without this check, a later `forget` would make the stream unreadable.
+        """
+        subjects = {value.subject for value in values}
+        for forgotten in [subjects, *({subject} for subject in subjects)] if len(subjects) > 1 else [subjects]:
             data = _masked(parse_exactly(encoded.data), values, forgotten)
             try:
                 self._codec.decode(StoredEvent("", 0, 0, 0, 0, encoded.type, "", data))
@@ -92,14 +95,14 @@ class FieldEncryption:
                 ) from None
 
     async def reveal(self, events: Sequence[StoredEvent], subjects: set[str] | None = None) -> Sequence[StoredEvent]:
-        """The events with plain values, or masks for forgotten subjects. Adds the others to `subjects`.
+        """Return the events with their personal values decrypted, or masked if the subject is forgotten.
 
-        Raises StoreError for an event whose encrypted part was changed.
+        The subjects whose values were revealed are added to `subjects`. Raise StoreError if encrypted data is damaged.
         """
-        if any(each.type == FORGOTTEN_TYPE and self._is_news(each) for each in events):
+        if any(event.type == FORGOTTEN_TYPE and self._is_news(event) for event in events):
             await self.keyring.refresh(force=True)
         revealed, used = list(events), set[str]()
-        encrypted = {at: _entries(each) for at, each in enumerate(events) if is_encrypted(each.data)}
+        encrypted = {at: _entries(event) for at, event in enumerate(events) if is_encrypted(event.data)}
         if encrypted:
             rows = await self.keyring.rows({entry.subject for entries in encrypted.values() for entry in entries})
             for at, entries in encrypted.items():
@@ -116,16 +119,17 @@ class FieldEncryption:
         return revealed
 
     def _is_news(self, stored: StoredEvent) -> bool:
+        """Return whether a `Forgotten` event names a subject that the key cache does not yet know as forgotten."""
         with contextlib.suppress(msgspec.MsgspecError, UnicodeError):  # decoding it will say what is wrong
             return not self.keyring.knows_forgotten(msgspec.json.decode(stored.data, type=prepared(Forgotten)).subject)
         return False
 
     async def _mask_unencrypted(self, events: list[StoredEvent]) -> set[str]:
-        """Apply today's markers too, for fields that were not personal when they were written.
+        """Mask forgotten subjects' values in fields that were marked as personal only after they were written.
 
-        Returns the subjects whose values remain.
+        `events` is changed in place. Return the subjects whose values are still visible.
         """
-        codec, found = self._codec, {}
+        codec, decoded = self._codec, {}
         for at, stored in enumerate(events):
             kind = codec.class_of(stored.type)
             if kind is not None and kind not in codec.personal_types:
@@ -134,11 +138,11 @@ class FieldEncryption:
                 event = codec.decode(stored)
             except UnknownEvent:
                 continue  # a receipt, or the reader's own decoding will raise it
-            found[at] = event, self._personal_parts(stored, event)
-        values = (value for _, parts in found.values() for part in parts for value in part.values)
+            decoded[at] = event, self._personal_parts(stored, event)
+        values = (value for _, parts in decoded.values() for part in parts for value in part.values)
         subjects = set(filter(is_subject, {value.subject for value in values if value.value != value.mask}))
         forgotten = await self.keyring.forgotten_among(subjects) if subjects else set()
-        for at, (event, parts) in found.items() if forgotten else ():
+        for at, (event, parts) in decoded.items() if forgotten else ():
             masked = {
                 part.number: events[at]._replace(type=part.name, data=_masked(part.tree, part.values, forgotten))
                 for part in parts
@@ -149,6 +153,7 @@ class FieldEncryption:
         return subjects - forgotten
 
     def _personal_parts(self, stored: StoredEvent, decoded: Any) -> list[_PersonalPart]:
+        """Locate the personal values in each event that a record was decoded to."""
         parts = []
         for number, event in enumerate(decoded if type(decoded) is Split else [decoded]):
             if type(event) in self._codec.personal_types:
@@ -160,7 +165,10 @@ class FieldEncryption:
         return parts
 
     def _with_masks(self, stored: StoredEvent, decoded: Any, masked: dict[int, StoredEvent]) -> StoredEvent:
-        """The record, changed so that it decodes with the `masked` events in place of those with their numbers."""
+        """Return a copy of the record that decodes with masks applied.
+
+        `masked` holds the replacement events, keyed by their index among the events that the record decodes to.
+        """
         if type(decoded) is not Split and stored.type not in self._codec.upcast:
             return masked[0]
         events = decoded if type(decoded) is Split else [decoded]
@@ -174,7 +182,7 @@ class FieldEncryption:
         return stored._replace(data=data)
 
     async def seal(self, subjects: Collection[str], data: bytes) -> bytes | None:
-        """Encrypt derived data so that it needs the keys of all `subjects`. None if one of them is forgotten."""
+        """Encrypt data so that reading it needs the keys of all `subjects`. Return None if any is forgotten."""
         await self.keyring.rows(subjects)  # one query for all
         keys: dict[str, Key] = {}
         for subject in subjects:
@@ -185,9 +193,9 @@ class FieldEncryption:
         return envelope.seal(data, keys)
 
     async def unseal(self, sealed: bytes) -> tuple[bytes, frozenset[str]] | None:
-        """The data and its subjects. None if one of them is forgotten.
+        """Decrypt the result of `seal`, and return the data and its subjects, or None if any is forgotten.
 
-        Raises StoreError for data that `seal` did not return.
+        Raise StoreError if the data is damaged.
         """
         damaged = StoreError("a snapshot or a process state cannot be decrypted: it is damaged, or was never encrypted")
         try:
@@ -207,6 +215,7 @@ class FieldEncryption:
 
 
 def _located(event: Any, data: bytes, stream: str, *, stored: bool = False) -> tuple[Any, list[PersonalValue]]:
+    """Parse an event's JSON, and return it with the personal values that it contains."""
     tree = parse_exactly(data)
     if isinstance(tree, dict) and WRAPPED in tree:
         return tree, personal_values(event, tree[WRAPPED], stream, (WRAPPED,), stored=stored)
@@ -214,7 +223,7 @@ def _located(event: Any, data: bytes, stream: str, *, stored: bool = False) -> t
 
 
 def _masked(tree: Any, values: Sequence[PersonalValue], subjects: Collection[str]) -> bytes:
-    envelope.replace(tree, ((each.path, each.mask) for each in values if each.subject in subjects))
+    envelope.replace(tree, ((value.path, value.mask) for value in values if value.subject in subjects))
     return msgspec.json.encode(tree)
 
 

@@ -1,22 +1,12 @@
-"""The keys are in the tables `moldau_keys` and `moldau_key_topics`, which are created if they are missing.
+"""Stores encryption keys in SQLite or PostgreSQL. The methods block, and are safe across threads and processes.
 
-Whoever can read these tables can decrypt the events. A new SQLite file is readable only by its owner. Stores can share
-a database. The in-memory URL `sqlite://` is accepted with a `MemoryLog`.
+    moldau_keys         topic | subject | key_id | secret          `secret` is NULL once the subject is forgotten
+    moldau_key_topics   topic | id | changes | ledger | applied    see `Status`
 
-- On SQLite, `forget` uses `secure_delete`, `VACUUM` and a truncating checkpoint. Nothing of the key remains in the
-  file, its journal or its WAL. If a reader blocks the checkpoint, `forget` raises. Give the keys their own file.
-- On PostgreSQL, it runs `VACUUM FULL moldau_keys`. The key stays in the WAL until that is recycled, in WAL archives,
-  and in the old table file until the next checkpoint. It stays in the table until a later `forget` if an older
-  transaction is open, the user does not own the table, or the table cannot be locked within 2 seconds (this is logged).
+Anyone who can read these tables can decrypt the events, so a new SQLite file is readable only by its owner.
 
-Freed disk blocks, file system snapshots, swap and process memory are not overwritten. Both vacuums rewrite all keys and
-block other users, so `forget` takes longer as keys accumulate.
-
-Implementation:
-The SQL side of the keys. Every method blocks, and is safe to call from several threads and processes.
-
-moldau_keys         topic | subject | key_id | secret          `secret` is NULL once the subject is forgotten
-moldau_key_topics   topic | id | changes | ledger | applied    see `Status`
+A deleted key stays in the database's files until `scrub` vacuums them. PostgreSQL also keeps it in the WAL and its
+archives. A vacuum rewrites all keys and blocks other users.
 """
 
 from __future__ import annotations
@@ -64,9 +54,10 @@ _TOPICS = sql.Table(
 
 
 class Status(NamedTuple):
-    """`id` tells this database from others. `changes` rises whenever keys are destroyed.
+    """The state of the key database for one topic.
 
-    The first `applied` forgotten subjects of the ledger with the identity `ledger` have no keys here.
+    `id` identifies the database. `changes` increases whenever keys are destroyed. `ledger` is the id of the topic that
+    lists forgotten subjects, and `applied` counts the entries of that list whose keys have been destroyed.
     """
 
     id: str
@@ -76,7 +67,7 @@ class Status(NamedTuple):
 
 
 class KeyRow(NamedTuple):
-    """`id` is empty if the subject was forgotten without having a key here."""
+    """A subject's key. `secret` is None once the subject is forgotten, and `id` is empty if it had no key here."""
 
     id: str
     secret: bytes | None
@@ -86,10 +77,13 @@ class KeyRow(NamedTuple):
 
 
 class KeyDatabase:
-    """The keys of one topic. Methods raise KeysUnavailable."""
+    """Stores the encryption keys of one topic. Database errors are raised as KeysUnavailable."""
 
     def __init__(self, url: str, topic: str, *, wait_s: float = 10) -> None:
-        """Does not connect. `wait_s`: for a connection or a lock. Raises ValueError or StoreError for a bad URL."""
+        """Create the engine without connecting. Raise ValueError or StoreError for an unusable URL.
+
+        `wait_s` limits the wait for a connection or a lock.
+        """
         try:
             parsed = sql.make_url(url)
         except (ArgumentError, ValueError):
@@ -107,7 +101,7 @@ class KeyDatabase:
         self._file = parsed.database if self.is_sqlite and not self.in_memory and "uri" not in parsed.query else None
         options: dict[str, Any]
         if self.is_sqlite:
-            # A connection per call: none crosses a fork, and a file that was replaced is noticed.
+            # Use a new connection for each call, so that none crosses a fork and a replaced file is noticed.
             pool = sql.StaticPool if self.in_memory else sql.NullPool
             options = {"poolclass": pool, "connect_args": {"timeout": wait_s, "check_same_thread": False}}
         else:
@@ -141,14 +135,14 @@ class KeyDatabase:
                 connection.execute(sql.schema.CreateTable(table, if_not_exists=True))
 
     def status(self) -> Status | None:
-        """None if the topic has never used this database."""
+        """Return the topic's status row, or None if the topic has never used this database."""
         query = sql.select(*(_TOPICS.c[name] for name in Status._fields)).where(_TOPICS.c.topic == self._topic)
         with self._transaction() as connection:
             row = connection.execute(query).first()
         return None if row is None else Status(*row)
 
     def add_topic(self) -> str:
-        """Returns the database's id for the topic."""
+        """Register the topic if necessary, and return the id by which it knows this database."""
         row = {"topic": self._topic, "id": secrets.token_hex(8), "changes": 0, "ledger": "", "applied": 0}
         with self._transaction() as connection:
             connection.execute(self._insert(_TOPICS).on_conflict_do_nothing(), row)
@@ -164,14 +158,17 @@ class KeyDatabase:
             return connection.scalars(subjects).all()
 
     def add_key(self, subject: str) -> KeyRow:
-        """A new key, unless the subject has a row already."""
+        """Create a key for the subject if it has no row yet, and return its row."""
         row = {"subject": subject, "key_id": secrets.token_hex(8), "secret": os.urandom(_SECRET_BYTES)}
         with self._transaction() as connection:
             connection.execute(self._insert(_KEYS).on_conflict_do_nothing(), {"topic": self._topic, **row})
             return self._rows(connection, [subject])[subject]
 
     def destroy(self, subjects: Sequence[str], progress: tuple[str, int] | None = None) -> bool:
-        """Mark subjects as forgotten, and store `(ledger, applied)`. Returns whether any of them had a key."""
+        """Delete the subjects' keys and mark them as forgotten. Return whether any of them had a key.
+
+        `progress` gives new values for `Status.ledger` and `Status.applied`, which are stored in the same transaction.
+        """
         changes: dict[str, Any] = {"changes": _TOPICS.c.changes + 1}
         if progress is not None:
             changes["ledger"], changes["applied"] = progress
@@ -182,7 +179,7 @@ class KeyDatabase:
             connection.execute(_TOPICS.update().where(_TOPICS.c.topic == self._topic).values(changes))  # also a lock
             had_keys = any(row.secret is not None for row in self._rows(connection, subjects).values())
             if subjects:
-                connection.execute(forget, [{"topic": self._topic, "subject": each, "key_id": ""} for each in subjects])
+                connection.execute(forget, [{"topic": self._topic, "subject": name, "key_id": ""} for name in subjects])
         return had_keys
 
     def scrub(self) -> None:
@@ -210,18 +207,18 @@ class KeyDatabase:
                 connection.exec_driver_sql("RESET lock_timeout")
 
     def disconnect(self, *, inherited: bool = False) -> None:
-        """Connections that were `inherited` through a fork are left to the parent."""
+        """Close all connections. With `inherited`, only abandon them, because they belong to the parent process."""
         if not self.in_memory:
             self._engine.dispose(close=not inherited)
 
     def _rows(self, connection: sql.Connection, subjects: Sequence[str]) -> dict[str, KeyRow]:
-        found = {}
+        rows = {}
         query = sql.select(_KEYS.c.subject, _KEYS.c.key_id, _KEYS.c.secret).where(_KEYS.c.topic == self._topic)
         for first in range(0, len(subjects), _SUBJECTS_PER_STATEMENT):
-            some = _KEYS.c.subject.in_(subjects[first : first + _SUBJECTS_PER_STATEMENT])
-            for subject, id, secret in connection.execute(query.where(some)):
-                found[subject] = KeyRow(id, secret)
-        return found
+            in_chunk = _KEYS.c.subject.in_(subjects[first : first + _SUBJECTS_PER_STATEMENT])
+            for subject, id, secret in connection.execute(query.where(in_chunk)):
+                rows[subject] = KeyRow(id, secret)
+        return rows
 
     @contextlib.contextmanager
     def _transaction(self) -> Iterator[sql.Connection]:
@@ -237,5 +234,5 @@ class KeyDatabase:
 
 
 def _reason(error: SQLAlchemyError) -> str:
-    """Only the first line: the details can quote a row."""
+    """Return the first line of a database error. Further lines can quote a row with a key."""
     return str(getattr(error, "orig", None) or error).partition("\n")[0]

@@ -1,23 +1,15 @@
-"""`forget` records the subject in `TOPIC-keys`, destroys its key, appends `Forgotten`, and vacuums the database.
+"""Creates, caches and destroys a store's keys, and keeps the key database consistent with the ledger.
 
-`Forgotten` has its own stream, in the partition of the subject's stream. The calling store sees masks at once. Other
-processes see them within 5 seconds, or as soon as they read `Forgotten`. Events that they have already fetched stay as
-they are. The subject's snapshots and process states become unreadable, and a rebuilt view sees only masks.
+The ledger is the topic `TOPIC-keys`, which records key ids and forgotten subjects. The order of steps matters:
 
-If `forget` is interrupted after its first step, the next store that opens destroys the key.
+- A new key is stored in the database, then recorded in the ledger, and only then used.
+- `forget` records the subject in the ledger, destroys its key, appends `Forgotten`, and vacuums the database.
 
-A store caches keys, and asks the database for changes once a second while it is in use.
+A store that finds the database behind the ledger destroys the outstanding keys. This completes an interrupted `forget`,
+and repairs a restored backup.
 
-- `KeysUnavailable` means that the database failed, or did not respond within `keys_timeout`. A vacuum gets 40 times as
-  long. Cached keys are not used meanwhile.
-- `KeyMissing` points to a wrong path, an old backup, or a store without `keys`. No new key is created instead.
-
-Implementation:
-The keys of one store: created, cached and destroyed, with the database and the ledger kept in agreement.
-
-A key is stored in the database, then recorded in the ledger, then used. A subject is recorded as forgotten in the
-ledger, then its key is destroyed, then the event is appended. Whoever finds the database behind the ledger destroys the
-keys in between, which completes an interrupted `forget` and repairs a restored backup.
+While the cache is in use, it is checked against the database once a second. Cached keys are not used while the database
+is unavailable. A missing key raises `KeyMissing`, and is never replaced by a new one.
 """
 
 from __future__ import annotations
@@ -44,9 +36,9 @@ T = TypeVar("T")
 
 logger = logging.getLogger("moldau.eventstore")
 
-REFRESH_S = 1.0  # the database is asked for changes when the last response is older
-STALE_S = 4.0  # an older response is never relied on, however long the next one takes
-_LOCK_SHARE = 2 / 3  # of the timeout, for a connection or a lock: the database's own error says more than ours
+REFRESH_S = 1.0  # how often the database is checked for destroyed keys
+STALE_S = 4.0  # the maximum age of a check that is still trusted
+_LOCK_SHARE = 2 / 3  # connections and locks time out first, because the database's error is more informative
 _SCRUB_TIMEOUTS = 40  # a vacuum rewrites all keys, so it gets this many times the timeout
 
 _SUBJECT_BYTES_MAX = 1000
@@ -54,12 +46,15 @@ SUBJECT_RULE = f"a subject must have 1 to {_SUBJECT_BYTES_MAX} bytes and no NUL 
 
 
 def is_subject(text: str) -> bool:
-    """Whether every key database can store it. One that cannot would block the ledger's later entries."""
+    """Return whether every supported key database can store `text` as a subject.
+
+    A subject that cannot be stored would prevent all later subjects from being forgotten.
+    """
     return 0 < len(text.encode()) <= _SUBJECT_BYTES_MAX and "\0" not in text
 
 
 class Keyring:
-    """Methods raise KeysUnavailable if the database fails."""
+    """Creates, caches and destroys a store's encryption keys. Database errors are raised as KeysUnavailable."""
 
     def __init__(
         self,
@@ -70,7 +65,7 @@ class Keyring:
         timeout_s: float = 15.0,
         now: Callable[[], float] = time.monotonic,
     ) -> None:
-        self.generation = 0  # rises whenever the cache is dropped: plain copies may be outdated then
+        self.generation = 0  # increases whenever the cache is dropped, which invalidates decrypted copies
         self._database = KeyDatabase(url, topic, wait_s=timeout_s * _LOCK_SHARE)
         self._cache_size = cache_size
         self._timeout_s = timeout_s
@@ -115,9 +110,9 @@ class Keyring:
             await self._ledger.log.close()
 
     async def refresh(self, *, force: bool = False) -> None:
-        """Drop the cache if keys were destroyed. Without `force`, a recent response of the database will do.
+        """Check the database for destroyed keys, and drop the cache if there are any.
 
-        That is cheap: call it before using a cache of plain values.
+        Without `force`, a recent check is reused, so the call is cheap. Call it before using cached plain values.
         """
         if not force and self._now() - self._checked_at < REFRESH_S:
             return
@@ -141,30 +136,33 @@ class Keyring:
         return subject in self._rows and self._rows[subject].secret is None
 
     async def rows(self, subjects: Collection[str]) -> dict[str, KeyRow]:
-        """The rows of those subjects that have one."""
+        """Return the key rows of the subjects, from the cache or the database. Unknown subjects are omitted."""
         await self.refresh()
         if not all(subject in self._rows for subject in subjects):
             generation, asked_at = self.generation, self._now()
             known = {subject: self._rows[subject] for subject in subjects if subject in self._rows}
-            found = await self._call(self._database.rows, [subject for subject in subjects if subject not in known])
+            loaded = await self._call(self._database.rows, [subject for subject in subjects if subject not in known])
             if known and (generation != self.generation or self._now() - asked_at > REFRESH_S):
                 known = await self._call(self._database.rows, list(known))
             if generation == self.generation:  # otherwise, one of these keys may have been destroyed since
-                self._remember(found)
-            return known | found
+                self._remember(loaded)
+            return known | loaded
         for subject in subjects:
             self._rows.move_to_end(subject)
         return {subject: self._rows[subject] for subject in subjects}
 
     async def forgotten_among(self, subjects: Collection[str]) -> set[str]:
-        """Raises KeyMissing for another database than the topic's, which would not know."""
+        """Return which of the subjects are forgotten. Raise KeyMissing if this is the wrong key database."""
         rows = await self.rows(subjects)
         if len(rows) < len(subjects):
             await self._bind(claim=False)
         return {subject for subject, row in rows.items() if row.secret is None}
 
     def key_in(self, row: KeyRow | None, subject: str, id: str) -> Key | None:
-        """The key with this id, or None if the subject is forgotten. Raises KeyMissing."""
+        """Return the key in `row`, or None if the subject is forgotten.
+
+        Raise KeyMissing if there is no row, or if its key does not have the expected `id`.
+        """
         if row is not None and row.secret is None:
             return None
         if row is None or row.secret is None or row.id != id:
@@ -172,7 +170,10 @@ class Keyring:
         return Key(id, row.secret)
 
     async def key_for_writing(self, subject: str) -> Key | None:
-        """The subject's key, created at its first use; None if it is forgotten. Raises KeyMissing."""
+        """Return the subject's key, creating it on first use, or None if the subject is forgotten.
+
+        Raise KeyMissing if the subject already has a key that this database lacks.
+        """
         row = (await self.rows([subject])).get(subject)
         if row is not None and (row.secret is None or subject in self._recorded):
             return self.key_in(row, subject, row.id)
@@ -194,7 +195,8 @@ class Keyring:
     async def forget(self, subject: str, *, key_lost: bool = False) -> bool:
         """Destroy the subject's key, and append a `Forgotten` event. Safe to repeat.
 
-        Returns whether the subject ever had a key. Raises KeyMissing if that is elsewhere, unless `key_lost`.
+        Return whether the subject ever had a key. Raise KeyMissing if this database lacks that key, unless `key_lost`
+        is set.
         """
         if not is_subject(subject):
             raise ValueError(f"forget: {SUBJECT_RULE}")
@@ -213,7 +215,10 @@ class Keyring:
         return id is not None
 
     async def _bind(self, *, claim: bool = True, replace: bool = False) -> None:
-        """Raises KeyMissing unless this is the topic's key database. The first one that is written to becomes it."""
+        """Raise KeyMissing if the ledger names a different key database for this topic.
+
+        `claim` registers this database if the ledger names none yet. `replace` overrides an existing registration.
+        """
         if self._bound:
             return
         recorded, status = await self._ledger.database_id(), await self._call(self._database.status)
@@ -231,7 +236,7 @@ class Keyring:
         self._bound = True
 
     async def _catch_up(self, status: Status | None) -> Status | None:
-        """Destroy the keys that the ledger says are forgotten. Returns the status after that."""
+        """Destroy the keys of all subjects that the ledger lists as forgotten, and return the new status."""
         if status is None or status.id != await self._ledger.database_id():
             return status  # its keys may belong to a topic of the same name on another cluster
         identity = self._ledger.log.identity
@@ -252,7 +257,10 @@ class Keyring:
         return await self._call(self._database.status)
 
     async def _announce_again(self) -> None:
-        """A view that has not seen a lost `Forgotten` event would keep its subject's values."""
+        """Write the `Forgotten` events and ledger entries again after the broker has lost them.
+
+        Otherwise, a view that missed such an event would keep the subject's values.
+        """
         try:
             for subject in await self._call(self._database.forgotten):
                 await self._ledger.announce(subject)
@@ -274,6 +282,7 @@ class Keyring:
         self._bound = False
 
     async def _call(self, function: Callable[..., T], *arguments: object, timeout_s: float | None = None) -> T:
+        """Run a blocking database call in a thread. Raise KeysUnavailable if it times out."""
         self._leave_parent()
         if self._threads is None:
             raise RuntimeError("the store is not open: use it inside `async with`")
@@ -284,7 +293,7 @@ class Keyring:
             raise self._timed_out() from None
 
     def _leave_parent(self) -> None:
-        """After a fork, the threads are gone and the connections belong to the parent."""
+        """After a fork, replace the thread pool and abandon the parent's database connections."""
         if self._pid != os.getpid():
             self._pid = os.getpid()
             self._database.disconnect(inherited=True)

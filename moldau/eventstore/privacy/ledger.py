@@ -1,17 +1,6 @@
-"""The topic `TOPIC-keys` holds subjects and key ids, but no keys. Every store with `keys` needs access to it.
+"""Records key ids and forgotten subjects in the topic `TOPIC-keys`, called the ledger. It never holds a key.
 
-After a restore of the key database, the first store that opens destroys the keys of forgotten subjects again. Subjects
-whose keys are newer than the backup raise `KeyMissing`. If such a key is lost for good,
-`moldau eventstore forget --key-lost` makes the stream readable with masks. That option also makes the given database
-the topic's key database, so check the URL.
-
-Restore or mirror `TOPIC-keys` together with `TOPIC`. If the topic gets a new name, update the column `topic` in both
-tables of the key database.
-
-Implementation:
-What the broker records about keys, in the log `TOPIC-keys`: ids and subjects, never a key.
-
-The key database may be the wrong one, or an old backup. The ledger is what reveals that.
+The ledger reveals when the key database is the wrong one or an old backup. It has these streams:
 
     database       the id of the key database; the last one counts
     key:SUBJECT    the id of the subject's only key
@@ -45,7 +34,7 @@ class _Id(msgspec.Struct, tag=_ID_TYPE):
 
 
 class Ledger:
-    """`events` is the store's open log."""
+    """Reads and writes the topic of key ids and forgotten subjects. `events` is the store's open log."""
 
     def __init__(self, events: EventLog) -> None:
         self._events = events
@@ -55,18 +44,21 @@ class Ledger:
         return (await self._last_id(_DATABASE))[0]
 
     async def claim_database(self, id: str, *, replace: bool = False) -> str:
-        """Record `id` if there is none yet. Returns the recorded one."""
+        """Record the key database's id if none is recorded or `replace` is set. Return the recorded id."""
         return await self._claim(_DATABASE, id, replace=replace)
 
     async def key_id(self, subject: str) -> str | None:
         return (await self._last_id(f"key:{subject}"))[0]
 
     async def claim_key(self, subject: str, id: str) -> str:
-        """Record `id` if the subject has no key yet. Returns the recorded one."""
+        """Record the id of a subject's key if it has none yet. Return the recorded id."""
         return await self._claim(f"key:{subject}", id, replace=False)
 
     async def forgotten(self, after: int) -> tuple[list[str], int, int]:
-        """Some of the subjects after the first `after`, the number of the last one returned, and the total."""
+        """Read a page of the list of forgotten subjects, skipping the first `after` entries.
+
+        Return the subjects, the number of the last entry read, and the length of the whole list.
+        """
         page = await _read(self.log, StreamQuery(_FORGOTTEN, after))
         subjects = [msgspec.json.decode(event.data, type=prepared(Forgotten)).subject for event in page.events]
         return subjects, page.events[-1].version if page.events else page.version, page.version
@@ -85,7 +77,7 @@ class Ledger:
         return (await _read(self._events, StreamQuery(self._announcement(subject), limit=0))).version > 0
 
     async def announce(self, subject: str) -> None:
-        """Append the subject's one `Forgotten` event to the store, unless it is there."""
+        """Append a `Forgotten` event for the subject to the store, if there is none yet."""
         retries = ConflictRetries(_CONFLICT_TIMEOUT_S)
         while not await self.is_announced(subject):
             try:
@@ -94,7 +86,11 @@ class Ledger:
                 await retries.pause(conflict)
 
     def _announcement(self, subject: str) -> str:
-        """A stream of its own, which no decider sees, but ordered with the stream that has the subject's name."""
+        """Return the name of the stream for a subject's `Forgotten` event.
+
+        A separate stream hides the event from deciders. It shares a partition with the stream named after the subject,
+        so that their events stay in order.
+        """
         partition = self._events.partition_of(subject)
         names = (f"{FORGOTTEN_TYPE}.{number}:{subject}" for number in itertools.count())
         return next(name for name in names if self._events.partition_of(name) == partition)
@@ -104,6 +100,7 @@ class Ledger:
         return (msgspec.json.decode(page.events[0].data, type=prepared(_Id)).id if page.events else None), page.version
 
     async def _claim(self, stream: str, id: str, *, replace: bool) -> str:
+        """Append `id` to a stream if the stream is empty or `replace` is set. Return the stream's latest id."""
         retries = ConflictRetries(_CONFLICT_TIMEOUT_S)
         while True:
             recorded, version = await self._last_id(stream)

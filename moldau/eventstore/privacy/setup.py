@@ -15,7 +15,10 @@ if TYPE_CHECKING:
 def privacy_for(
     codec: EventCodec, keys: str | None, topic: str, *, cache_size: int, timeout_s: float
 ) -> FieldEncryption | None:
-    """`keys` is an SQLAlchemy URL. Raises ValueError if it is None although a type has personal fields."""
+    """Return a `FieldEncryption` for the key database at the URL `keys`, or None without a URL.
+
+    Raise ValueError if the URL is missing although an event type has personal fields.
+    """
     if keys is None:
         if codec.personal_types:
             names = ", ".join(sorted(kind.__name__ for kind in codec.personal_types))

@@ -1,17 +1,10 @@
-"""Plain and async handlers both work with blocking and asyncio drivers.
+"""Lets an event loop run a view's blocking database code, and lets that code run async handlers.
 
-| Driver | An async handler gets | A plain handler runs |
-|---|---|---|
-| Blocking, such as `sqlite://` | `AsyncViewConnection` | In the projection's thread |
-| Asyncio, such as `sqlite+aiosqlite://` | SQLAlchemy's `AsyncConnection` | On the event loop |
+With a blocking driver, the database code runs in a thread. With an asyncio driver, it runs on the event loop in
+SQLAlchemy's greenlets.
 
-Async handlers run one at a time on the caller's event loop. The database transaction stays open while they wait.
-Cancelling the run cancels the handler and rolls back.
-
-Implementation:
-Runs a view's blocking database code for an event loop, and coroutines for that code.
-
-A blocking driver gets a thread. An asyncio driver runs on the loop, in SQLAlchemy's greenlets.
+Async handlers run one at a time on the caller's event loop, and the database transaction stays open while they wait.
+Cancelling the run cancels the handler and rolls the transaction back.
 """
 
 from __future__ import annotations
@@ -35,14 +28,16 @@ T = TypeVar("T")
 
 
 class Bridge(Protocol):
+    """Passes calls between an event loop and synchronous database code."""
+
     async def call(self, function: Callable[[], T]) -> T:
         """Run database code. If cancelled, it returns only after that code has committed or rolled back."""
 
     def wait(self, start: Callable[[], Awaitable[T]]) -> T:
-        """From database code: run a coroutine on the event loop."""
+        """Run a coroutine on the event loop, and return its result. Call this from database code."""
 
     def handle(self, handler: Callable[[Any, Any], Awaitable[object]], connection: Connection, given: Any) -> None:
-        """From database code: run an async handler in the transaction of `connection`."""
+        """Run an async handler in the transaction of `connection`. Call this from database code."""
 
     def close(self) -> None: ...
 
@@ -80,11 +75,11 @@ class GreenletBridge:
         self.wait(partial(handler, AsyncConnection(self._engine, connection), given))
 
     def close(self) -> None:
-        """Nothing to release."""
+        """Do nothing, because this bridge holds no resources."""
 
 
 class ThreadBridge:
-    """One thread, because an SQLite connection belongs to the thread that opened it."""
+    """Runs database code in a single thread, because a SQLite connection belongs to the thread that opened it."""
 
     def __init__(self, name: str) -> None:
         self._loop = asyncio.get_running_loop()
@@ -94,6 +89,7 @@ class ThreadBridge:
         self._cancelled = False
 
     async def call(self, function: Callable[[], T]) -> T:
+        """Run a function in the database thread. If cancelled, cancel its async handler and wait for it to end."""
         self._cancelled = False
         running = self._loop.run_in_executor(self._thread, contextvars.copy_context().run, function)
         try:
@@ -106,10 +102,12 @@ class ThreadBridge:
                 with suppress(asyncio.CancelledError):
                     await asyncio.wait([running])
             if not running.cancelled():
-                running.exception()  # the cancellation takes its place
+                running.exception()  # mark the error as retrieved; the cancellation is raised instead
             raise
 
     def wait(self, start: Callable[[], Awaitable[T]]) -> T:
+        """Run a coroutine on the event loop, and execute its database calls in this thread until it ends."""
+
         async def run() -> T:
             if self._cancelled:
                 raise asyncio.CancelledError
@@ -136,7 +134,7 @@ class ThreadBridge:
         self.wait(run)
 
     def _submit(self, function: Callable[[], T]) -> Awaitable[T]:
-        """Have the thread, which is inside `wait`, call a function."""
+        """Run a function in the database thread while that thread is blocked in `wait`."""
         done = Future[T]()
         self._requests.put(partial(run_into, done, function))
         return asyncio.wrap_future(done)

@@ -1,28 +1,19 @@
-"""A projection creates its own tables for checkpoints in the view's database.
-
-Checkpoints are in `moldau_projections` and `moldau_projection_versions`. The checks for edits, restores, skipped types
-and deletions use `moldau_projection_lineage`, and parking uses `moldau_projection_parked`. A projection needs `SELECT`,
-`INSERT`, `UPDATE` and `DELETE` on these tables. Without rights on the last two, it warns, checks only within one run,
-and rejects parking and several stores. With those two features, `wait_for` needs `SELECT` on both tables.
-
-Moldau before 0.4 can advance the same checkpoint. The deletions that it passes are found later, but the types that it
-skips are not. It reports "another topic", also in `wait_for`, while a view has several stores, parked events or lost
-events. Upgrade it instead of rebuilding with it.
-
-Implementation:
-The tables in which projections keep their checkpoints.
+"""Defines the tables in which projections keep their checkpoints, inside the view's database.
 
     moldau_projections           name | topic | position                      the live version of each view
     moldau_projection_versions   name | version | tables | topic | position   every version that has run
     moldau_projection_lineage    name | version | revision | lineage          see `lineage.py`
     moldau_projection_parked     name | version | the event's place | ...     see `parked_rows.py`
 
-`topic` is the topic's id. In the first table, `/VERSION` follows the topic and the position unless the version is 1.
-That stops a release without versions too: it compares the position before each write, and the topic when it starts.
-In the second, `tables` is a JSON list of names, parents first, and `position` is NULL unless the version is in a build.
+`topic` holds the topic's id. In `moldau_projections`, the topic and the position end in `/VERSION` for versions above
+1. The suffix also stops Moldau releases that predate versions, because they compare the topic at startup and the
+position before each write.
 
-Two words can replace the topic's id, and make earlier releases stop. `events-lost`: the version must be rebuilt.
-`see-lineage`: it has several stores or parked events. With either, the position ends in `/VERSION` also for version 1.
+In `moldau_projection_versions`, `tables` is a JSON list of names, parents first. `position` is set only during a build.
+
+Two special values can replace the topic's id, and both make releases before 0.4 stop. `events-lost` means that the
+version must be rebuilt. `see-lineage` means that it has several stores or parked events. With either value, the
+position ends in `/VERSION` even for version 1.
 """
 
 from __future__ import annotations
@@ -34,7 +25,7 @@ from sqlalchemy import BigInteger, Column, Connection, Integer, MetaData, String
 from moldau.eventstore.errors import EventsLost, StoreError
 from moldau.eventstore.positions import Position
 
-REBUILDING = ""  # a checkpoint that means: the tables must be recreated
+REBUILDING = ""  # the position while the tables must be recreated
 LOST = "events-lost"
 REBUILD_COMMAND = "`moldau eventstore project MODULE:PROJECTION MODULE:STORE --database URL --rebuild --once`"
 HOW_TO_REBUILD = f"rebuild it with {REBUILD_COMMAND} or run(rebuild=True), or without downtime as a higher version"
@@ -91,7 +82,7 @@ class ViewOutdated(StoreError):
     """The view does not fit the current code, and a rebuild would repair that."""
 
 
-Checkpoint = tuple[str, Position]  # with its `topic`
+Checkpoint = tuple[str, Position]  # the values of the columns `topic` and `position`
 
 
 class Live(NamedTuple):
@@ -103,6 +94,7 @@ class Live(NamedTuple):
 
 
 def read_live(connection: Connection, name: str) -> Live | None:
+    """Return the live version of a view and its checkpoint, or None if the view has never run."""
     columns = PROJECTIONS.c
     row = connection.execute(select(columns.topic, columns.position).where(columns.name == name)).first()
     if row is None:
@@ -121,5 +113,5 @@ def versioned(text: str, version: int) -> str:
 
 
 def position_text(position: Position) -> str:
-    """The offsets only: the topic's id has a column of its own."""
+    """Return a position's offsets as text, without the topic id, which has its own column."""
     return str(Position(position.offsets))

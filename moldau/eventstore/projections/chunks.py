@@ -1,4 +1,7 @@
-"""The records of one database transaction. A chunk never ends between the parts of a split event."""
+"""Divides batches of records into chunks, each of which is applied in one database transaction.
+
+The events that an upcaster makes from one record always stay in the same chunk.
+"""
 
 from __future__ import annotations
 
@@ -18,10 +21,11 @@ class Chunk(NamedTuple):
     records: Sequence[Record]
     position: Position
     traces: Collection[str] = ()
-    fetched: Sequence[StoredEvent] = ()  # the whole batch that it is a part of, with receipts
+    fetched: Sequence[StoredEvent] = ()  # the whole fetched batch, including receipts
 
     @classmethod
     def of(cls, batch: Batch) -> Chunk:
+        """Convert a batch to a chunk, pairing each record with the events that it was decoded to."""
         if len(batch.events) == len(batch.stored) and all(recorded.is_last_part for recorded in batch.events):
             records: list[Record] = list(zip(batch.stored, zip(batch.events), strict=True))
             return cls(records, batch.position, batch.traces, batch.fetched)
@@ -35,11 +39,11 @@ class Chunk(NamedTuple):
         return cls(records, batch.position, batch.traces, batch.fetched)
 
     def decoded(self) -> list[Sequence[Recorded]]:
-        """The events of each record that has any."""
+        """Return the events grouped by record, omitting records without events."""
         return [events for _, events in self.records if events]
 
     def split(self, size: int) -> Iterator[Chunk]:
-        """Chunks in which at most `size` records have events."""
+        """Yield smaller chunks, each with at most `size` records that have events."""
         start = 0
         for index in [index for index, (_, events) in enumerate(self.records) if events][size - 1 : -1 : size]:
             _, events = self.records[index]

@@ -1,4 +1,4 @@
-"""Engines and transactions of a view's database, and which of its errors are temporary."""
+"""Manages the engine and transactions of a view's database, and recognizes temporary errors."""
 
 from __future__ import annotations
 
@@ -29,7 +29,9 @@ class DatabaseUnavailable(StoreError):
 
 
 class Database:
-    """`given` is an SQLAlchemy URL, or an engine, which is left open. Raises StoreError for an invalid URL.
+    """A view's database, given as a SQLAlchemy URL or engine.
+
+    An engine that is passed in is left open. An invalid URL raises StoreError.
 
     With an asyncio driver, use it only through a `Bridge`.
     """
@@ -41,7 +43,7 @@ class Database:
 
     @contextmanager
     def transaction(self) -> Iterator[Connection]:
-        """Raises DatabaseUnavailable."""
+        """Yield a connection in a transaction. Raise DatabaseUnavailable for connection failures and conflicts."""
         try:
             connection = self.engine.connect()
         except DBAPIError as error:
@@ -67,7 +69,7 @@ class Database:
 
 
 def reason(error: DBAPIError) -> str:
-    """The database's own message, without the statement."""
+    """Return the database's error message, without the statement."""
     return str(error.orig).strip()
 
 
@@ -76,12 +78,12 @@ def is_temporary(error: DBAPIError) -> bool:
 
 
 def is_aborted(error: DBAPIError) -> bool:
-    """Whether PostgreSQL rejected the statement because an earlier one of its transaction had failed."""
+    """Return whether PostgreSQL rejected a statement because its transaction had already failed."""
     return _sqlstate(error.orig) == "25P02"
 
 
 def quoted(*names: str) -> str:
-    """A qualified identifier for SQLite and PostgreSQL."""
+    """Return a quoted, qualified identifier for SQLite and PostgreSQL."""
     return ".".join('"' + name.replace('"', '""') + '"' for name in names)
 
 
@@ -111,12 +113,12 @@ def _sqlstate(error: object) -> str | None:
 
 
 def _is_conflict(error: object) -> bool:
-    """Whether another transaction made this one fail: an SQLite lock, or a PostgreSQL conflict."""
+    """Return whether an error was caused by another transaction: a SQLite lock or a PostgreSQL conflict."""
     return _sqlstate(error) in _CONFLICTS or getattr(error, "sqlite_errorcode", 0) & 0xFF == sqlite3.SQLITE_BUSY
 
 
 def _autocommits(connection: Connection) -> bool:
-    """Whether the driver would commit each statement by itself. SQLAlchemy 2.0 has no public way to ask."""
+    """Return whether the driver commits each statement by itself. SQLAlchemy 2.0 has no public way to ask."""
     driver: Any = connection.connection.dbapi_connection
     if connection.dialect.name == "sqlite":
         driver = connection.connection.driver_connection
@@ -130,7 +132,10 @@ def _autocommits(connection: Connection) -> bool:
 
 @contextmanager
 def _atomic(connection: Connection) -> Iterator[None]:
-    """A real transaction, also on an AUTOCOMMIT engine, where a checkpoint would be stored without its events."""
+    """Run the block in a real transaction, even on an AUTOCOMMIT engine.
+
+    Otherwise, a checkpoint could be stored without the changes of its events.
+    """
     with connection.begin():
         if not _autocommits(connection):
             yield

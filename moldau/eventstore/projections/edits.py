@@ -1,14 +1,9 @@
-"""A view records fingerprints of the code that has built it, and compares them at each start.
+"""Detects edits to a view's code by comparing fingerprints at each start.
 
-They cover the columns of its tables, and the handler and upcaster of each type of event that it has applied. A
-function counts with your own helpers and constants, as in a stream program. Library objects do not count, such as a SQL
-statement that is created outside the function.
+The fingerprints cover the columns of the view's tables, and the handler and upcaster of each event type that it has
+applied. A function's fingerprint includes the user's helpers and constants, but not library objects.
 
-After an edit without a higher `version`, the view continues, and warns in its log and its status. The warning returns
-at each start, until you rebuild the view or accept the edit with `keep_state`. `moldau up --watch` rebuilds the view in
-place, unless its topic has lost its oldest events. A view stops if its database lacks a declared column.
-
-A view that an earlier release of Moldau has advanced has no fingerprints. It takes those of the code that runs next.
+A view that an earlier release of Moldau has advanced has no fingerprints, and adopts those of the current code.
 """
 
 from __future__ import annotations
@@ -24,7 +19,7 @@ from moldau.eventstore.projections.lineage import Source
 from moldau.worker.fingerprints.code_fingerprints import function_fingerprint
 
 _MIXED = "mixed"  # in place of a fingerprint: different code has applied events
-_DIGITS = 12  # each transaction writes all fingerprints
+_DIGITS = 12  # short, because each transaction writes all fingerprints
 
 
 class ViewCode:
@@ -43,7 +38,11 @@ class ViewCode:
                 self._current[f"handler of {name}"] = _fingerprint(handler.function, kind)
 
     def note_applied(self, source: Source, name: str, decoded: str) -> None:
-        """Record that this code has applied an event. Undoing an edit later does not undo its results."""
+        """Record the fingerprints of the code that has applied an event.
+
+        If other code has applied this type before, the entry becomes "mixed", because reverting an edit does not revert
+        its results.
+        """
         for key, fingerprint in self._applying(name, decoded).items():
             if source.code.setdefault(key, fingerprint) != fingerprint:
                 source.code[key] = _MIXED
@@ -60,6 +59,7 @@ class ViewCode:
         return {key for key in source.code | self.tables if source.code.get(key) != self._current.get(key, "")}
 
     def _applying(self, name: str, decoded: str) -> dict[str, str]:
+        """Return the fingerprints of the handler and any upcaster for events stored as `name` and read as `decoded`."""
         keys = [f"handler of {decoded}", *([f"upcaster of {name}"] if name != decoded else [])]
         return {key: self._current.get(key, "") for key in keys}
 
@@ -74,7 +74,7 @@ def _fingerprint(code: object, *takes: type) -> str:
 
 
 def _table_fingerprint(table: Table) -> str:
-    """Hash what decides the values of the columns. The DDL is not used, because it changes with SQLAlchemy."""
+    """Return a fingerprint of a table's column definitions. The DDL is not used, because it changes with SQLAlchemy."""
     columns = {}
     for column in table.columns:
         sizes = [getattr(column.type, size, None) for size in ("length", "precision", "scale")]

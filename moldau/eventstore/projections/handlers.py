@@ -1,7 +1,7 @@
-"""An event goes to the handler of its type, or else of its nearest base class.
+"""Registers a projection's handlers and dispatches events to them.
 
-`Deleted` and `Forgotten` need their own handlers. Register one batch handler for several types to get more events in
-each call.
+An event goes to the handler of its type, or else of its nearest base class. `Deleted` and `Forgotten` need their own
+handlers.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
     from moldau.eventstore.projections.bridges import Bridge
 
-FAILED_EVENT = "_moldau_event"  # an attribute of a handler's exception
+FAILED_EVENT = "_moldau_event"  # the attribute of a handler's exception that holds the failed event
 ENDED_TRANSACTION = (
     "a handler committed or rolled back the view's transaction, or ignored an error that aborted it. Nothing of that "
     "transaction was stored. Put statements that may fail in `with database.begin_nested():`, or use "
@@ -53,7 +53,7 @@ class Handlers:
             self.by_type[event] = handler
 
     def of(self, kind: type) -> Handler | None:
-        """The handler of a type or of its nearest base class. The built-in events need their own."""
+        """Return the handler of a type or of its nearest base class. Built-in events need an exact match."""
         bases = (kind,) if kind in (Deleted, Forgotten) else kind.__mro__
         return next((self.by_type[base] for base in bases if base in self.by_type), None)
 
@@ -64,18 +64,18 @@ class Handlers:
         transaction = None if bridge is None else database.get_transaction()
         handled = [recorded for recorded in events if type(recorded.event) in by_type]
         for (function, is_async, takes_batch), run in groupby(handled, lambda recorded: by_type[type(recorded.event)]):
-            same = list(run)
-            calls: Sequence[Any] = [same] if takes_batch else same
-            for given in calls:
+            group = list(run)
+            calls: Sequence[Any] = [group] if takes_batch else group
+            for argument in calls:
                 try:
                     if is_async and bridge is not None:
-                        bridge.handle(function, database, given)
+                        bridge.handle(function, database, argument)
                     else:
-                        sync_result(function(database, given), "a handler")
+                        sync_result(function(database, argument), "a handler")
                     if transaction is not None and not transaction.is_active:
                         raise StoreError(ENDED_TRANSACTION)
                 except Exception as error:
-                    first, at = (given[0], "in a batch that begins at") if takes_batch else (given, "at")
+                    first, at = (argument[0], "in a batch that begins at") if takes_batch else (argument, "at")
                     error.add_note(f"projection {self._view}, {at} version {first.version} of stream {first.stream!r}")
                     vars(error)[FAILED_EVENT] = first
                     raise

@@ -1,11 +1,7 @@
-"""A projection can read several stores, each with its own checkpoint.
+"""Reads the stores that feed a projection, and merges their batches.
 
-Pass a list to `run`, or several `MODULE:STORE` arguments to `moldau eventstore project`. There is no order between
-stores. In a handler, `recorded.position.topic_id` equals the `identity` of the event's store. `wait_for` accepts a
-write to any of the stores.
-
-A store that you add is read from its first event, and the others keep their checkpoints. From then on, a run that lacks
-one of the stores stops. Removing a store needs a rebuild or a new version.
+Each store has its own checkpoint, and there is no order between stores. A store that is added later is read from its
+first event.
 """
 
 from __future__ import annotations
@@ -32,7 +28,10 @@ from moldau.eventstore.store import Store
 
 
 class Input:
-    """One store. `start` and `end` are the view's position and the topic's end when reading last began."""
+    """One store that a projection reads.
+
+    `start` is the view's position when reading last began, and `end` is the topic's end at that time.
+    """
 
     def __init__(self, store: Store, tables: Sequence[Table], handlers: Handlers, *, skip_deleted: bool) -> None:
         self.store, self.codec, self._handlers = store, store.parts.codec, handlers
@@ -45,7 +44,7 @@ class Input:
         return kind is not None and self._handlers.of(kind) is not None
 
     def may_handle(self, name: str) -> bool:
-        """Whether an event that is stored under this name could reach a handler."""
+        """Return whether an event that is stored under this name could reach a handler."""
         return not name or name in self.codec.upcast or self.handles(self.codec.class_of(name))
 
     def name_of(self, kind: type) -> str:
@@ -55,7 +54,7 @@ class Input:
         return self.store.batches(after=after, needed=self._needed(), skip_deleted=self._skip_deleted)
 
     async def chunks(self, position: Position, least: Position) -> list[Chunk]:
-        """The records from `position` to `least` or further. Offsets after the topic's end were lost."""
+        """Read from `position` until `least` is reached, or the topic's end if that comes first."""
         chunks: list[Chunk] = []
         if position.has_reached(least):
             return chunks
@@ -75,7 +74,7 @@ class Input:
         return PartitionReader(self.store.parts, self.store.parts.log, partition, offset, None)
 
     async def decode(self, stored: StoredEvent) -> list[Recorded] | None:
-        """Decode a record as `batches` does. Return None if it would be skipped."""
+        """Decrypt and decode one record. Return None if it is undecodable and no handler could need it."""
         parts = self.store.parts
         (revealed,) = await parts.reveal([stored])
         try:
@@ -86,7 +85,7 @@ class Input:
             return None
 
     async def decoded_again(self, chunk: Chunk) -> Chunk:
-        """Handlers may have changed the events of a transaction that is repeated."""
+        """Return the chunk with freshly decoded events, because handlers may have changed them before a retry."""
         parts, records = self.store.parts, list(chunk.records)
         for index, (stored, events) in enumerate(records):
             if events:
@@ -99,24 +98,25 @@ class Input:
 
 
 async def merged(inputs: Mapping[str, Input], idle_s: float) -> AsyncGenerator[Chunk | None]:
-    """The batches of all stores from their `start`, and None whenever none has come for `idle_s`.
+    """Yield chunks from all stores as they arrive, and None after each `idle_s` without any.
 
-    A store is asked again only after its last batch was dealt with, so its errors refer to the stored checkpoint.
+    A store's next batch is requested only after the previous one was processed, so that a read error refers to the
+    stored checkpoint.
     """
     feeds = [input.batches(input.start) for input in inputs.values()]
-    asked = {asyncio.ensure_future(anext(feed)): feed for feed in feeds}
+    reads = {asyncio.ensure_future(anext(feed)): feed for feed in feeds}
     try:
         while True:
-            done, _ = await asyncio.wait(asked, timeout=idle_s, return_when=asyncio.FIRST_COMPLETED)
+            done, _ = await asyncio.wait(reads, timeout=idle_s, return_when=asyncio.FIRST_COMPLETED)
             if not done:
                 yield None
             for task in done:
                 yield Chunk.of(task.result())
-                feed = asked.pop(task)
-                asked[asyncio.ensure_future(anext(feed))] = feed
+                feed = reads.pop(task)
+                reads[asyncio.ensure_future(anext(feed))] = feed
     finally:
-        for task in asked:
+        for task in reads:
             task.cancel()
-        await asyncio.gather(*asked, return_exceptions=True)
+        await asyncio.gather(*reads, return_exceptions=True)
         for feed in feeds:
             await feed.aclose()

@@ -1,4 +1,4 @@
-"""Decides for each record whether a view applies, skips or parks it, and notes that in the lineage."""
+"""Decides whether a view applies, skips or parks each record, and records the decision in the view's lineage."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from moldau.eventstore.records import Recorded
 
 @dataclass
 class Intake:
-    """`inputs` are by topic id."""
+    """Sorts a view's incoming records into applied, skipped and parked ones. `inputs` is keyed by topic id."""
 
     view: str
     inputs: Mapping[str, Input]
@@ -36,7 +36,10 @@ class Intake:
         return any(input.store.parts.privacy is not None for input in self.inputs.values())
 
     def take(self, chunk: Chunk, connection: Connection, lineage: Lineage, *, error: str = "") -> list[Recorded]:
-        """Move `lineage` past a chunk, and return the events to apply. With `error`, its decoded record is parked."""
+        """Advance `lineage` past a chunk, and return the events to apply.
+
+        `error` means that a handler has failed on the chunk's only decoded record, which is then parked.
+        """
         topic_id = chunk.position.topic_id
         source = lineage.sources[topic_id]
         source.place = str(chunk.position)
@@ -45,7 +48,10 @@ class Intake:
         return self.note(self.inputs[topic_id], source, records)
 
     def note(self, input: Input, source: Source, records: Sequence[Record]) -> list[Recorded]:
-        """Record the types of some records of one partition, and return their events. Raises StoreError."""
+        """Record in `source` which event types are applied or skipped, and return the records' events.
+
+        The records must be from one partition. Raise StoreError if the view needs a `Deleted` handler and has none.
+        """
         taken: list[Recorded] = []
         first: dict[tuple[str, type], int] = {}
         last: dict[tuple[str, type], int] = {}
@@ -72,9 +78,9 @@ class Intake:
         return taken
 
     def require_unaffected(self, input: Input, source: Source, marker: StoredEvent, deleted: Deleted) -> None:
-        """Raises StoreError if the view may have applied an event of a deleted stream."""
+        """Raise StoreError if the view may have applied an event of a deleted stream."""
         partition, first = marker.partition, deleted.first_offset
-        if first < source.unrecorded.get(partition, 0):  # that release does not hide deleted streams
+        if first < source.unrecorded.get(partition, 0):  # read by an old release, which does not hide deleted streams
             is_affected = any(map(input.may_handle, deleted.types))
         elif marker.offset < source.began.get(partition, 0) or (
             input.start.offsets[partition] <= first and marker.offset < input.end.offsets[partition]
@@ -115,7 +121,7 @@ class Intake:
             )
 
     def _park(self, chunk: Chunk, connection: Connection, lineage: Lineage, error: str) -> list[Record]:
-        """Set aside the failed record and those of parked streams. Return the others."""
+        """Park the failed record and any records of already parked streams, and return the remaining records."""
         topic_id = chunk.position.topic_id
         source, streams = lineage.sources[topic_id], self.parked.streams(connection, topic_id)
         passed, parked = [], []

@@ -1,6 +1,6 @@
-"""What a version of a view was derived from: its code, its stores, and the types that it applied and skipped.
+"""Defines a view's lineage: the record of its code, its stores, and the event types that it applied or skipped.
 
-It is stored as JSON in `moldau_projection_lineage`, in the transaction that moves the checkpoint.
+The lineage is stored as JSON in `moldau_projection_lineage`, in the transaction that moves the checkpoint.
 """
 
 from __future__ import annotations
@@ -21,7 +21,8 @@ EXTENDED = "see-lineage"  # in place of a checkpoint's topic id
 UNKNOWN = "moldau.unknown"
 DROPPED = "moldau.dropped"  # an upcaster returned no event
 
-# Each transaction writes the whole lineage, so a store's partitions share these checksums.
+# The number of write checksums kept per store, divided among its partitions. It is small, because each transaction
+# writes the whole lineage.
 RECENT_OFFSETS = 400
 _RECENT_OFFSETS_MIN = 25  # for each partition
 _NOT_READ = "-" * CHECKSUM_LENGTH  # a transaction marker, or an event of a deleted stream
@@ -38,9 +39,9 @@ class Source(msgspec.Struct, omit_defaults=True):
         place: The text of the position, with the topic's id and the anchors.
         began: The end of the topic when the view began to read it. Earlier deletions were hidden from the start.
         applied: The last offset of each type that was passed to a handler.
-        skipped: The first offset of each type that was not.
+        skipped: The first offset of each type that was skipped.
         settled: The offset before which events may have been applied or parked. A rewind must not go further back.
-        unrecorded: The offset before which an earlier release of Moldau may have read events, which records no types.
+        unrecorded: The offset up to which an earlier release of Moldau may have read without recording types.
         undelivered: The offset from which no `Deleted` was passed to a handler.
         recent: For each partition, an offset and the joined `id_checksum` of each of the last offsets before it.
         code: The fingerprints of the tables, handlers and upcasters that have built the view; see `edits.py`.
@@ -59,6 +60,7 @@ class Source(msgspec.Struct, omit_defaults=True):
 
     @classmethod
     def unread(cls, topic: str, end: Position) -> Source:
+        """Return the entry for a store that the view has not read yet. `end` is the topic's current end."""
         return cls(topic, str(Position((0,) * len(end.offsets), end.topic_id)), dict(enumerate(end.offsets)))
 
     @property
@@ -75,7 +77,10 @@ class Source(msgspec.Struct, omit_defaults=True):
         offsets[partition] = min(offset, offsets.get(partition, offset))
 
     def note_writes(self, records: Sequence[StoredEvent], position: Position) -> None:
-        """Remember which writes have the last offsets before `position`. The records are of one partition."""
+        """Store checksums of the write ids at the last offsets before `position`, so that lost writes can be detected.
+
+        The records must be from one partition.
+        """
         if not records:
             return
         partition, kept = records[0].partition, max(_RECENT_OFFSETS_MIN, RECENT_OFFSETS // len(position.offsets))
@@ -89,7 +94,7 @@ class Source(msgspec.Struct, omit_defaults=True):
         self.recent[partition] = max(noted_end, end), text[-kept * CHECKSUM_LENGTH :]
 
     def has_other_write(self, write: Position) -> bool:
-        """Return whether the view is known to have read another write where this one ends."""
+        """Return whether the view has read a different write at the last offset of `write`, which implies a loss."""
         for partition, (end, text) in self.recent.items() if write.write_checksum else ():
             index = len(text) - (end - write.offsets[partition] + 1) * CHECKSUM_LENGTH
             if index >= 0 and text[index : index + CHECKSUM_LENGTH] not in ("", _NOT_READ, write.write_checksum):
@@ -97,10 +102,11 @@ class Source(msgspec.Struct, omit_defaults=True):
         return False
 
     def settle(self, partition: int, next_offset: int) -> None:
+        """Record that events before `next_offset` may have been applied or parked, so they must not be read again."""
         self.settled[partition] = max(next_offset, self.settled.get(partition, 0))
 
     def rewind(self, partition: int, position: Position) -> None:
-        """Go back in one partition, and forget what was skipped from there."""
+        """Move back to `position`, and forget the events that were skipped after it in `partition`."""
         self.place = str(position)
         self.recent.pop(partition, None)
         for offsets in [self.undelivered, *(offsets for types in self.skipped.values() for offsets in types.values())]:
@@ -109,21 +115,25 @@ class Source(msgspec.Struct, omit_defaults=True):
 
 
 class Lineage(msgspec.Struct, omit_defaults=True):
-    """`sources` are by topic id. `parked` counts the version's rows in `moldau_projection_parked`."""
+    """The record of what one version of a view was built from.
+
+    `sources` is keyed by topic id. `parked` counts the version's rows in `moldau_projection_parked`.
+    """
 
     sources: dict[str, Source]
     parked: int = 0
 
     def checkpoint(self) -> tuple[str, Position]:
-        """The topic and position for the checkpoint's row.
+        """Return the topic id and the position to store in the checkpoint's row.
 
-        Earlier releases would ignore further stores and parked events. EXTENDED makes them stop instead.
+        With several stores or parked events, `EXTENDED` replaces the id. This stops earlier releases, which would
+        ignore both features.
         """
         topic = EXTENDED if self.parked or len(self.sources) > 1 else next(iter(self.sources))
         return topic, joined([source.position for source in self.sources.values()])
 
     def leads_to(self, topic: str, position: Position) -> bool:
-        """Whether a checkpoint is this lineage's, or can have been advanced from it."""
+        """Return whether a stored checkpoint is for the same topic, and at or after this lineage's position."""
         if not self.sources:
             return False
         own_topic, own = self.checkpoint()
@@ -134,5 +144,5 @@ class Lineage(msgspec.Struct, omit_defaults=True):
 
 
 def joined(positions: Sequence[Position]) -> Position:
-    """The offsets of several stores, as if they were partitions of one."""
+    """Concatenate the offsets of several stores into one position."""
     return Position(tuple(offset for position in positions for offset in position.offsets))

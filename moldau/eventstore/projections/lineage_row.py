@@ -1,4 +1,7 @@
-"""Stores a version's lineage. Writers hold the lock on that version's checkpoint."""
+"""Reads and writes the database row that records what a version of a view was built from.
+
+A writer must hold the lock on that version's checkpoint.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,11 @@ from moldau.eventstore.projections.parked_rows import ParkedRows
 
 
 class LineageRow:
-    """Each write gives the row a new random revision, because offsets repeat after a rebuild, restore or rewind."""
+    """The row that stores the lineage of one version of a view.
+
+    Each write gives the row a random revision, to detect other writers. Offsets would not work for that, because they
+    repeat after a rebuild, restore or rewind.
+    """
 
     def __init__(self, view: str, version: int) -> None:
         self._view, self._version = view, version
@@ -33,12 +40,15 @@ class LineageRow:
         return bool(connection.scalar(select(LINEAGE.c.revision).where(self._row)) == self.revision)
 
     def claim(self, connection: Connection) -> str | None:
-        """Return a new revision, or None if another process has written the row since this one did."""
+        """Give the row a new revision and return it. Return None if another process has changed the row."""
         values = {"expected": self.revision, "revision": uuid.uuid4().hex}
         return values["revision"] if connection.execute(self._update, values).rowcount == 1 else None
 
     def write(self, connection: Connection, revision: str, lineage: Lineage) -> bool:
-        """Return False if the claim was rolled back. If the commit fails, `read` must come before the next claim."""
+        """Store the lineage under the revision from `claim`. Return False if that claim was rolled back.
+
+        If the commit fails afterwards, call `read` before the next `claim`.
+        """
         values = {"expected": revision, "lineage": msgspec.json.encode(lineage).decode()}
         if connection.execute(self._update, values).rowcount != 1:
             return False
@@ -52,7 +62,7 @@ class LineageRow:
         connection.execute(LINEAGE.insert().values(name=self._view, version=self._version, **values))
 
     def delete(self, connection: Connection) -> None:
-        """Delete it together with the version's parked events."""
+        """Delete the lineage row and the version's parked events."""
         if (lineage := self.read(connection)) is not None:
             if lineage.parked:
                 ParkedRows(self._view, self._version).clear(connection)

@@ -1,16 +1,10 @@
-"""A projection stores its parked events in the view's database, in the checkpoint's transaction.
+"""Stores the events that a projection has parked after a handler failed, in `moldau_projection_parked`.
 
-- To find the event, a failed transaction is repeated in halves, so handlers may be called again for other events.
-- Only the exception's class is stored. The traceback is logged, unless a store has `keys`.
-- After a replay or discard, each held event takes one transaction. Other streams wait meanwhile.
-- `once=True` returns, and a new version goes live, even with parked events. `--once` then exits with code 1.
-- A failure on `Deleted` or `Forgotten`, or an event that does not decode, still ends the run.
-- A rebuild, a new version or the deletion of the stream removes parked events.
+Each stream has a queue. Its first event is the one that failed, and later events are held to keep their order. The rows
+are written in the checkpoint's transaction.
 
-Implementation:
-A version's rows in `moldau_projection_parked`: a queue for each stream, whose first event is the one that failed.
-
-A row only points to its event. A replay reads that from the store, so it sees deletions and forgotten subjects.
+A row only points to its event. A replay reads the event from the store, and so respects deleted streams and forgotten
+subjects. Only the class of an exception is stored, because its message may quote personal values.
 """
 
 from __future__ import annotations
@@ -32,7 +26,10 @@ _C = PARKED.c
 
 
 class ParkedRows:
-    """Only a running projection adds and removes rows, with the checkpoint locked. Others set `requested`."""
+    """The parked events of one version of a view.
+
+    Only a running projection adds and removes rows, with the checkpoint locked. Other clients only set `requested`.
+    """
 
     def __init__(self, view: str, version: int) -> None:
         self._key = {"name": view, "version": version}
@@ -42,7 +39,7 @@ class ParkedRows:
         return set(connection.scalars(select(_C.stream).where(self._mine, _C.topic_id == topic_id).distinct()))
 
     def add(self, connection: Connection, topic: str, topic_id: str, events: Sequence[tuple[StoredEvent, str]]) -> None:
-        """Each event comes with its error, or with "" if it is held."""
+        """Insert a row for each `(event, error)` pair. The error is "" if the event only waits for an earlier one."""
         shared = {**self._key, "topic": topic, "topic_id": topic_id, "time_ms": _now_ms(), "requested": ""}
         rows = [
             {
@@ -60,18 +57,18 @@ class ParkedRows:
         connection.execute(PARKED.insert(), rows)
 
     def next_requested(self, connection: Connection) -> Any:
-        """The first row with a request, or None."""
+        """Return the first row whose replay or discard was requested, or None."""
         return connection.execute(self._in_order(_C.requested != "").limit(1)).first()
 
     def release(self, connection: Connection, row: Any) -> None:
-        """Remove the first row of a stream, and request the next."""
+        """Remove a stream's first parked event, and request a replay of its next one."""
         connection.execute(PARKED.delete().where(self._at(row)))
         rest = self._in_order(_C.topic_id == row.topic_id, _C.stream == row.stream)
         if (following := connection.execute(rest.limit(1)).first()) is not None:
             connection.execute(PARKED.update().where(self._at(following)).values(requested="replay"))
 
     def keep(self, connection: Connection, row: Any, error: str) -> None:
-        """A replay has failed."""
+        """Keep an event parked after a failed replay: store the error, count the attempt and clear the request."""
         update = PARKED.update().where(self._at(row), _C.requested == row.requested)
         connection.execute(update.values(error=error, attempts=row.attempts + 1, time_ms=_now_ms(), requested=""))
 
@@ -83,7 +80,7 @@ class ParkedRows:
         connection.execute(PARKED.delete().where(self._mine))
 
     def request(self, connection: Connection, request: Request, stream: str | None, topic: str | None) -> int:
-        """Return the number of events. Those that are only held are not among them."""
+        """Mark failed events for replay or discard, and return their number. `stream` and `topic` are filters."""
         if not inspect(connection).has_table(PARKED.name):
             return 0
         chosen = [
@@ -93,6 +90,7 @@ class ParkedRows:
         return connection.execute(update.values(requested=request)).rowcount
 
     def events(self, connection: Connection) -> list[ParkedEvent]:
+        """Return the first parked event of each stream, with the number of events that wait for it."""
         if not inspect(connection).has_table(PARKED.name):
             return []
         queues: dict[tuple[str, str], list[Any]] = {}
@@ -107,7 +105,10 @@ class ParkedRows:
         ]
 
     def stream_of_write(self, connection: Connection, end: Position, versions: Mapping[str, int]) -> str | None:
-        """A stream in which an event of a write is parked or held. The write ends at `end`, or at `versions`."""
+        """Return the name of a stream in which part of a write is parked, or None.
+
+        The write is identified by its end position, `end`, and by the stream `versions` that it produced.
+        """
         near = _C.event_offset.in_({offset - 1 for offset in end.offsets}) | _C.stream.in_(list(versions))
         for row in connection.execute(self._in_order(_C.topic_id == end.topic_id, near)).all():
             is_last = row.event_offset + 1 == end.offsets[row.event_partition]

@@ -1,18 +1,10 @@
-"""PostgreSQL builds a version in the schema `moldau_HASH_vN`, which needs `CREATE` on the database.
+"""Builds a new version of a view in a separate PostgreSQL schema, and then switches to it.
 
-- Raw SQL with a schema name fails during a build, and is rolled back.
-- The switch copies no rows, and readers wait for it. If a long reader blocks the switch, it gives way after 300 ms per
-  table and tries again.
-- SQL views on the tables, grants on whole tables, and enums with unchanged labels are kept.
-- These stop the switch with an error: foreign keys from outside, materialized views, SQL views that no longer fit, and
-  row-level security that the new table lacks.
-- A `REPEATABLE READ` transaction that begins before the switch, and first reads the view after it, sees the build as of
-  its snapshot. A prepared `SELECT *` fails if the columns have changed.
+The staged tables have their normal names, in the schema `moldau_HASH_vN`, which comes first in the build's
+`search_path`. A handler that uses a live table during the build is rolled back.
 
-Implementation:
-Staged tables in PostgreSQL: under their own names, in a schema that comes first in the build's `search_path`.
-
-The switch moves them to the live schema with their indexes, constraints, sequences and types. It copies no rows.
+The switch moves the tables to the live schema with their indexes, constraints, sequences and types, and copies no rows.
+It keeps SQL views, table grants and unchanged enums. Any other object that depends on the old tables makes it fail.
 """
 
 from __future__ import annotations
@@ -30,7 +22,8 @@ from moldau.eventstore.errors import StoreError
 from moldau.eventstore.projections.database import quoted, run_sql
 from moldau.eventstore.projections.staging import by_metadata
 
-# Readers queue behind a switch that waits for a lock. Below `deadlock_timeout`, so that the switch gives way.
+# Readers queue behind a switch that waits for a lock, so the wait is short. It is below `deadlock_timeout`, so that a
+# deadlock aborts the switch and not the reader.
 _LOCK_TIMEOUT = "300ms"
 
 _IN_SCHEMA = "(SELECT oid FROM pg_namespace WHERE nspname = :schema)"
@@ -58,7 +51,7 @@ _VIEWS = f"""
 
 
 class PostgreSQLStaging:
-    """A `Staging`."""
+    """Stages the tables of a view's new version in a separate PostgreSQL schema."""
 
     def __init__(self, connection: Connection, name: str, tables: Sequence[Table]) -> None:
         self._connection, self._schema, self._tables = connection, name, tables
@@ -72,6 +65,8 @@ class PostgreSQLStaging:
         self._translated = {table.schema: name for table in tables if connection.schema_for_object(table)}
 
     def create(self, live: Sequence[str]) -> None:
+        """Create the staging schema and the new version's empty tables."""
+
         def skip_shared(_connection: Connection, statement: Any, *parameters: Any) -> tuple[Any, ...]:
             return text("SELECT 1") if self._is_shared(statement) else statement, *parameters[:2]
 
@@ -86,6 +81,7 @@ class PostgreSQLStaging:
 
     @contextmanager
     def redirected(self, live: Sequence[str]) -> Iterator[None]:
+        """Direct the block's statements to the staged tables. Raise StoreError if it used a live table."""
         with self._search_path():
             yield
         for (name,) in self._query(_TOUCHED, schema=self._live_schema, names=list(live)):
@@ -95,6 +91,7 @@ class PostgreSQLStaging:
             )
 
     def replace(self, live: Sequence[str]) -> None:
+        """Replace the live tables with the staged ones, keeping their grants and SQL views."""
         home, staged, old = self._live_schema, self._schema, f"{self._schema}_old"
         self._require_row_security(live)
         new = [tuple(row) for row in self._query(_OBJECTS, schema=staged)]
@@ -116,9 +113,9 @@ class PostgreSQLStaging:
             self._run(f"ALTER {kind} {quoted(home, name)} SET SCHEMA {quoted(old)}")
         for kind, name in new:
             self._run(f"ALTER {kind} {quoted(staged, name)} SET SCHEMA {quoted(home)}")
-        for name, options, query in views:  # they follow the old tables
+        for name, options, query in views:  # the views still refer to the old tables
             self._run(f"CREATE OR REPLACE VIEW {name} {f'WITH ({options})' if options else ''} AS {query}")
-        # Never CASCADE: what else depends on the old tables makes the switch fail instead of disappearing.
+        # Without CASCADE, any other dependent object makes the switch fail instead of being dropped silently.
         for dropped in ("TABLE", "SEQUENCE", "TYPE"):
             if names := [quoted(old, name) for kind, name in replaced if kind == dropped]:
                 self._run(f"DROP {dropped} {', '.join(names)}")
@@ -128,7 +125,10 @@ class PostgreSQLStaging:
         self._run(f"DROP SCHEMA IF EXISTS {quoted(self._schema)} CASCADE")
 
     def _is_shared(self, statement: Any) -> bool:
-        """Whether the statement creates a sequence of another table, or an enum that exists with the same labels."""
+        """Return whether a statement creates an object that should not be staged.
+
+        Such objects are the sequences of other tables, and enums that already exist with the same labels.
+        """
         if isinstance(statement, CreateSequence):
             return not any(column.default is statement.element for table in self._tables for column in table.columns)
         if isinstance(statement, CreateEnumType) and (enum := statement.element).schema not in self._translated:
@@ -137,7 +137,7 @@ class PostgreSQLStaging:
         return False
 
     def _require_row_security(self, live: Sequence[str]) -> None:
-        """A switch must not show readers the rows that a policy hides from them."""
+        """Raise StoreError if a live table has row-level security and its staged version does not."""
         kept = [table.name for table in self._tables if table.name in live]
         before = {name for (name,) in self._query(_ROW_SECURITY, schema=self._live_schema, names=kept)}
         after = {name for (name,) in self._query(_ROW_SECURITY, schema=self._schema, names=kept)}
@@ -149,13 +149,14 @@ class PostgreSQLStaging:
 
     @contextmanager
     def _search_path(self) -> Iterator[None]:
+        """Make table names resolve to the staging schema while the block runs."""
         connection, set_path = self._connection, "SELECT set_config('search_path', :path, true)"
-        own = connection.get_execution_options().get("schema_translate_map")
+        original = connection.get_execution_options().get("schema_translate_map")
         self._query(set_path, path=f"{quoted(self._schema)}, {self._path}")
         if self._translated:
-            connection.execution_options(schema_translate_map={**(own or {}), **self._translated})
+            connection.execution_options(schema_translate_map={**(original or {}), **self._translated})
         yield
-        connection.execution_options(schema_translate_map=own)
+        connection.execution_options(schema_translate_map=original)
         self._query(set_path, path=self._path)
 
     def _query(self, query: str, **values: Any) -> Sequence[Any]:

@@ -1,4 +1,4 @@
-"""How far a projection has come."""
+"""Describes and estimates the progress of a projection."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class Progress(NamedTuple):
 
 
 def estimate(first: Position, position: Position, end: Position, seconds: float) -> Progress:
-    """The progress of a run that took `seconds` from `first` to `position`."""
+    """Return the progress towards `end` of a run that took `seconds` to get from `first` to `position`."""
     done, left = sum(position.offsets), position.lag(end)
     speed = (done - sum(first.offsets)) / seconds if seconds > 0 else 0
     return Progress(done, done + left, left / speed if speed > 0 else None)

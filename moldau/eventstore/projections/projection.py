@@ -32,7 +32,7 @@ T = TypeVar("T")
 
 log = logging.getLogger("moldau.eventstore")
 
-VERSION_MAX = 9_999_999  # shares a column with the topic's id
+VERSION_MAX = 9_999_999  # limited, because the version shares a column with the topic's id
 
 
 class Projection:
@@ -228,7 +228,7 @@ class Projection:
                 "projection %s handles events with personal fields (%s) but not Forgotten: values that it copies stay "
                 "in its tables after `forget`. Add a handler with `on(Forgotten)` that removes them",
                 self.name,
-                ", ".join(sorted(each.__name__ for each in personal)),
+                ", ".join(sorted(kind.__name__ for kind in personal)),
             )
 
     async def wait_for(
@@ -350,6 +350,7 @@ class Projection:
         return await self._with_view(database, call)
 
     async def _with_view(self, database: str | Engine | AsyncEngine, function: Callable[[ViewDatabase], T]) -> T:
+        """Connect to the view's database, call a blocking function with it, and return the result."""
         _require_sqlalchemy()
         from moldau.eventstore.projections.bridges import bridge_for
         from moldau.eventstore.projections.view_database import ViewDatabase

@@ -1,24 +1,9 @@
-"""A running projection reports about itself over HTTP.
+"""Tracks a running projection's position, lag and errors, and serves them over HTTP.
 
-The address is `listener` in `platform.toml`, or `--http HOST:PORT`. `--certificate` and `--login` enable TLS and
-logins, and `moldau console --projection URL` shows the report.
+The lag counts events rather than offsets, and is measured once a second. It is only an upper bound if the checkpoint
+has moved since, or if the backlog is too large to count.
 
-- `GET /status` has `state`, `topic`, the checkpoint as `position`, `lag`, `rate`, `events`, `parked`, and `errors` with
-  each event's partition and offset. With logins, it needs DESCRIBE on the topic, and READ for error messages.
-- `GET /metrics` has `moldau_projection_events`, `moldau_projection_lag`, `moldau_projection_parked` and
-  `moldau_projection_running`. Users without DESCRIBE on the cluster get totals.
-- `GET /health` needs no login. It returns 503 while the projection starts or waits for the database, and after about 5
-  seconds without the cluster.
-
-`events`, `rate` and `lag` count events, and `parked` includes held events. The lag is counted once a second. It is an
-upper bound, with `is_lag_exact` false, if the checkpoint has moved since, or if the backlog has more than 5,000 offsets
-or many megabytes. With several stores, `topic` is the first and `other_topics` has the rest. `position` then lists
-their partitions in that order, and the counts are totals.
-
-`errors` also has the warning about an edit without a new version, which does not change `state` or the health.
-
-An error that ends the process is kept in `MOLDAU_STATUS_DIR`. For a store with `keys`, only the type and place of a
-handler's error are reported.
+The warning about an edited view appears among the errors, but does not affect the state or the health check.
 """
 
 from __future__ import annotations
@@ -49,7 +34,7 @@ _COUNTED_PAGES_MAX = 8
 
 
 class _Backlog(NamedTuple):
-    """The events between two positions; an upper bound unless `is_exact`."""
+    """The number of events between two positions. It is an upper bound if `is_exact` is false."""
 
     position: Sequence[int] = ()
     end: Sequence[int] = ()
@@ -58,7 +43,7 @@ class _Backlog(NamedTuple):
 
 
 class ProjectionStatus:
-    """The event loop writes it; the HTTP listener's threads read it.
+    """The status of a running projection. The event loop updates it, and the HTTP listener's threads read it.
 
     With several stores, `topic` is the first, and positions list the partitions of one store after the other.
     """
@@ -76,7 +61,7 @@ class ProjectionStatus:
         self.last_failure = LastFailure(0, ProjectionReport)  # replaced once the port is known
 
     def committed(self, position: Sequence[int], events: int = 0, parked: int = 0) -> None:
-        """The checkpoint was read, or was advanced with `events`."""
+        """Record the current checkpoint, the number of newly applied events, and the total of parked events."""
         self._position, self._retried, self._parked = position, None, parked
         self._events += events
 
@@ -84,11 +69,11 @@ class ProjectionStatus:
         self._retried = reported_error(f"{error}; trying again")
 
     def set_outage(self, error: PipelineError | None, topic_id: str = "") -> None:
-        """A store's cluster is unavailable, or with None it responds."""
+        """Record that a store's cluster is unavailable, or clear the outage if `error` is None."""
         self._outages = {**self._outages, topic_id: error}
 
     async def follow_end(self, *stores: Store) -> None:
-        """Keep lag and rate current until cancelled. The projection itself learns the end only as fast as it reads."""
+        """Update the lag and the event rate once a second, until cancelled."""
         rates = RateTracker()
         while True:
             await self.measure_lag(*stores)
@@ -137,10 +122,11 @@ class ProjectionStatus:
         return self.last_failure.added_to(self.report(), self._is_past)
 
     def _is_past(self, record: RecordPosition | None) -> bool:
+        """Return whether the projection has moved past the record on which an earlier run failed."""
         position = self._position[self._first_partitions.get(record.topic, 0) if record else 0 :]
         if record is None or record.partition >= len(position):
             return bool(position)
-        # Without lag the record is gone: the topic was recreated.
+        # If there is no lag although the record was not reached, the topic was recreated.
         return position[record.partition] > record.offset or self.report().lag == 0
 
 
@@ -151,7 +137,11 @@ def _offsets_between(position: Sequence[int], end: Sequence[int]) -> int | None:
 
 
 async def _backlog(log: EventLog, position: Sequence[int], end: Sequence[int]) -> _Backlog:
-    """Receipts, transaction markers and aborted events have offsets too. Offsets that are not read count as events."""
+    """Count the events between `position` and `end`, reading at most a few pages.
+
+    Offsets alone would overcount, because receipts, transaction markers and aborted events have offsets too. Any
+    offsets that remain unread count as events.
+    """
     offsets = _offsets_between(position, end)
     if offsets is None:
         return _Backlog(end=end)

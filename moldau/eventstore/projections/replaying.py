@@ -22,13 +22,14 @@ log = logging.getLogger("moldau.eventstore")
 
 
 class Replay:
-    """One pass over the requests."""
+    """One pass over the pending requests to replay or discard a view's parked events."""
 
     def __init__(self, intake: Intake, view: ViewDatabase, bridge: Bridge) -> None:
         self._intake, self._view, self._bridge = intake, view, bridge
         self._page: dict[tuple[str, int, int], StoredEvent] = {}  # held events tend to be close together
 
     async def run(self) -> None:
+        """Replay or discard each requested event. An event that fails again stays parked."""
         while self._view.lineage.parked and (row := await self._bridge.call(self._next)) is not None:
             try:
                 records = await self._read(row) if row.requested == "replay" else []
@@ -44,7 +45,7 @@ class Replay:
             return self._intake.parked.next_requested(connection)
 
     async def _read(self, row: Any) -> list[Record]:
-        """The row's record, or none if its stream was deleted."""
+        """Read and decode the record that a parked row points to. Return an empty list if its stream was deleted."""
         input, place = self._intake.inputs[row.topic_id], (row.topic_id, row.event_partition, row.event_offset)
         if place not in self._page:
             page = await input.reader(row.event_partition, row.event_offset).read(advances=True)
@@ -59,11 +60,13 @@ class Replay:
         return [(stored, events)]
 
     def _release(self, row: Any, records: list[Record], connection: Connection, lineage: Lineage) -> list[Recorded]:
+        """Remove a parked row, update the lineage, and return the events to apply."""
         self._intake.parked.release(connection, row)
         lineage.parked -= 1
         return self._intake.note(self._intake.inputs[row.topic_id], lineage.sources[row.topic_id], records)
 
     def _keep(self, row: Any, error: str, connection: Connection, _lineage: Lineage) -> list[Recorded]:
+        """Keep an event parked with a new error, and return no events to apply."""
         self._intake.parked.keep(connection, row, error)
         return []
 

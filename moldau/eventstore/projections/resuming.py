@@ -1,17 +1,9 @@
-"""Before a view continues, it checks what it was built from against the stores and the current handlers.
+"""Checks a view against its stores and its current handlers before it resumes.
 
-A view records the types that it skips, even those that the store does not know. A later release may handle such a type,
-directly or through an upcaster. It goes back and applies the skipped events if no event of that partition was applied
-or parked since the first of them. Otherwise it stops, and asks for a rebuild or a higher `version`. This also holds
-while both releases run. To avoid the rebuild, deploy the projection before the writers. An unfinished build starts
-again by itself.
-
-A view without a `Deleted` handler stops at a deletion if it may have applied events of that stream. Add the handler, or
-rebuild the view. Streams with only other types, and streams that were deleted before the build began, do not stop it. A
-handler that you add later first gets the deletions that the view has passed.
-
-If the store no longer has the last record that the view read, the view raises `EventsLost`, even if new events have the
-same offsets. Every later run and `wait_for` raise it too, until you rebuild the view or raise its version.
+- If a skipped event type now has a handler, the view rewinds to apply those events. This is safe only if nothing in the
+  partition was applied or parked since. Otherwise, the view must be rebuilt.
+- A newly added `Deleted` handler first gets the deletions that the view has already passed.
+- If the store no longer has the last record that the view read, `EventsLost` is raised.
 """
 
 from __future__ import annotations
@@ -35,17 +27,19 @@ log = logging.getLogger("moldau.eventstore")
 
 
 class Resumer:
-    """For one store, during one run."""
+    """Prepares a view to resume reading one store."""
 
     def __init__(self, intake: Intake, input: Input) -> None:
         self._intake, self._input, self._log = intake, input, input.store.parts.log
         self._checked: set[tuple[str, str, int, int]] = set()  # skipped types that this release does not handle either
 
     async def resume(self, source: Source, checkpoint: Position, *, is_recorded: bool) -> list[Recorded]:
-        """Bring `source` up to date, and return the events that must be applied with it.
+        """Update `source`, the record of what the view has read, and return any missed deletions to apply.
 
-        `checkpoint` is ahead of `source` if an earlier release has advanced it. Unless the lineage `is_recorded`, that
-        may also have been this release. Raises EventsLost, and StoreError if the view needs a rebuild or a handler.
+        `checkpoint` is ahead of `source` if an earlier release of Moldau has advanced it. It can also be ahead if the
+        lineage is not stored (`is_recorded` is false), and then no deletions are returned.
+
+        Raise EventsLost if the store has lost events, and StoreError if the view needs a rebuild or a handler.
         """
         input, feed = self._input, EventFeed(self._input.store.parts)
         await feed.require_reachable(source.position, input.end)
@@ -58,7 +52,7 @@ class Resumer:
         return await self._missed_deletions(source, gaps) if is_recorded else []
 
     async def _adopt(self, source: Source, checkpoint: Position) -> dict[int, int]:
-        """Return, by partition, the offset from which another release has read."""
+        """Advance `source` to the checkpoint, and return the previous offset of each partition that moved."""
         gaps = {}
         for partition, (known, offset) in enumerate(zip(source.position.offsets, checkpoint.offsets, strict=True)):
             if known < offset:
@@ -69,11 +63,15 @@ class Resumer:
         return gaps
 
     async def _moved(self, position: Position, partition: int, offset: int) -> Position:
+        """Return `position` with one partition moved to `offset`, and its anchor updated."""
         anchor = await anchor_before(self._log, partition, offset)
         return position.behind(partition, offset, anchor and newer(position.anchors[partition], anchor))
 
     async def _rewind_to_missed(self, source: Source) -> None:
-        """Going back is certainly right only if nothing was applied since: handlers may rely on the order."""
+        """Rewind the view to the first skipped events whose type now has a handler.
+
+        Raise ViewOutdated if later events were already applied, because handlers may rely on the order.
+        """
         skipped = [
             (offset, name, decoded, partition)
             for name, types in source.skipped.items()
@@ -96,17 +94,18 @@ class Resumer:
             source.rewind(partition, await self._moved(source.position, partition, offset))
 
     async def _first_missed(self, source: Source, name: str, decoded: str, partition: int, first: int) -> int | None:
-        """The offset of the first skipped event of a type that has a handler now.
+        """Return the offset of the first skipped event of type `name` that now has a handler, or None.
 
-        Only running an upcaster tells what it returns. The results replace the note, so the log is searched once.
+        The events must be read and decoded, because an upcaster's result cannot be predicted. The findings are stored
+        in `source`, so that the log is searched only once.
         """
         input = self._input
         kind = input.codec.class_of(decoded)
-        is_sample = decoded == DROPPED or (kind is not None and not input.handles(kind))  # for a changed upcaster
+        is_sample = decoded == DROPPED or (kind is not None and not input.handles(kind))  # one event tests the upcaster
         # An upcaster may return a handled type for some events, or as one of several parts. These were not skipped.
         applied = set() if decoded in (name, UNKNOWN, DROPPED) else source.applied.get(name, {}).keys() - {decoded}
         if applied and name not in input.codec.upcast:
-            return None  # an older release, which handles as a whole what the newer one splits
+            return None  # this older code lacks the upcaster with which newer code has split these events
         if is_sample:
             stop = first + 1
         else:
@@ -131,7 +130,10 @@ class Resumer:
         return None
 
     async def _missed_deletions(self, source: Source, gaps: Mapping[int, int]) -> list[Recorded]:
-        """A marker can be applied late without breaking its stream's order, because it is that stream's last event."""
+        """Return the `Deleted` events that the view has passed without handling them.
+
+        Applying them late does not break any stream's order, because each is its stream's last event.
+        """
         input, late = self._input, list[Recorded]()
         is_handled = input.handles(Deleted)
         for partition, first in ({**gaps, **source.undelivered} if is_handled else gaps).items():
@@ -142,7 +144,10 @@ class Resumer:
         return late
 
     async def _markers(self, partition: int, first: int, stop: int) -> list[StoredEvent]:
-        """The partition's list of deletions says where to look: an entry is next to its marker."""
+        """Return a partition's deletion markers from the offset `first` up to `stop`.
+
+        Only the pages around the entries of the deletion list are read, because each entry is next to its marker.
+        """
         deletions = (await self._log.deleted_since(partition, max(0, first - 1))).streams
         markers, offset = [], first
         for entry in sorted(deletion.offset for deletion in deletions.values()):

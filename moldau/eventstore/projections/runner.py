@@ -1,4 +1,4 @@
-"""A run of a projection reads batches, commits them, switches versions, and retries after outages.
+"""Runs a projection: reads batches, commits them, switches versions, and retries after outages.
 
 - A database transaction holds about 1,000 events at most. Transactions are used even with `AUTOCOMMIT`.
 - The parts of a split event are applied in one database transaction. The events of `atomically` may be applied in
@@ -57,13 +57,13 @@ SWITCH_LAG_MAX = 5000  # offsets; a build that is further behind has not caught 
 
 _FIRST_PAUSE_S = 0.5
 _LONGEST_PAUSE_S = 30.0
-_IDLE_CHECK_S = 1.0  # how often a run without events checks that its version is still live, and any run for replays
-_SWITCH_READ_S = 5.0  # the longest that a switch holds the live version still to read events
+_IDLE_CHECK_S = 1.0  # how often to check for replay requests, and whether an idle version is still live
+_SWITCH_READ_S = 5.0  # how long a switch may read events while it locks the live version
 
 
 @dataclass
 class ProjectionRunner:
-    """The options are those of `Projection.run`."""
+    """Carries out one call of `Projection.run`, which documents the options."""
 
     name: str
     intake: Intake
@@ -79,7 +79,8 @@ class ProjectionRunner:
 
     def __post_init__(self) -> None:
         self._inputs = self.intake.inputs
-        # Only a start accepts an edit or rebuilds by itself, or two releases could undo each other's work forever.
+        # Edits are accepted or trigger a rebuild only at startup. Otherwise two releases could undo each other's work
+        # forever.
         self._is_starting = True
         self._reported_edits = ""
         self._resumers = {topic_id: Resumer(self.intake, input) for topic_id, input in self._inputs.items()}
@@ -92,6 +93,7 @@ class ProjectionRunner:
             await self._run_with_retries()
 
     async def _run_with_retries(self) -> None:
+        """Apply events, and switch to a finished build. Retry after checkpoint conflicts and outages."""
         # A switch that keeps failing must back off, although the build commits between its attempts.
         of_events, of_switch = (Backoff(_FIRST_PAUSE_S, _LONGEST_PAUSE_S) for _ in range(2))
         while True:
@@ -120,6 +122,7 @@ class ProjectionRunner:
                 await asyncio.sleep(pause)
 
     async def _open_and_follow(self, backoff: Backoff) -> None:
+        """Open and validate the view, and then apply events from its checkpoint."""
         view, unread = self.view, Lineage({})
         for topic_id, input in self._inputs.items():
             input.end = await EventFeed(input.store.parts).end()
@@ -147,6 +150,10 @@ class ProjectionRunner:
             ) from None
 
     async def _resume(self, unread: Lineage) -> None:
+        """Reconcile the view with each store and the current code, and commit any changes to its lineage.
+
+        `unread` supplies the initial state for stores that the view has not read yet.
+        """
         view, late = self.view, list[Recorded]()
         sources = unread.sources | view.lineage.copy().sources
         for topic_id, source in sources.items():
@@ -181,12 +188,15 @@ class ProjectionRunner:
             self.status.edits = warning
 
     async def _rebuilds_edits(self) -> bool:
-        """Return whether an outdated view is rebuilt without a request, which must not lose deleted events' results."""
+        """Return whether an outdated view may be rebuilt automatically.
+
+        This requires watch mode, and topics that still have all their events.
+        """
         is_wanted = self.watched and not self.keep_state
         return is_wanted and not any([await input.is_trimmed() for input in self._inputs.values()])
 
     async def _follow(self, backoff: Backoff) -> None:
-        """Apply events until a build has caught up, or with `once` until the current end."""
+        """Apply events as they arrive. Return when a build has caught up, or at the topic's end with `once`."""
         view, inputs = self.view, self._inputs.values()
         first, end = self._position(), joined([input.end for input in inputs])
         begun_s = replay_due_s = time.monotonic()
@@ -220,9 +230,10 @@ class ProjectionRunner:
             self.status.committed(self._position().offsets, events, self.view.lineage.parked)
 
     async def _commit_or_park(self, chunk: Chunk) -> None:
-        """A chunk that fails is halved until the record is found.
+        """Commit a chunk. If a handler fails and parking is enabled, bisect the chunk and park the failing record.
 
-        Savepoints cannot blame one event of a batch handler, and an ORM session rolls back past them.
+        Savepoints would not work: they cannot isolate one event of a batch handler, and an ORM session rolls back past
+        them.
         """
         try:
             await self._commit(chunk)
@@ -244,6 +255,7 @@ class ProjectionRunner:
             log_parked(self.intake, failed.stream, failed.version, failure)
 
     async def _commit(self, chunk: Chunk, parked_for: str = "") -> None:
+        """Apply a chunk in one transaction. If `parked_for` names an error, park the chunk's record instead."""
         tracer, begun_s = self._inputs[chunk.position.topic_id].store.tracer, time.monotonic()
         count = sum(map(len, chunk.decoded()))
         span = tracer.start(f"project {self.name}", chunk.traces) if tracer is not None and count else None
@@ -262,17 +274,21 @@ class ProjectionRunner:
             await asyncio.sleep((time.monotonic() - begun_s) / 3)
 
     async def _switch(self) -> None:
+        """Try to make the finished build the live version."""
         try:
             await self.bridge.call(partial(self.view.switch, self._catch_up))
         except Exception as error:
-            # The build goes on. It meets the same event or loss outside the switch, where it can park or stop.
+            # The build continues and meets the same problem outside the switch, where it can park the event or stop.
             if FAILED_EVENT not in vars(error) and not isinstance(error, EventsLost):
                 raise
         else:
             log.info("view %s: the new version is live", self.name)
 
     def _catch_up(self, live: Mapping[str, Position]) -> Change:
-        """Called from database code: read the events up to the live version's positions, or further."""
+        """Read the events that the build needs to reach the `live` positions, and return a change that applies them.
+
+        This blocks, and must be called from database code.
+        """
 
         async def read() -> list[Chunk]:
             chunks = []

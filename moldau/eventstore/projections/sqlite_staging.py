@@ -1,14 +1,11 @@
-"""SQLite builds a version in the same file, in the tables `moldau_HASH_vN_TABLE`.
+"""Builds a new version of a view in the same SQLite file, and then switches to it.
 
-The switch renames the tables, and recreates their named indexes. Readers wait for it, except in WAL mode. SQL views on
-the tables and triggers of other tables are kept. Foreign keys from outside, and SQL views that no longer fit, stop the
-switch with an error.
+The names of staged tables and indexes have the prefix `moldau_HASH_vN_`. Each transaction of a build temporarily gives
+the staged tables the live names, and undoes that before it commits. Even raw SQL therefore reaches the staged tables,
+and other connections see no change.
 
-Implementation:
-Staged tables in SQLite: in the same file, with a prefix before their names and those of their indexes.
-
-Each transaction of a build renames the live tables away and the staged ones into their place, and undoes that before
-it commits. No other connection sees it, and every statement, also in raw SQL, reaches the staged tables.
+The switch keeps SQL views and the triggers of other tables. It fails if another table has a foreign key to the view, or
+if a SQL view no longer fits.
 """
 
 from __future__ import annotations
@@ -32,7 +29,7 @@ _BEFORE_INDEX_NAME = re.compile(
 
 
 class SQLiteStaging:
-    """A `Staging`."""
+    """Stages the tables of a view's new version under prefixed names in SQLite."""
 
     def __init__(self, connection: Connection, name: str, tables: Sequence[Table]) -> None:
         self._connection, self._prefix, self._tables = connection, f"{name}_", tables
@@ -42,11 +39,13 @@ class SQLiteStaging:
                 raise StoreError(f"a new version cannot be built in an attached database: remove {table}'s schema")
 
     def create(self, live: Sequence[str]) -> None:
+        """Create the new version's empty tables and indexes under prefixed names."""
+
         # Index names are unique in the whole file.
         def prefix_index(*call: Any) -> tuple[str, Any]:
             _, _, statement, parameters, *_ = call
-            if found := _BEFORE_INDEX_NAME.match(statement):
-                statement = found[0] + self._prefix + statement[found.end() :]
+            if match := _BEFORE_INDEX_NAME.match(statement):
+                statement = match[0] + self._prefix + statement[match.end() :]
             return statement, parameters
 
         with self.redirected(live):
@@ -56,6 +55,7 @@ class SQLiteStaging:
 
     @contextmanager
     def redirected(self, live: Sequence[str]) -> Iterator[None]:
+        """Give the staged tables the live names while the block runs."""
         hidden = self._swap_in(live)
         yield
         for table in self._tables:
@@ -64,6 +64,7 @@ class SQLiteStaging:
             self._rename(_HIDDEN + name, name)
 
     def replace(self, live: Sequence[str]) -> None:
+        """Replace the live tables with the staged ones, and restore SQL views, triggers and index names."""
         before = self._objects("view", "trigger")
         hidden = [_HIDDEN + name for name in self._swap_in(live)]
         self._require_unreferenced(hidden)
@@ -89,7 +90,9 @@ class SQLiteStaging:
         self._drop_tables([name for _, name in self._objects("table") if name.startswith(self._prefix)])
 
     def _swap_in(self, live: Sequence[str]) -> list[str]:
-        """Returns the live tables that exist, which are hidden now."""
+        """Hide the live tables, give the staged tables their names, and return the original names of the
+        hidden ones.
+        """
         existing = [name for _, name in self._objects("table")]
         hidden = [name for name in live if name in existing]
         for name in hidden:
@@ -116,7 +119,7 @@ class SQLiteStaging:
             self._run(f"DROP TABLE {quoted(name)}")
 
     def _objects(self, *kinds: str) -> dict[tuple[str, str], str]:
-        """The SQL of each (kind, name), oldest first."""
+        """Return the CREATE statements of schema objects by `(kind, name)`, oldest first."""
         rows = self._connection.exec_driver_sql("SELECT type, name, sql FROM sqlite_master ORDER BY rowid").all()
         return {(kind, name): sql for kind, name, sql in rows if kind in kinds and sql}
 

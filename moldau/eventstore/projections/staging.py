@@ -1,4 +1,4 @@
-"""The place where a new version's tables are built, out of the readers' sight. Each database has its own way."""
+"""Defines the interface and helpers for building a view's new tables while readers still use the old ones."""
 
 from __future__ import annotations
 
@@ -13,13 +13,16 @@ from moldau.eventstore.errors import StoreError
 
 
 class Staging(Protocol):
-    """Works inside its connection's transaction. `live` names the tables that may exist and are to be replaced."""
+    """Manages the staged tables of a view's new version, inside the connection's current transaction.
+
+    In all methods, `live` names the tables to replace. They need not all exist.
+    """
 
     def create(self, live: Sequence[str]) -> None:
         """Create the empty tables."""
 
     def redirected(self, live: Sequence[str]) -> AbstractContextManager[None]:
-        """Inside the block, statements on the view's tables reach the staged ones. After an error, roll back."""
+        """Direct the block's statements to the staged tables. After an error, the caller must roll back."""
 
     def replace(self, live: Sequence[str]) -> None:
         """Drop the live tables and put the staged ones in their place."""
@@ -29,12 +32,12 @@ class Staging(Protocol):
 
 
 def staging_name(view: str, version: int) -> str:
-    """Short enough for an identifier, whatever the view's name."""
+    """Return the schema name or table prefix for a build. The view's name is hashed to fit into an identifier."""
     return f"moldau_{hashlib.sha256(view.encode()).hexdigest()[:12]}_v{version}"
 
 
 def by_metadata(tables: Sequence[Table]) -> list[tuple[MetaData, list[Table]]]:
-    """Tables grouped by the MetaData that orders them by foreign keys."""
+    """Group tables by their `MetaData`, which creates and drops them in foreign key order."""
     return [
         (metadata, [table for table in tables if table.metadata is metadata])
         for metadata in dict.fromkeys(table.metadata for table in tables)
@@ -49,7 +52,7 @@ def missing_columns(connection: Connection, table: Table) -> list[str]:
 
 
 def require_unused(connection: Connection, view: str, tables: Sequence[Table]) -> None:
-    """Raises StoreError if one of the tables exists and holds rows."""
+    """Raise StoreError if one of the tables exists and holds rows."""
     for table in tables:
         exists = inspect(connection).has_table(table.name, connection.schema_for_object(table))
         if exists and connection.execute(select(literal(1)).select_from(table).limit(1)).first() is not None:

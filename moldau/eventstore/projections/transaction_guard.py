@@ -1,8 +1,7 @@
-"""A handler must not end the transaction, which also holds the checkpoint and the earlier events.
+"""Prevents a handler from ending the view's transaction, which also holds the checkpoint and earlier events.
 
-A commit or rollback, as by a plain `Session(database).rollback()`, raises `StoreError`, and nothing of that transaction
-is stored. A commit on the driver's own connection cannot be prevented. Put statements that may fail in
-`with database.begin_nested():`.
+A commit or rollback raises `StoreError`, and nothing of that transaction is stored. A commit directly on the driver's
+connection cannot be prevented.
 """
 
 from __future__ import annotations
@@ -29,7 +28,10 @@ class TransactionEnded(StoreError):
 
 @contextmanager
 def guarding(connection: Connection) -> Iterator[None]:
-    """Raises TransactionEnded. A commit must be prevented, whereas a rollback need only be noticed."""
+    """Raise TransactionEnded if the block tries to commit, or runs SQL that ends the transaction.
+
+    A commit must be prevented. A rollback stores nothing, so it is enough to notice it afterwards.
+    """
     # After some errors SQLite rolls back by itself, and would run further statements in a new transaction.
     sqlite = connection.connection.driver_connection if connection.dialect.name == "sqlite" else None
 

@@ -1,24 +1,12 @@
-"""A new version of a view is built beside the live version, and then replaces it.
+"""Manages the versions of a view: a new version is built beside the live one, and then replaces it.
 
-- An interrupted build resumes. `discard_build` drops an abandoned build, and so does the switch to a higher version.
-- During a build, `Table` objects and plain table names in raw SQL reach the new tables. Writes to tables outside the
-  view are not redirected, so a build repeats them. All tables of the view must be in one schema.
-- The switch locks the old version, and applies the events that the new version still lacks. Readers never see an empty,
-  missing or older view.
-- A higher version does not replace the live one if it skips a type of event that the live one has applied. Name such
-  types in `skips`. Events that an upcaster drops, and the events of a removed store, do not count.
-- The old version's processes raise `Superseded` within about a second, and again after a restart.
-- Indexes, triggers and policies that were added by hand are dropped with the old tables.
-- `revert` builds the old version again. Old tables are not kept, because they would keep the data of forgotten
-  subjects.
-- Moldau before 0.3 does not record a view's tables, so run the live version once with a newer Moldau before you change
-  the set of tables. Otherwise every table that the new version names counts as the view's, and the others stay. After a
-  switch, such an old Moldau stops at its next event and reports another topic. Do not rebuild with it.
+An interrupted build resumes. A switch discards the builds of lower versions. Old tables are dropped, because they would
+keep the data of forgotten subjects, so a revert must build the old version again.
 
-Implementation:
-The life of a view's version: it is built beside the live one, replaces it, and is superseded in turn.
+Moldau before 0.3 did not record a view's tables. For such a view, every table that the new version names is assumed to
+belong to it.
 
-Except for `move_checkpoint` and `redirected`, callers hold the lock on the view's row in `moldau_projections`.
+Callers must hold the lock on the view's row in `moldau_projections`, except for `move_checkpoint` and `redirected`.
 """
 
 from __future__ import annotations
@@ -47,6 +35,8 @@ _STAGINGS: dict[str, Callable[[Connection, str, Sequence[Table]], Staging]] = {
 
 
 class Version:
+    """One version of a view, with its row in `moldau_projection_versions` and its staged tables."""
+
     def __init__(self, view: str, number: int, tables: Sequence[Table]) -> None:
         self._view, self.number, self._tables = view, number, tables
         parents_first = sort_tables_and_constraints(tables)  # type: ignore[no-untyped-call]
@@ -57,7 +47,10 @@ class Version:
         return connection.dialect.name in _STAGINGS
 
     def require_allowed(self, connection: Connection, live: int, *, revert: bool) -> None:
-        """Raises Superseded unless this version is being built, or is new and higher than the live one."""
+        """Raise Superseded if this version may not be built.
+
+        A build is allowed with `revert`, if it has already begun, or if the version is new and higher than `live`.
+        """
         row = self._read(connection)
         if not (revert or (self.number > live if row is None else row.position is not None)):
             raise Superseded(
@@ -67,6 +60,7 @@ class Version:
             )
 
     def record(self, connection: Connection, topic: str | None = None, position: str | None = None) -> None:
+        """Store this version's table names, and the checkpoint of its build if it has one."""
         values = {"tables": json.dumps(self._names), "topic": topic, "position": position}
         if connection.execute(VERSIONS.update().where(self._row).values(values)).rowcount == 0:
             connection.execute(VERSIONS.insert().values(name=self._view, version=self.number, **values))
@@ -78,7 +72,7 @@ class Version:
         return None if row is None or row.position is None else (row.topic, Position.parse(row.position))
 
     def begin_build(self, connection: Connection, live: int, topic: str, begin: Position) -> None:
-        """Create the empty tables of a build, in place of any earlier one. Raises StoreError."""
+        """Start a build with empty tables, replacing any earlier one. Raise StoreError if that is not possible."""
         if not self.can_build(connection):
             raise StoreError(
                 f"version {self.number} of the view {self._view} cannot be built beside version {live}: that needs "
@@ -92,7 +86,7 @@ class Version:
         staging.create(self._replaced(connection, live))
 
     def move_checkpoint(self, connection: Connection, old: Checkpoint, new: Checkpoint) -> None:
-        """Raises CheckpointConflict."""
+        """Advance the build's checkpoint. Raise CheckpointConflict if it is no longer at `old`."""
         mine = VERSIONS.update().where(
             self._row, VERSIONS.c.topic == old[0], VERSIONS.c.position == position_text(old[1])
         )
@@ -100,11 +94,12 @@ class Version:
             raise CheckpointConflict(f"another process builds version {self.number} of the view {self._view}")
 
     def redirected(self, connection: Connection) -> AbstractContextManager[None]:
+        """Return a context manager that directs statements to the build's staged tables."""
         live = read_live(connection, self._view)
         return self._staging(connection).redirected(self._replaced(connection, live.version if live else 0))
 
     def replace(self, connection: Connection, live: int) -> None:
-        """Replace the live tables, and discard the builds of lower versions. Raises StoreError."""
+        """Replace the live tables, and discard the builds of lower versions. Raise StoreError if that is rejected."""
         self._require_own_tables(connection, live)
         lower = select(VERSIONS.c.version).where(VERSIONS.c.name == self._view, VERSIONS.c.version < self.number)
         try:
@@ -121,7 +116,10 @@ class Version:
         self.record(connection)
 
     def discard_build(self, connection: Connection) -> bool:
-        """Whether there was one. The version counts as superseded afterwards, so that its processes stop."""
+        """Drop this version's unfinished build, and return whether there was one.
+
+        The version then counts as superseded, so that its processes stop.
+        """
         build = VERSIONS.update().where(self._row, VERSIONS.c.position.is_not(None))
         if connection.execute(build.values(topic=None, position=None)).rowcount == 0:
             return False
@@ -132,14 +130,16 @@ class Version:
         return connection.execute(select(VERSIONS).where(self._row)).first()
 
     def _recorded_tables(self, connection: Connection, version: int) -> list[str] | None:
-        """None for a version that only ran on a release without versions."""
+        """Return the table names of a version, or None if it never recorded them."""
         row = Version(self._view, version, ())._read(connection)
         return None if row is None else list(json.loads(row.tables))
 
     def _replaced(self, connection: Connection, live: int) -> list[str]:
+        """Return the names of the tables that a switch replaces: the live version's and this version's."""
         return list(dict.fromkeys([*(self._recorded_tables(connection, live) or ()), *self._names]))
 
     def _require_own_tables(self, connection: Connection, live: int) -> None:
+        """Raise StoreError if a table that this version adds already exists and holds rows."""
         if (known := self._recorded_tables(connection, live)) is not None:
             require_unused(connection, self._view, [table for table in self._tables if table.name not in known])
 

@@ -1,4 +1,4 @@
-"""What an async handler gets as its database when the driver is a blocking one."""
+"""Wraps a blocking database connection for a projection's async handlers."""
 
 from __future__ import annotations
 
@@ -124,7 +124,7 @@ class AsyncViewConnection:
 
 
 def _buffered(result: CursorResult[Any]) -> Result[Any]:
-    """Fetch the rows now: the cursor belongs to this thread."""
+    """Return the result with all rows already fetched, because its cursor belongs to this thread."""
     if not result.returns_rows or result.cursor is None:
         return result
     buffered: Any = result.freeze()()

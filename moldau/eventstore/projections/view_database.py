@@ -1,4 +1,4 @@
-"""The live tables of a view and their checkpoint. Calls come one at a time, from one thread."""
+"""Updates a view's tables and checkpoint together. Calls must come one at a time, from one thread."""
 
 from __future__ import annotations
 
@@ -49,10 +49,12 @@ log = logging.getLogger("moldau.eventstore")
 
 
 class ViewDatabase:
-    """One version of a view. After `open` it is either live or `building`.
+    """The tables and checkpoint of one version of a view. After `open`, the version is live or `building`.
 
-    `lineage` is as of the last commit. It is kept only in memory unless `stores_lineage`, which needs a further table.
-    `check_upgrade` may raise to keep a lower version live. It gets that version's lineage, and the build's if any.
+    `lineage` records what the view was built from, as of the last commit. If `stores_lineage` is false, it exists only
+    in memory.
+
+    `check_upgrade` is called with the live lineage and the build's lineage, if any. It may raise to prevent an upgrade.
     """
 
     def __init__(
@@ -77,13 +79,14 @@ class ViewDatabase:
         self.lineage = Lineage({})
         self.stores_lineage: bool | None = None
         self._is_recorded = False
-        self.opened = False  # at least once, so the URL is right
+        self.opened = False  # has connected at least once, which proves that the URL is right
         self.building = False
 
     def open(self, unread: Lineage, *, rebuild: bool, revert: bool = False, parks: bool = False) -> None:
-        """Create what is missing, and read the checkpoint. `unread` is the lineage that a new view would have.
+        """Create any missing tables, and read the checkpoint. `unread` is the initial lineage for a new view.
 
-        Raises Superseded, EventsLost, and StoreError if the tables or the stores are not this view's.
+        Raise Superseded if another version has replaced this one, and EventsLost if the view must be rebuilt. Raise
+        StoreError if the tables or the stores do not belong to this view.
         """
         self.building = False
         self._create(PROJECTIONS)
@@ -105,9 +108,9 @@ class ViewDatabase:
             if not self._is_recorded:
                 self._record_tables()
             return
-        found = versioned("", self._version.number) if live is None else versioned(live.topic, live.version)
+        stored_topic = versioned("", self._version.number) if live is None else versioned(live.topic, live.version)
         try:
-            self._recreate(found, unread, rebuild=rebuild)
+            self._recreate(stored_topic, unread, rebuild=rebuild)
         except RowSecurityMissing:
             with self.database.transaction() as connection:  # the next run must check again that the tables are empty
                 connection.execute(PROJECTIONS.delete().where(self._row, PROJECTIONS.c.position == REBUILDING))
@@ -115,12 +118,15 @@ class ViewDatabase:
         self._record_tables()
 
     def position(self, topic_id: str) -> Position:
-        """A store's checkpoint. After `open` it is ahead of the lineage if an earlier release has advanced it."""
+        """Return the checkpoint for one store. It is ahead of the lineage if an earlier release has advanced it."""
         topic, position = self._checkpoint
         return position if topic == topic_id else self.lineage.sources[topic_id].position
 
     def advance(self, change: Change) -> None:
-        """Make a change and apply its events, atomically. Raises CheckpointConflict, and whatever a handler raises."""
+        """Run `change`, apply the events that it returns, and move the checkpoint, all in one transaction.
+
+        Raise CheckpointConflict if another process has moved the checkpoint.
+        """
         events, changed, revision = list[Recorded](), None, self._lineage_row.revision
 
         def noted(connection: Connection, lineage: Lineage) -> list[Recorded]:
@@ -139,10 +145,10 @@ class ViewDatabase:
         self.lineage, self._checkpoint = changed
 
     def switch(self, catch_up: Callable[[Mapping[str, Position]], Change]) -> None:
-        """Make the build the live version, atomically. Raises like `advance`, and StoreError.
+        """Make the build the live version, in one transaction.
 
-        The live version is locked meanwhile, and `catch_up` gets its positions by topic id: readers never go back in
-        time, and a live version that is always a little faster cannot delay the switch.
+        The live version is locked, and `catch_up` gets its positions by topic id, to supply the missing events. Readers
+        therefore never see older data, and a slightly faster live version cannot delay the switch forever.
         """
         with self.database.transaction() as connection:
             live = self._locked_live(connection, is_mine=False)
@@ -160,7 +166,7 @@ class ViewDatabase:
         self.lineage, self._checkpoint, self.building = lineage, checkpoint, False
 
     def require_columns(self) -> None:
-        """Raise ViewOutdated if the database lacks a declared table or column. Raises CheckpointConflict too."""
+        """Raise ViewOutdated if the database lacks a declared table or column."""
         with self.database.transaction() as connection:
             self._move_checkpoint(connection, self._checkpoint, self._checkpoint)
             with self._version.redirected(connection) if self.building else nullcontext():
@@ -171,7 +177,10 @@ class ViewDatabase:
                     )
 
     def mark_lost(self) -> None:
-        """Stop this version until it is rebuilt. Raises CheckpointConflict, because that may have happened already."""
+        """Mark this version as built from lost events, so that it stops until it is rebuilt.
+
+        Raise CheckpointConflict if another process has changed the view, perhaps by rebuilding it.
+        """
         with self.database.transaction() as connection:
             self._claim(connection)
             self._move_checkpoint(connection, self._checkpoint, (LOST, self._checkpoint[1]))
@@ -179,7 +188,7 @@ class ViewDatabase:
                 self._lineage_row.delete(connection)
 
     def check_current(self) -> None:
-        """Raises CheckpointConflict if another process has replaced, stopped or changed this version."""
+        """Raise CheckpointConflict if another process has replaced, stopped or changed this version."""
         with self.database.transaction() as connection:
             is_current = self.building or read_live(connection, self._name) == (self._version.number, *self._checkpoint)
             if not is_current or (self.stores_lineage and not self._lineage_row.is_current(connection)):
@@ -197,7 +206,7 @@ class ViewDatabase:
             return existed
 
     def _open_build(self, unread: Lineage, *, rebuild: bool, revert: bool) -> bool:
-        """Return False if the live version must be replaced in place."""
+        """Start or resume a build beside the live version. Return False if the view must be replaced in place."""
         self._create(VERSIONS)
         with self.database.transaction() as connection:
             live = self._locked_live(connection, is_mine=False)
@@ -214,11 +223,13 @@ class ViewDatabase:
         return True
 
     def _require_replaceable(self, connection: Connection, live: int, built: Lineage | None) -> None:
+        """Run the `check_upgrade` hook before this version replaces a lower one."""
         is_checked = self.stores_lineage and live < self._version.number  # a revert is meant to lose newer types
         if is_checked and (theirs := LineageRow(self._name, live).read(connection)):
             self._check_upgrade(theirs, built)
 
     def _resume(self, connection: Connection, checkpoint: Checkpoint, unread: Lineage) -> None:
+        """Load the lineage for a stored checkpoint. Raise StoreError if the view was built from other stores."""
         topic, position = checkpoint
         if topic == LOST:
             raise lost_events(self._name)
@@ -245,11 +256,13 @@ class ViewDatabase:
         self.lineage, self._checkpoint = lineage, checkpoint
 
     def _reset(self, connection: Connection, lineage: Lineage) -> None:
+        """Replace the lineage, and derive the checkpoint from it."""
         if self.stores_lineage:
             self._lineage_row.reset(connection, lineage)
         self.lineage, self._checkpoint = lineage, lineage.checkpoint()
 
     def _change(self, connection: Connection, change: Change) -> tuple[Lineage, Checkpoint]:
+        """Apply a change and its events in the open transaction, and return the new lineage and checkpoint."""
         revision, lineage = self._claim(connection), self.lineage.copy()
         events = change(connection, lineage)
         checkpoint = lineage.checkpoint()
@@ -271,7 +284,10 @@ class ViewDatabase:
         return lineage, checkpoint
 
     def _claim(self, connection: Connection) -> str:
-        """Lock out other processes, and return the lineage's next revision, if any. Raises CheckpointConflict."""
+        """Lock the checkpoint, and return the lineage's next revision, or "" if the lineage is not stored.
+
+        Raise CheckpointConflict if another process has changed the view.
+        """
         self._move_checkpoint(connection, self._checkpoint, self._checkpoint)
         revision = self._lineage_row.claim(connection) if self.stores_lineage else ""
         if revision is None:
@@ -285,15 +301,20 @@ class ViewDatabase:
             raise CheckpointConflict(f"another process runs the view {self._name}")
 
     def _columns(self, checkpoint: Checkpoint, prefix: str = "") -> dict[str, str]:
+        """Return the column values that store a checkpoint, with `prefix` before each column name."""
         topic, offsets, number = checkpoint[0], position_text(checkpoint[1]), self._version.number
         position = f"{offsets}/{number}" if topic in (LOST, EXTENDED) else versioned(offsets, number)
         return {f"{prefix}topic": versioned(topic, number), f"{prefix}position": position}
 
     def _lock(self, connection: Connection) -> None:
-        """Wait for the live version's transaction and block its next. On SQLite this also makes DDL transactional."""
+        """Lock the view's row against the live version's transactions. On SQLite, this also makes DDL transactional."""
         connection.execute(self._update.values(topic=PROJECTIONS.c.topic))
 
     def _locked_live(self, connection: Connection, *, is_mine: bool) -> Live:
+        """Lock and return the live version's row.
+
+        `is_mine` says whether this version is expected to be live. Raise CheckpointConflict if that is wrong.
+        """
         self._lock(connection)
         live = read_live(connection, self._name)
         if live is None or (live.version == self._version.number) != is_mine:
@@ -301,7 +322,10 @@ class ViewDatabase:
         return live
 
     def _prepare_lineage(self, *, parks: bool, is_needed: bool) -> bool:
-        """Return whether it can be stored. A role with only the rights that earlier releases needed can still run."""
+        """Create the tables for the lineage and parked events, and return whether they are writable.
+
+        A failure raises StoreError only if `is_needed`, so that a role set up for earlier releases can still run.
+        """
         for table in (LINEAGE, PARKED) if parks else (LINEAGE,):
             try:
                 self._create(table)
@@ -332,7 +356,10 @@ class ViewDatabase:
                     raise
 
     def _register(self, connection: Connection) -> None:
-        """The view's first run. Tables that already hold rows are not ours and must not be dropped."""
+        """Insert the view's checkpoint row on its first run.
+
+        Raise StoreError if its tables already hold rows, because that data belongs to someone else.
+        """
         # The row comes first: once it is ours, no other process of this view creates or fills the tables.
         row = {"name": self._name, "topic": versioned("", self._version.number), "position": REBUILDING}
         try:
@@ -342,11 +369,12 @@ class ViewDatabase:
         try:
             require_unused(connection, self._name, self._tables)
         except StoreError:
-            # Also where tables have no rollback, the next run must not take the table for this view's.
+            # Some databases cannot roll back. A leftover row would make the next run treat the table as its own.
             connection.execute(PROJECTIONS.delete().where(self._row))
             raise
 
     def _recreate(self, found_topic: str, unread: Lineage, *, rebuild: bool) -> None:
+        """Replace the view's tables with empty ones, and reset its checkpoint to the beginning."""
         with self.database.transaction() as connection:
             # Update the row first, to lock out other processes. If DDL is not transactional, the row also tells the
             # next run that the tables may be incomplete.
@@ -361,9 +389,12 @@ class ViewDatabase:
             connection.execute(self._update.values(columns))
 
     def _replace_tables(self, connection: Connection, *, rebuild: bool) -> None:
-        """Raises RowSecurityMissing, unless the user has asked for new tables."""
+        """Drop and recreate the view's tables.
+
+        If a table would lose its row-level security, raise RowSecurityMissing, or only warn with `rebuild`.
+        """
         exists = inspect(connection).has_table
-        replaced = [each.name for each in self._tables if exists(each.name, connection.schema_for_object(each))]
+        replaced = [table.name for table in self._tables if exists(table.name, connection.schema_for_object(table))]
         secured = with_row_security(connection, self._tables)
         for metadata, tables in by_metadata(self._tables):
             metadata.drop_all(connection, tables)
@@ -384,7 +415,10 @@ class ViewDatabase:
             )
 
     def _record_tables(self) -> None:
-        """Tell later versions which tables to replace. A role that may not create tables can still run the view."""
+        """Record this version's table names, so that later versions know what to replace.
+
+        A failure only logs a warning, so that a role that may not create tables can still run the view.
+        """
         try:
             self._create(VERSIONS)
             with self.database.transaction() as connection:

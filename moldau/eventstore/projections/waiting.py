@@ -1,15 +1,8 @@
-"""`wait_for` polls the checkpoint of the view's live version, at most 50 ms apart.
+"""Waits until a view contains a write, by polling the checkpoint of its live version.
 
-- For a transaction, it returns when all events are in the view.
-- It keeps waiting for a write that is parked, or held by a parked event. Pass the result of `atomically` itself,
-  because a position identifies only the last event in each partition.
-- While an older release of your projection runs, it can return for a write that the older release has skipped. It keeps
-  waiting only for a tagged struct with its own handler, and only if the new release can still go back and apply the
-  event.
-- It raises `EventsLost` if the view has read another write at the same offset, because the store has lost one of them.
-  A view remembers its last 400 offsets for this, divided among the partitions, and at least 25 of each. It cannot
-  compare older writes, deletions, or offsets that now hold a transaction marker.
-- It reads only the database. After a restore, start projections before the programs that wait for them.
+Only the database is read. The wait continues while the write is parked, or is known to have been skipped by an older
+release of the projection. If the view has read a different write at the same offset, the store has lost one of them,
+and `EventsLost` is raised.
 """
 
 from __future__ import annotations
@@ -43,7 +36,7 @@ _NO_CHECKPOINT = "it has no checkpoint in this database"
 
 
 class ViewWaiter:
-    """For one wait."""
+    """Polls a view's database until the view contains one particular write."""
 
     def __init__(
         self,
@@ -82,6 +75,7 @@ class ViewWaiter:
             self._database.close()
 
     def _next_pause(self) -> float:
+        """Return the pause before the next poll. Raise ViewTimeout once the deadline has passed."""
         left_s = self._deadline_s - time.monotonic()
         if left_s <= 0:
             wanted = Position(self._wanted.offsets)
@@ -100,9 +94,10 @@ class ViewWaiter:
         return not self._obstacle
 
     def _check_lineage(self) -> str:
-        """Return why a write that the checkpoint has passed is not in the view, or "". Raise EventsLost for a loss.
+        """Return a message if the view has skipped the write, or else "". Raise EventsLost if a write was lost.
 
-        An older release may run the view. Only a struct's tag tells the stored name of a type without a store.
+        An older release of the projection may skip types that this one handles. That is detected only for tagged
+        structs, because other classes' stored names are unknown without a store.
         """
         lineage, wanted = None, self._wanted
         with (
@@ -120,7 +115,7 @@ class ViewWaiter:
                 "lost events, as after a restore or an unclean election. Read the stream, and repeat the write if it "
                 "is missing. If it is there, rebuild the view"
             )
-        # Only if nothing was applied since the skip is it certain that the write was not applied.
+        # The write was certainly skipped only if the view has applied nothing since the skip.
         unapplied = [range(source.settled.get(partition, 0), end) for partition, end in enumerate(wanted.offsets)]
         for name, types in source.skipped.items():
             for decoded, offsets in types.items():
@@ -130,6 +125,7 @@ class ViewWaiter:
         return ""
 
     def _look(self) -> str:
+        """Query the database, and return why the view does not contain the write yet, or "" if it does."""
         try:
             with self._database.transaction() as connection:
                 return self._find_obstacle(connection)
@@ -140,7 +136,7 @@ class ViewWaiter:
                 return self._find_obstacle(connection) if exists else _NO_CHECKPOINT
 
     def _find_obstacle(self, connection: Connection) -> str:
-        """Why the view does not contain the write, or "" if it does."""
+        """Return why the view does not contain the write yet, or "" if it does."""
         live, wanted = read_live(connection, self._view), self._wanted
         if live is None or live.position is None:
             return _NO_CHECKPOINT

@@ -1,1 +1,1 @@
-"""Reads a partition in order: checks its history, and hides deleted streams."""
+"""Reads a partition in order, detects lost records, and hides deleted streams."""

@@ -1,22 +1,10 @@
-"""Whenever a reader connects again, it checks that the last record that it used still exists.
+"""Checks that a partition still has the records that a reader has seen.
 
-If the record is gone, `read_all`, `subscribe` and `batches` raise `EventsLost`. Discard what you have built, and read
-from the start. An open store loads its states again, and decides running commands and transactions again. Restart it
-only if the backup is older than the topic `TOPIC-keys` or `TOPIC-snapshots`.
+Topic ids survive a restore, and offsets and leader epochs can repeat after one. A reader therefore keeps an anchor, the
+checksum of the last record that it used, and looks that record up whenever it reconnects.
 
-These cannot be checked:
-
-- A version that you have kept, as in a web form, may now belong to another event. `append(expected=...)` raises
-  `Conflict` for a loss only if the store notices the loss during that call.
-- The position of a write has no anchors. Neither has a position that was built from offsets or stored before 0.4.
-  Reading after it fails only if the log is shorter. Later positions of that reader are checked.
-- Retention or `moldau topic trim` may have deleted the record. If the record was removed with a deleted stream, it can
-  be checked only if it was among that stream's last 10,000 events.
-
-Implementation:
-Finds out whether a partition still has the history that a reader has seen.
-
-Topic ids survive a restore, and offsets and leader epochs repeat after one. Only a record identifies a history.
+Without an anchor, only a shorter log is detected. A record that retention has deleted cannot be checked. A record of a
+deleted stream can be checked only if it was among the stream's last 10,000 events.
 """
 
 from __future__ import annotations
@@ -47,7 +35,10 @@ class Pages(Protocol):
 
 
 async def has_history(log: Pages, partition: int, offset: int, anchor: Anchor | None) -> bool:
-    """Return whether the log reaches `offset`, and has the anchor's record, with no other one between the two."""
+    """Return whether the log is consistent with a reader at `offset` whose last record was `anchor`.
+
+    The log must reach `offset`, and must have no other record between the anchor's record and `offset`.
+    """
     await log.end(partition)  # it fails until a new leader's high watermark is current
     first, stop = (offset, offset) if anchor is None else (anchor.offset, max(offset, anchor.offset + 1))
     try:
@@ -60,9 +51,9 @@ async def has_history(log: Pages, partition: int, offset: int, anchor: Anchor | 
         return True
     while not page.events and page.next_offset < stop:
         page = await fetch_past(log, partition, page.next_offset)
-    found = [event for event in page.events[:2] if event.offset < stop]
-    if found:
-        is_same = len(found) == 1 and Anchor.of(found[0]) == anchor
+    records = [event for event in page.events[:2] if event.offset < stop]
+    if records:
+        is_same = len(records) == 1 and Anchor.of(records[0]) == anchor
         return is_same and await _last_between(log, partition, page.next_offset, stop) is None
     if page.start_offset > anchor.offset:
         return True  # trimmed, which readers report if they needed those records
@@ -90,7 +81,10 @@ async def _last_between(log: Pages, partition: int, offset: int, stop: int) -> S
 
 
 async def fetch_past(log: Pages, partition: int, offset: int) -> EventPage:
-    """Return a page that advances past `offset`, which is before the end. Waits while a transaction blocks it."""
+    """Fetch a page that advances past `offset`, waiting while an open transaction blocks it.
+
+    `offset` must be before the end of the log. Raise ReadStalled if the wait times out.
+    """
     deadline_s, pause_s = time.monotonic() + OPEN_TRANSACTION_WAIT_S, 0.001
     while (page := await log.fetch(partition, offset)).next_offset <= offset:
         if time.monotonic() > deadline_s:

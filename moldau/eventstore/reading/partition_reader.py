@@ -1,4 +1,4 @@
-"""Reads one partition's events page by page, without those of deleted streams, and only within one history."""
+"""Reads one partition page by page, hides deleted streams, and detects lost records."""
 
 from __future__ import annotations
 
@@ -23,10 +23,11 @@ logger = logging.getLogger("moldau.eventstore")
 
 
 class PartitionReader:
-    """`offset` is the next one to read, and `anchor` the newest record that the pages so far depend on.
+    """Reads one partition in order, and raises EventsLost if records that it has used disappear.
 
-    `basis` is the same for the start of the last page. Either can be a deletion ahead of `offset`: if that is lost, the
-    events that it has hidden exist again. The methods raise EventsLost, and leave the place as it is if they fail.
+    `offset` is the next offset to read. `anchor` identifies the newest record that the pages so far depend on, and
+    `basis` is the anchor for the start of the last page. Either can be a deletion ahead of `offset`, because losing
+    that deletion would bring back hidden events. A failed read does not move the offset.
     """
 
     def __init__(self, parts: StoreParts, log: EventLog, partition: int, offset: int, anchor: Anchor | None) -> None:
@@ -36,12 +37,12 @@ class PartitionReader:
         self._topic = parts.topic
         self._unreadable = parts.unreadable
         self._log = log
-        self._verified: int | None = None  # the log's `interruptions` at that time
+        self._verified: int | None = None  # the log's `interruptions` at the last check
         self._deleted: dict[str, Anchor] = {}  # the streams whose marker is still ahead
         self._deleted_until = 0
 
     async def verify(self) -> None:
-        """Check the place, and give it an anchor if it has none."""
+        """Raise EventsLost if the records read so far are gone. Look up an anchor if the reader has none."""
         log, partition, interruptions = self._log, self.partition, self._log.interruptions
         if (self.offset or self.anchor) and not await has_history(log, partition, self.offset, self.anchor):
             raise EventsLost(
@@ -52,7 +53,10 @@ class PartitionReader:
         self._verified, self._deleted, self._deleted_until = interruptions, {}, 0
 
     async def read(self, wait_s: float = 0, *, advances: bool = False) -> EventPage:
-        """Return the next page. With `advances`, the offset is before the end, and open transactions are waited for."""
+        """Return the next page.
+
+        `advances` makes it wait for open transactions, and requires the offset to be before the end of the log.
+        """
         log, partition = self._log, self.partition
         while True:
             if self._verified != log.interruptions:
@@ -85,13 +89,15 @@ class PartitionReader:
                 await asyncio.sleep(1)
 
     async def _look_ahead(self, page: EventPage) -> None:
+        """Look up the streams that are deleted later in the log, so that their events in `page` can be hidden."""
         known = max(page.next_offset, self._deleted_until)
         if self.offset < page.next_offset and known < page.end_offset:
-            found = await self._log.deleted_since(self.partition, known)
-            self._deleted |= {stream: Anchor.of(listed) for stream, listed in found.streams.items()}
-            self._deleted_until = found.end_offset
+            deletions = await self._log.deleted_since(self.partition, known)
+            self._deleted |= {stream: Anchor.of(listed) for stream, listed in deletions.streams.items()}
+            self._deleted_until = deletions.end_offset
 
     def _advance(self, page: EventPage) -> EventPage:
+        """Move the reader past a page, and return the page without the events of deleted streams."""
         events, deleted = page.events, self._deleted
         markers = {event.stream: Anchor.of(event) for event in events if event.version == DELETED_VERSION}
         deleted |= markers
