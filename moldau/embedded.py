@@ -54,13 +54,13 @@ class UnsyncedFiles(OsFiles):
     makes_room = False  # preallocation only speeds up syncs
 
     def sync_data(self, handle: int) -> None:
-        """Skipped: the data is temporary."""
+        """Skip the sync, because the data is temporary."""
 
     def sync_filesystem(self, handle: int) -> None:
-        """Skipped: the data is temporary."""
+        """Skip the sync, because the data is temporary."""
 
     def sync_directory(self, path: str) -> None:
-        """Skipped: the data is temporary."""
+        """Skip the sync, because the data is temporary."""
 
     def write_file(self, path: str, content: bytes) -> None:
         temporary = path + ".tmp"
@@ -153,7 +153,7 @@ class Broker:
             )
 
     async def stop(self) -> bool:
-        """Shut down cleanly. True if all acknowledged data is on disk, or need not be. Safe to call twice."""
+        """Shut down cleanly, and return False if acknowledged data may not be on disk. Calling it twice is safe."""
         server, self._server = self._server, None
         if server is None:
             return True
@@ -172,15 +172,18 @@ class Broker:
         await self.stop()
 
     def _settings(self) -> dict[str, str]:
-        """All settings except an ephemeral directory. Ignores the environment. Raises ConfigError."""
-        given = {key: RawSetting(text, "config") for key, text in self._config.items()}
+        """Validate the caller's config and merge it with the defaults, ignoring environment variables.
+
+        The temporary directory of an ephemeral broker is added later.
+        """
+        explicit = {key: RawSetting(text, "config") for key, text in self._config.items()}
         if self._data_dir is not None:
-            if given.keys() & {"log.dirs", "log.dir"}:
+            if explicit.keys() & {"log.dirs", "log.dir"}:
                 raise ConfigError("config: log.dirs and data_dir are both set; use only one of them")
-            given["log.dirs"] = RawSetting(self._data_dir, "data_dir")
-        given.setdefault("listeners", RawSetting(f"PLAINTEXT://127.0.0.1:{self._port}", "port"))
+            explicit["log.dirs"] = RawSetting(self._data_dir, "data_dir")
+        explicit.setdefault("listeners", RawSetting(f"PLAINTEXT://127.0.0.1:{self._port}", "port"))
         mode = EPHEMERAL_DEFAULTS if self.ephemeral else DEFAULTS
-        loaded = load(options(), flags=given, environment={}, files=(), mode=mode)
+        loaded = load(options(), flags=explicit, environment={}, files=(), mode=mode)
         for warning in loaded.warnings:
             log.warning("%s", warning)
         return loaded.values

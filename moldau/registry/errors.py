@@ -13,7 +13,7 @@ VERSION_NOT_DELETED = 40407
 LEVEL_NOT_SET = 40408
 MODE_NOT_SET = 40409
 INCOMPATIBLE = 40901
-AMBIGUOUS_ID = 40990  # ours
+AMBIGUOUS_ID = 40990  # Moldau only
 INVALID_SCHEMA = 42201
 INVALID_MODE = 42204
 TOO_LARGE = 42209
@@ -25,7 +25,7 @@ HIDDEN_REASONS = "the reasons are not shown, because an earlier version refers t
 
 
 class RegistryError(MoldauError):
-    """Becomes the error response `{"error_code", "message"}`."""
+    """A failed request. It is sent to the client as `{"error_code": ..., "message": ...}`."""
 
     def __init__(self, code: int, message: str) -> None:
         super().__init__(message)
@@ -72,7 +72,7 @@ def not_permitted(why: str) -> RegistryError:
 
 
 class VersionReferenced(RegistryError):
-    """A version cannot be deleted. `users`: subject and id of the schemas that refer to it.
+    """A version cannot be deleted because other schemas refer to it. `users` holds their subjects and ids.
 
     If `readable` is given, the message shows only the ids in those subjects.
     """

@@ -1,20 +1,7 @@
-"""The registry's server limits its requests and connections.
+"""Runs a schema registry: starts and stops its topic reader, its leader election and its REST API.
 
-| Item | Limit |
-|---|---|
-| request body | 1 MiB |
-| request headers | 64 KiB |
-| JSON nesting in a request | 100 levels; `--max-json-depth` allows up to 250 |
-| concurrent requests | 32 |
-| connections | 1000; above 500, each is closed after its next response |
-| client inactivity | 30 s |
-
-Without SASL, a request must be addressed to an IP address, the machine's name, or a name given with `--name`. This
-keeps web pages from reaching the registry through a browser. With HTTPS, new connections use a renewed certificate
-without a restart.
-
-Implementation:
-The registry as a whole: starts and stops the topic reader, the leader election and the REST API.
+Without SASL, the server accepts only requests that are addressed to an IP address or a known host name. This keeps web
+pages from reaching the registry through a browser.
 """
 
 from __future__ import annotations
@@ -44,15 +31,16 @@ from moldau.worker.rest_server import RestServer
 TOPIC = "_schemas"
 GROUP = "moldau-registry"
 PORT = 8081
-START_S = 120.0  # for the topic to be read
+START_S = 120.0  # how long the start waits for the topic to be read
 
 
 @dataclass(frozen=True, slots=True)
 class RegistrySettings:
-    """`address`: the URL by which other registries reach this one; "" derives it from the listener.
+    """The settings of one registry.
 
-    `names`: accepted host names, if it requires no login. `certificate`: a PEM file with a key and
-    its certificates, or a directory with tls.key and tls.crt, for https.
+    `address` is the URL by which other registries reach this one; by default it is derived from the listener. `names`
+    lists the host names that are accepted when no login is required. `certificate` enables HTTPS. It is a PEM file with
+    a key and its certificates, or a directory with tls.key and tls.crt.
     """
 
     host: str = "127.0.0.1"
@@ -67,13 +55,17 @@ class RegistrySettings:
 
 
 class RegistryServer:
-    """Serves from `start` to `close`. Raises OSError if it cannot listen, ConfigError for an unsuitable topic."""
+    """A schema registry that serves requests from `start` until `close`."""
 
     def __init__(self, connection: Connection, settings: RegistrySettings) -> None:
+        """Check the registry's ACLs, create its topic if necessary, and open the listener.
+
+        Raise OSError if the port is unavailable, and ConfigError if the topic is unsuitable.
+        """
         self.asks_for_login = uses_sasl(connection)
         rights = [
             RequiredAcl("read,describe-configs,create", authorization_errors.TOPIC, settings.topic),
-            # Without these it still serves reads.
+            # Without the following ACLs, the registry still serves reads.
             RequiredAcl("write", authorization_errors.TOPIC, settings.topic, is_vital=False),
             RequiredAcl("read", authorization_errors.GROUP, settings.group, is_vital=False),
             RequiredAcl(
@@ -96,8 +88,8 @@ class RegistryServer:
             tenants=TenantDirectory(connection) if self.asks_for_login else None,
             tenant_limits=settings.tenant_limits,
         )
-        own = urlsplit(settings.address).hostname
-        names = ["*"] if self.asks_for_login else [*settings.names, *([own] if own else [])]
+        hostname = urlsplit(settings.address).hostname
+        names = ["*"] if self.asks_for_login else [*settings.names, *([hostname] if hostname else [])]
         key_password = connection.settings.get("ssl.key.password", "")
         tls = ReloadingCertificate(settings.certificate, key_password).context if settings.certificate else None
         self._listener = RestServer(
@@ -116,7 +108,7 @@ class RegistryServer:
             self.leadership.address = f"{scheme}://{_bracketed(reached)}:{port}"
 
     def start(self) -> None:
-        """Returns once the topic has been read to its end. Raises Unreachable, KafkaError."""
+        """Read the topic to its end, then start serving. Raise Unreachable or KafkaError if it cannot be read."""
         self._topic.start()
         self._topic.read_to_end(START_S)
         self._listener.start()
@@ -130,11 +122,12 @@ class RegistryServer:
 
 
 def _bracketed(host: str) -> str:
+    """Put an IPv6 address in brackets, for use in a URL."""
     return f"[{host}]" if ":" in host else host
 
 
 def parse_listener(text: str) -> tuple[str, int]:
-    """HOST:PORT, PORT or a URL. Raises ConfigError."""
+    """Parse HOST:PORT, PORT or a URL into a host and a port. Raise ConfigError for anything else."""
     name = f"127.0.0.1:{text}" if text.isdecimal() else text
     try:
         parts = urlsplit(name if "//" in name else f"//{name}")

@@ -1,11 +1,8 @@
-"""A context is a group of subjects with its own schema ids. A subject in a context is written `:.CONTEXT:NAME`.
+"""Parses and matches subject names, which may include a context.
 
-The default context `.` is left out. `:.CONTEXT:` alone names the context, for setting its level and mode.
-`subjectPrefix` searches the default context, unless it starts with `:.CONTEXT:`, or with `:*:` for all contexts.
-
-The path `/contexts/abc` means `/contexts/.abc`. An older Moldau stored subjects and settings for that path as
-`:abc:NAME`, in the default context. If the registry has such names, the path still finds them, and new subjects are
-named in the same way. References to them need the full name, `:abc:NAME`.
+A context is a group of subjects with its own schema ids. A subject in a context is written `:.CONTEXT:NAME`, and the
+default context `.` is left out. `:.CONTEXT:` alone names the context itself. In a search prefix, `:*:` stands for all
+contexts.
 """
 
 from __future__ import annotations
@@ -35,6 +32,7 @@ class QualifiedSubject(NamedTuple):
 
 
 def parse(text: str) -> QualifiedSubject:
+    """Split a subject of the form `:.CONTEXT:NAME`. Any other text is a name in the default context."""
     if text.startswith(":."):
         context, colon, name = text[1:].partition(":")
         if colon:
@@ -47,22 +45,22 @@ def context_of(text: str) -> str:
 
 
 def qualify(text: str, parent: str) -> str:
-    """Qualify a name used by the subject `parent`: without a context, it is in that of `parent`."""
-    found = parse(text)
-    if found.context == DEFAULT_CONTEXT and not text.startswith(":.:"):
-        return str(QualifiedSubject(context_of(parent), found.name))
-    return str(found)
+    """Resolve a subject name relative to the subject `parent`. A name without a context gets the parent's context."""
+    subject = parse(text)
+    if subject.context == DEFAULT_CONTEXT and not text.startswith(":.:"):
+        return str(QualifiedSubject(context_of(parent), subject.name))
+    return str(subject)
 
 
 def is_valid(text: str) -> bool:
-    """Whether something may be registered under the name."""
+    """Return whether `text` is a valid name for a subject."""
     name = parse(text).name
     return 0 < len(text) <= LENGTH_MAX and bool(name) and text.isprintable() and name not in ("__GLOBAL", "__EMPTY")
 
 
 def matches(text: str, prefix: str) -> bool:
-    """Whether a subject begins with `prefix`, which names its context; `:*:` is any."""
+    """Return whether a subject starts with `prefix` and is in the prefix's context. `:*:` matches any context."""
     if prefix.startswith(ANY_CONTEXT):
         return parse(text).name.startswith(prefix.removeprefix(ANY_CONTEXT))
-    wanted, found = parse(prefix), parse(text)
-    return found.context == wanted.context and found.name.startswith(wanted.name)
+    wanted, subject = parse(prefix), parse(text)
+    return subject.context == wanted.context and subject.name.startswith(wanted.name)

@@ -1,18 +1,13 @@
-"""ACLs give the same results as with Kafka's StandardAuthorizer.
+"""Defines ACLs and decides access by them, with the same results as Kafka's StandardAuthorizer.
 
-- Without a matching ACL, only `super.users` have access. A deny wins over every allow.
+- Super users may do anything. For other users, a deny wins over every allow.
 - Allowing `read`, `write`, `delete` or `alter` also allows `describe`. Allowing `alter-configs` also allows
   `describe-configs`. A deny implies nothing.
-- Each group in a user's token is a principal, such as `Group:devs`. It can appear in ACLs, roles, `super.users` and a
-  tenant's administrators. A deny for the user or for any of its groups wins. Re-authentication replaces the groups.
-- An Apache Kafka controller ignores groups. While such a controller is active, only the user's own ACLs apply to the
-  admin requests that brokers forward to it.
-- The user with which nodes log in to each other needs `cluster-action` on the cluster, or must be a super user.
-  That right also permits writing to topics with `errors.deadletterqueue.group.enable=true`. To report the lag of groups
-  on other brokers' partitions, it needs `describe` on their topics.
+- Each group of a user is an additional principal, such as `Group:devs`. A deny for the user or for any of its groups
+  wins.
 
-Implementation:
-Pure. ACLs are indexed by resource, so a decision looks only at those of the name, its prefixes and "*".
+ACLs are indexed by resource, so a decision reads only the ACLs for the resource's name, its prefixes and "*". This
+module does no I/O.
 """
 
 from __future__ import annotations
@@ -31,7 +26,7 @@ CACHED_NAME_MAX = 500  # longer names are not cached: a request can contain name
 
 
 class AclResourceType(IntEnum):
-    """Kinds of resources; Kafka's numbers."""
+    """The types of resource that an ACL can protect, numbered as in Kafka."""
 
     UNKNOWN = 0
     ANY = 1
@@ -44,7 +39,7 @@ class AclResourceType(IntEnum):
 
 
 class PatternType(IntEnum):
-    """How an ACL's resource name is matched; Kafka's numbers. ANY and MATCH are for filters only."""
+    """How an ACL's resource name is matched, numbered as in Kafka. ANY and MATCH are for filters only."""
 
     UNKNOWN = 0
     ANY = 1
@@ -54,7 +49,7 @@ class PatternType(IntEnum):
 
 
 class AclOperation(IntEnum):
-    """Kafka's numbers."""
+    """The operations that an ACL can allow or deny, numbered as in Kafka."""
 
     UNKNOWN = 0
     ANY = 1
@@ -75,7 +70,7 @@ class AclOperation(IntEnum):
 
 
 class AclPermissionType(IntEnum):
-    """Kafka's numbers."""
+    """Whether an ACL allows or denies, numbered as in Kafka."""
 
     UNKNOWN = 0
     ANY = 1
@@ -134,7 +129,7 @@ class AclBinding(NamedTuple):
 
 
 class AclFilter(NamedTuple):
-    """Selects ACLs. None and ANY match all; the pattern type MATCH selects those that apply to a resource."""
+    """Selects ACLs. None and ANY match everything. The pattern type MATCH selects all ACLs that apply to a name."""
 
     resource: int = AclResourceType.ANY
     name: str | None = None
@@ -155,6 +150,7 @@ class AclFilter(NamedTuple):
         )
 
     def _matches_name(self, acl: AclBinding) -> bool:
+        """Return whether the ACL's resource name and pattern type pass this filter."""
         name, pattern = self.name, self.pattern
         if pattern not in (PatternType.ANY, PatternType.MATCH, acl.pattern):
             return False
@@ -175,12 +171,12 @@ class AuthorizationResult(NamedTuple):
     why: str
 
 
-# Principal, host, operation, resource type, name (None: some resource), groups.
+# A cache key: principal, host, operation, resource type, name (None for "any resource"), groups.
 _Question = tuple[str, str, int, int, str | None, frozenset[str]]
 
 
 class Authorizer:
-    """Authorizes against one fixed set of ACLs and caches its decisions. It is replaced when they change.
+    """Authorizes against one fixed set of ACLs, and caches its decisions. It is replaced when the ACLs change.
 
     `groups` are further principals of the same client ("Group:devs"). `everyone` is the principal that matches all.
     `probe` is the name that `allows_any_resource` tries first.
@@ -225,13 +221,13 @@ class Authorizer:
             elif acl.pattern == PatternType.PREFIXED:
                 self._prefixed.setdefault((acl.resource, acl.name), []).append(acl)
                 sizes.setdefault(acl.resource, set()).add(len(acl.name))
-        self._prefix_sizes = {resource: sorted(found) for resource, found in sizes.items()}
+        self._prefix_sizes = {resource: sorted(lengths) for resource, lengths in sizes.items()}
         self._cache: dict[_Question, bool] = {}
 
     def allows(
         self, principal: str, host: str, operation: int, resource: int, name: str, groups: frozenset[str] = NO_GROUPS
     ) -> bool:
-        """Whether `principal` ("User:alice"), coming from `host`, may do it."""
+        """Return whether `principal`, such as "User:alice", may perform the operation on a resource from `host`."""
         key = (principal, host, operation, resource, name, groups)
         known = self._cache.get(key)
         if known is None:
@@ -247,7 +243,7 @@ class Authorizer:
 
     def is_super_user(self, principal: str, groups: frozenset[str] = NO_GROUPS) -> bool:
         users = self.super_users
-        # As in Kafka, `User:*` in super.users is no wildcard. Among a tenant's administrators it is.
+        # As in Kafka, `User:*` in super.users is not a wildcard. It is a wildcard in a tenant's list of administrators.
         return (
             principal in users
             or not users.isdisjoint(groups)
@@ -255,19 +251,19 @@ class Authorizer:
         )
 
     def reaches(self, principal: str, operation: int, resource: int, name: str) -> bool:  # noqa: ARG002
-        """Whether a right on the cluster can extend to this resource. For a tenant's principal, not all can."""
+        """Return whether the principal's cluster-wide rights apply to this resource. Only tenants restrict that."""
         return True
 
     def explain(
         self, principal: str, host: str, operation: int, resource: int, name: str, groups: frozenset[str] = NO_GROUPS
     ) -> AuthorizationResult:
-        """Like `allows`, with the reason."""
+        """Decide whether the operation is allowed, and return the decision with its reason."""
         if self.is_super_user(principal, groups):
             return AuthorizationResult(True, None, f"{principal} is a super user")
         allowing: AclBinding | None = None
-        found = False
+        has_acls = False
         for acl in self._acls_for(resource, name):
-            found = True
+            has_acls = True
             if not self._applies(acl, principal, host, groups):
                 continue
             if acl.permission == AclPermissionType.DENY:
@@ -277,7 +273,7 @@ class Authorizer:
                 allowing = acl
         if allowing is not None:
             return AuthorizationResult(True, allowing, "an entry allows it")
-        if found:
+        if has_acls:
             return AuthorizationResult(False, None, "the resource has entries, and none allows it")
         if self.allow_without_acl:
             return AuthorizationResult(
@@ -288,7 +284,7 @@ class Authorizer:
     def allows_any_resource(
         self, principal: str, host: str, operation: int, resource: int, groups: frozenset[str] = NO_GROUPS
     ) -> bool:
-        """Whether `principal` may do this on at least one resource of this type (Kafka's rules, KIP-679).
+        """Return whether `principal` may perform the operation on at least one resource of this type (KIP-679).
 
         Implied operations do not count here, as in Kafka.
         """
@@ -300,7 +296,8 @@ class Authorizer:
         return known
 
     def _allows_any(self, principal: str, host: str, operation: int, resource: int, groups: frozenset[str]) -> bool:
-        # Kafka first checks a dummy name, so that super users and open clusters pass whatever is denied.
+        """Return whether some resource of this type is allowed to the principal and not also denied."""
+        # Kafka first checks a dummy name, so that super users and open clusters pass regardless of other denials.
         if self.allows(principal, host, operation, resource, self._probe, groups):
             return True
         allowed: list[AclBinding] = []
@@ -323,7 +320,7 @@ class Authorizer:
     def operations(
         self, principal: str, host: str, resource: AclResourceType, name: str, groups: frozenset[str] = NO_GROUPS
     ) -> int:
-        """The authorized operations, as a bit per operation number."""
+        """Return the operations that the principal may perform on a resource, as a bit mask."""
         return sum(
             1 << operation
             for operation in OPERATIONS[resource]
@@ -337,6 +334,7 @@ class Authorizer:
         )
 
     def _acls_for(self, resource: int, name: str) -> Iterator[AclBinding]:
+        """Yield the ACLs that apply to a resource: by its exact name, by the wildcard, or by a prefix."""
         yield from self._literal.get((resource, name), ())
         if name != ANY_NAME:
             yield from self._literal.get((resource, ANY_NAME), ())
@@ -347,7 +345,7 @@ class Authorizer:
 
 
 def _covered(acl: AclBinding, denied: set[tuple[int, str]]) -> bool:
-    """Whether all that `acl` allows is denied by the same literal name or by a prefix of it."""
+    """Return whether the `denied` names and prefixes cover every resource that `acl` allows."""
     if acl.pattern == PatternType.LITERAL and (PatternType.LITERAL, acl.name) in denied:
         return True
     return any((PatternType.PREFIXED, acl.name[:size]) in denied for size in range(1, len(acl.name) + 1))

@@ -27,12 +27,12 @@ from moldau.security.acl import (
     PatternType,
 )
 
-RESOURCE_TYPES = tuple(each for each in AclResourceType if each > AclResourceType.ANY)
-OPERATIONS = tuple(each for each in AclOperation if each > AclOperation.ANY)
+RESOURCE_TYPES = tuple(kind for kind in AclResourceType if kind > AclResourceType.ANY)
+OPERATIONS = tuple(operation for operation in AclOperation if operation > AclOperation.ANY)
 PERMISSIONS = (AclPermissionType.ALLOW, AclPermissionType.DENY)
 
 PREFIXED, FROM, ON = "prefixed", "from", "on"
-# A `#` begins a comment before a word or a space. Elsewhere it is part of a name, as in `team#1`.
+# A `#` begins a comment at the start of a word or before a space. Elsewhere it is part of a name, as in `team#1`.
 _WORD = re.compile(r'\s*(?:(?P<comment>#.*)|"(?P<quoted>(?:[^"\\]|\\.)*)"|(?P<plain>(?:[^\s"#]|#(?!\s))+))')
 _PLAIN = re.compile(r'[^\s"#]+')
 
@@ -44,12 +44,15 @@ class AclSyntaxError(MoldauError):
 
 
 def word(value: IntEnum) -> str:
-    """The text form of a resource type, an operation or a permission."""
+    """Return the text form of a resource type, an operation or a permission."""
     return value.name.lower().replace("_", "-")
 
 
 def value_of(text: str, among: Sequence[E], what: str) -> E:
-    """The value that `text` names, also in Kafka's spelling, such as DescribeConfigs. Raises AclSyntaxError."""
+    """Return the enum member that `text` names, or raise AclSyntaxError.
+
+    Kafka's spelling, such as DescribeConfigs, is accepted too.
+    """
     wanted = text.lower().replace("_", "-")
     for value in among:
         if wanted in (word(value), word(value).replace("-", "")):
@@ -58,7 +61,7 @@ def value_of(text: str, among: Sequence[E], what: str) -> E:
 
 
 def format_acl(acl: AclBinding) -> str:
-    """Format one ACL. Raises ValueError for unknown enum values."""
+    """Format one ACL as a line of text. Raise ValueError for unknown enum values."""
     kind = AclResourceType(acl.resource)
     parts = [
         word(AclPermissionType(acl.permission)),
@@ -75,7 +78,10 @@ def format_acl(acl: AclBinding) -> str:
 
 
 def entries(words: Sequence[str]) -> list[AclBinding]:
-    """Parse one line; comma-separated operations give one ACL each. Raises AclSyntaxError."""
+    """Parse the words of one line into an ACL for each comma-separated operation.
+
+    Raise AclSyntaxError if the line is invalid.
+    """
     if len(words) < 5 or words[3].lower() != ON:
         raise AclSyntaxError(
             "expected an ACL of the form: allow|deny PRINCIPAL OPERATION on KIND [prefixed] NAME [from HOST]"
@@ -86,12 +92,15 @@ def entries(words: Sequence[str]) -> list[AclBinding]:
         raise AclSyntaxError(f"{principal} is not a principal: write User:{principal}")
     kind = value_of(words[4], RESOURCE_TYPES, "resource type")
     pattern, name, host = _resource(kind, list(words[5:]))
-    operations = [value_of(each, OPERATIONS, "operation") for each in words[2].split(",")]
-    return [AclBinding(kind, name, pattern, principal, host, each, permission) for each in operations]
+    operations = [value_of(spelling, OPERATIONS, "operation") for spelling in words[2].split(",")]
+    return [AclBinding(kind, name, pattern, principal, host, operation, permission) for operation in operations]
 
 
 def _resource(kind: AclResourceType, rest: list[str]) -> tuple[PatternType, str, str]:
-    """Pattern type, name and host. The number of words tells them apart, whatever the resource is called."""
+    """Parse `[prefixed] NAME [from HOST]` into the pattern type, name and host.
+
+    The form is recognized by the number of words, so a resource may itself be named `prefixed` or `from`.
+    """
     if kind == AclResourceType.CLUSTER and rest[:1] != [CLUSTER_NAME]:
         rest.insert(0, CLUSTER_NAME)
     pattern = PatternType.LITERAL
@@ -111,24 +120,26 @@ def text(acls: Iterable[AclBinding]) -> str:
 
 
 def parse(source: str) -> list[AclBinding]:
-    """Parse a text, dropping duplicates. Raises AclSyntaxError with the line number."""
-    found: dict[AclBinding, None] = {}
+    """Parse a text with one ACL per line, dropping duplicates. An AclSyntaxError includes the line number."""
+    acls: dict[AclBinding, None] = {}
     for number, line in enumerate(source.splitlines(), 1):
         try:
             words = _words(line)
             if words:
-                found.update(dict.fromkeys(entries(words)))
+                acls.update(dict.fromkeys(entries(words)))
         except AclSyntaxError as error:
             raise AclSyntaxError(f"line {number}: {error}") from None
-    return list(found)
+    return list(acls)
 
 
 def _written(name: str) -> str:
+    """Quote a name as a JSON string if it is empty or contains white space, a quote or `#`."""
     return name if _PLAIN.fullmatch(name) else json.dumps(name)
 
 
 def _words(line: str) -> list[str]:
-    found: list[str] = []
+    """Split a line into words, decoding quoted words and dropping a trailing comment."""
+    words: list[str] = []
     at, line = 0, line.rstrip()
     while at < len(line):
         match = _WORD.match(line, at)
@@ -138,10 +149,10 @@ def _words(line: str) -> list[str]:
         if match["comment"] is not None:
             break
         if match["quoted"] is None:
-            found.append(match["plain"])
+            words.append(match["plain"])
             continue
         try:
-            found.append(json.loads(f'"{match["quoted"]}"'))
+            words.append(json.loads(f'"{match["quoted"]}"'))
         except ValueError:
             raise AclSyntaxError(f'"{match["quoted"]}" is not a valid JSON string') from None
-    return found
+    return words

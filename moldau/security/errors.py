@@ -6,7 +6,7 @@ from moldau.core.base.errors import MoldauError
 
 
 class AuthenticationFailed(MoldauError):
-    """The credentials are invalid. The message is sent to the peer, so it reveals nothing new."""
+    """The credentials are invalid. The message is sent to the peer, so it must not reveal anything sensitive."""
 
 
 class IllegalSaslState(MoldauError):

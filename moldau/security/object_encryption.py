@@ -29,7 +29,7 @@ class ObjectCipher:
         return nonce + self._aes.encrypt(nonce, content, name.encode())
 
     def decrypt(self, name: str, content: bytes) -> bytes:
-        """Raises ValueError."""
+        """Decrypt and authenticate an object. Raise ValueError if the key, the name or the content is wrong."""
         try:
             return self._aes.decrypt(content[:NONCE_BYTES], memoryview(content)[NONCE_BYTES:], name.encode())
         except InvalidTag:
@@ -37,20 +37,21 @@ class ObjectCipher:
 
 
 class MasterKeys:
-    """`load` returns the keys by name, the current one first."""
+    """Encrypts and decrypts data keys. `load` returns the master keys by name, with the current key first."""
 
     def __init__(self, load: Callable[[], Mapping[str, bytes]]) -> None:
         self._load = load
 
     def new_key(self) -> str:
+        """Create a random data key, and return it encrypted with the current master key."""
         return _wrap(self._load(), os.urandom(KEY_BYTES))
 
     def cipher(self, wrapped: str) -> ObjectCipher:
-        """Raises ValueError if the master key is unknown or wrong."""
+        """Return the cipher for an encrypted data key. Raise ValueError if the master key is unknown or wrong."""
         return ObjectCipher(_unwrap(self._load(), wrapped))
 
     def rewrap(self, wrapped: list[str]) -> list[str]:
-        """Wrap data keys with the current master key. Empty ones and those that cannot be unwrapped stay."""
+        """Encrypt data keys again with the current master key. Empty and undecryptable keys stay unchanged."""
         keys, result = self._load(), list(wrapped)
         for position, key in enumerate(wrapped):
             if key and key.partition(":")[0] != next(iter(keys)):
@@ -60,11 +61,13 @@ class MasterKeys:
 
 
 def _wrap(keys: Mapping[str, bytes], data_key: bytes) -> str:
+    """Encrypt a data key with the first master key, and return it as `NAME:base64`."""
     name = next(iter(keys))
     return f"{name}:{b64encode(ObjectCipher(keys[name]).encrypt(name, data_key)).decode()}"
 
 
 def _unwrap(keys: Mapping[str, bytes], wrapped: str) -> bytes:
+    """Decrypt a data key of the form `NAME:base64` with the master key NAME."""
     name, _, text = wrapped.partition(":")
     if name not in keys:
         raise ValueError(f"this node has no key {name}")

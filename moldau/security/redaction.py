@@ -35,30 +35,30 @@ _SECRET_PATTERNS = [
 
 
 def is_secret_name(name: str) -> bool:
-    """Whether a setting or variable of this name may hold a secret."""
+    """Return whether a setting or variable of this name may hold a secret."""
     return _SECRET_NAME.search(name) is not None
 
 
 def secrets_in(named: Mapping[str, str]) -> set[str]:
-    """The secrets in settings or variables: whole values, and the passwords in JAAS configs."""
-    found: set[str] = set()
+    """Return the secret values among settings or variables, including the passwords inside JAAS configs."""
+    secrets: set[str] = set()
     for name, text in named.items():
         if not is_secret_name(name) or name.lower().endswith(_HARMLESS):
             continue
-        found.update({text.strip(), *text.splitlines()})
+        secrets.update({text.strip(), *text.splitlines()})
         try:
             options = jaas_options(text)
         except ConfigError:
             continue
-        found.update(value for key, value in options.items() if is_secret_name(key) or key.startswith("user_"))
-    return found
+        secrets.update(value for key, value in options.items() if is_secret_name(key) or key.startswith("user_"))
+    return secrets
 
 
 class Redactor:
     """Replaces the known secrets, and text that matches a secret pattern."""
 
     def __init__(self, known: Iterable[str]) -> None:
-        texts = sorted({each for each in known if len(each) >= SHORTEST}, key=len, reverse=True)
+        texts = sorted({secret for secret in known if len(secret) >= SHORTEST}, key=len, reverse=True)
         self._known = re.compile("|".join(map(re.escape, texts))) if texts else None
 
     def __call__(self, text: str) -> str:
@@ -68,5 +68,5 @@ class Redactor:
         return text
 
     def without_known(self, text: str) -> str:
-        """For our own messages, whose examples would match the patterns."""
+        """Redact only the known secrets. This suits Moldau's own messages, whose examples would match the patterns."""
         return text if self._known is None else self._known.sub(HIDDEN, text)

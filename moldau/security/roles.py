@@ -1,33 +1,10 @@
-"""Each option of a role grants some ACLs. Options may be repeated, and `PREFIX*` matches several names.
+"""Translates roles, such as `reader` or `connector`, to ACLs and back.
 
-| Role | Option | Key in files | Grants |
-|---|---|---|---|
-| `reader` | `--topic` | `topics` | `read` |
-| `reader` | `--group` | `groups` | `read` |
-| `writer` | `--topic` | `topics` | `write,create` |
-| `writer` | `--transactional-id` | `transactional_ids` | `write` |
-| `stream-program` | `--name` | `name` | its group, and the topics and transactional ids `NAME-*` |
-| `stream-program` | `--read` | `reads` | `read` |
-| `stream-program`, `connector` | `--write` | `writes` | `write,create` |
-| `connector` | `--read` | `reads` | `read` on the topic and on the group `connect-NAME` |
-| `connector` | `--dead-letters` | `dead_letters` | `write,create` |
-| `connector` | `--worker-group` | `worker_group` | `GROUP-offsets`, and the ids `GROUP-NAME-*` and `GROUP-NAME@*` |
-| `event-store` | `--topic` | `topics` | its topics, its transactional ids, and the groups of its subscriptions |
+A grant consists of parts, such as "the reader reads `orders`". Each part creates the ACLs that it needs, plus a marker:
+an ACL on a name such as `role:reader::topics:orders`. No topic can have such a name, so a marker permits nothing.
 
-A `reader` can consume in a consumer group or a share group. It needs no right on a share group's dead-letter topic.
-
-Only source connectors need `--worker-group`. A worker of a Connect cluster needs more than the role `connector`.
-`--name` defaults to the user's name, and `--worker-group` to `connect`. An event store's topics are `TOPIC`, and
-`TOPIC` followed by `-snapshots`, `-keys`, `-parked`, `-processes` or `-turns`. An operator grants a role to `red/alice`
-with the tenant's own names, such as `orders`.
-
-`moldau acl list` shows one more ACL for each option, on a name such as `role:reader::topics:orders`. This marker
-records the role. No topic can have such a name, so it permits nothing.
-
-Implementation:
-Pure. A grant consists of parts, such as "the reader reads `orders`", and each part has a marker. Markers tell which
-roles exist and which ACLs they still need. Being ACLs, they work with Apache Kafka, and are exported, backed up and
-kept apart by tenant like the rest.
+The markers record which roles are granted, and therefore which ACLs are still needed. Because they are ordinary ACLs,
+they work with Apache Kafka, and are exported, backed up and separated by tenant. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -66,7 +43,8 @@ _OWN = (*_READ, *_PRODUCE, AclOperation.DESCRIBE_CONFIGS)
 # Operations on a resource. A name that ends in `*` is a prefix.
 _Right = tuple[Sequence[AclOperation], AclResourceType, str]
 
-# By role and key: the rights for the role's name and one value. The key `name` is what the name alone needs.
+# By role and option: a function from the grant's name and one option value to the rights that they need. The option
+# `name` holds the rights that depend only on the name.
 _RIGHTS: dict[str, dict[str, Callable[[str, str], list[_Right]]]] = {
     READER: {
         "topics": lambda _, topic: [(_READ, _TOPIC, topic)],
@@ -113,7 +91,10 @@ _MARKER = re.compile(r"(?:(?P<tenant>[a-z0-9-]+)\.)?role:([a-z-]+):([^:]*):([a-z
 
 
 class RolePart(NamedTuple):
-    """One value of a grant. With `tenant`, the ACLs have that tenant's stored names, for someone outside it."""
+    """One option value of a granted role, such as one topic of a reader.
+
+    `tenant` is set when an operator grants the role from outside that tenant, and prefixes the resource names.
+    """
 
     principal: str
     role: str
@@ -123,23 +104,26 @@ class RolePart(NamedTuple):
     tenant: str = ""
 
     def acls(self) -> list[AclBinding]:
-        """What it needs, and its marker."""
+        """Return the ACLs that this part of a role needs, followed by the marker ACL that records it."""
         prefix = self.tenant and self.tenant + NAME_SEPARATOR
-        found = []
+        acls = []
         for operations, kind, name in _RIGHTS[self.role][self.key](self.name, self.value):
             stored = prefix + name
             prefixed = stored != ANY_NAME and stored.endswith("*")
             pattern = PatternType.PREFIXED if prefixed else PatternType.LITERAL
-            found += [self._allow(each, kind, stored[:-1] if prefixed else stored, pattern) for each in operations]
+            acls += [self._allow(op, kind, stored[:-1] if prefixed else stored, pattern) for op in operations]
         marker = f"{prefix}role:{self.role}:{self.name}:{self.key}:{self.value}"
-        return [*found, self._allow(AclOperation.DESCRIBE, _TOPIC, marker, PatternType.LITERAL)]
+        return [*acls, self._allow(AclOperation.DESCRIBE, _TOPIC, marker, PatternType.LITERAL)]
 
     def _allow(self, operation: int, kind: int, name: str, pattern: int) -> AclBinding:
         return AclBinding(kind, name, pattern, self.principal, ANY_HOST, operation, AclPermissionType.ALLOW)
 
 
 def role_acls(principal: str, entry: Mapping[str, Any], tenant: str = "") -> list[AclBinding]:
-    """The ACLs of a grant such as `{"role": "reader", "topics": ["orders"]}`. Raises ValueError."""
+    """Return the ACLs for a grant such as `{"role": "reader", "topics": ["orders"]}`.
+
+    Raise ValueError if the grant is invalid.
+    """
     return acls_of(parts_to_grant(principal, entry, tenant))
 
 
@@ -148,7 +132,10 @@ def acls_of(parts: Iterable[RolePart]) -> list[AclBinding]:
 
 
 def parts_to_grant(principal: str, entry: Mapping[str, Any], tenant: str = "") -> list[RolePart]:
-    """`principal` is as the ACLs will have it. `name` defaults to the user's name. Raises ValueError."""
+    """Split a role grant into one part for each option value. Raise ValueError if the grant is invalid.
+
+    If the role needs a name and `entry` has none, the user's name is used.
+    """
     role, name, values = _checked(principal, entry)
     named = "name" in _RIGHTS[role]
     if named and not name:
@@ -159,19 +146,22 @@ def parts_to_grant(principal: str, entry: Mapping[str, Any], tenant: str = "") -
         values.setdefault("worker_group", [DEFAULT_WORKER_GROUP])
     if named:
         values = {"name": [""], **values}
-    return [RolePart(principal, role, name, key, each, tenant) for key, listed in values.items() for each in listed]
+    return [RolePart(principal, role, name, key, value, tenant) for key, listed in values.items() for value in listed]
 
 
 def parts_to_revoke(principal: str, entry: Mapping[str, Any], existing: Iterable[AclBinding]) -> list[RolePart]:
-    """The granted parts that `entry` selects; all of the role if it has no values. Raises ValueError."""
+    """Return the granted parts of a role that `entry` selects for revocation.
+
+    An entry without values selects the whole role. Raise ValueError if it is invalid.
+    """
     role, name, values = _checked(principal, entry)
     held = [part for part in granted(existing) if part[:2] == (principal, role) and name in ("", part.name)]
     if not values:
         return held
     chosen = [part for part in held if part.value in values.get(part.key, ())]
-    for each in dict.fromkeys(part.name for part in chosen):
-        # What only served the last topic goes with it.
-        left = [part for part in held if part.name == each and part not in chosen]
+    for grant_name in dict.fromkeys(part.name for part in chosen):
+        # When the last topic is revoked, also revoke the parts that are useless without it.
+        left = [part for part in held if part.name == grant_name and part not in chosen]
         keys = {part.key for part in left}
         if not keys & {"topics", "reads", "writes"}:
             chosen += left
@@ -181,41 +171,41 @@ def parts_to_revoke(principal: str, entry: Mapping[str, Any], existing: Iterable
 
 
 def acls_to_delete(revoked: Sequence[RolePart], existing: Sequence[AclBinding]) -> list[AclBinding]:
-    """The existing ACLs of the `revoked` parts that no other granted part needs."""
+    """Return the existing ACLs of the `revoked` role parts that no remaining part needs."""
     gone = set(revoked)
     unneeded = set(existing).difference(acls_of(part for part in granted(existing) if part not in gone))
     return [acl for acl in acls_of(revoked) if acl in unneeded]
 
 
 def granted(acls: Iterable[AclBinding]) -> list[RolePart]:
-    """The parts whose markers are among `acls`, sorted."""
-    found = []
+    """Return the granted role parts, sorted, by parsing the marker ACLs among `acls`."""
+    parts = []
     for acl in acls:
         match = _MARKER.fullmatch(acl.name) if acl.resource == _TOPIC else None
         if match is not None and match[4] in _RIGHTS.get(match[2], ()):
             part = RolePart(acl.principal, match[2], match[3], match[4], match[5], match["tenant"] or "")
             if part.acls()[-1] == acl:
-                found.append(part)
-    return sorted(found)
+                parts.append(part)
+    return sorted(parts)
 
 
 def _checked(principal: str, entry: Mapping[str, Any]) -> tuple[str, str, dict[str, list[str]]]:
-    """The role, its name, and the values by key."""
+    """Validate a role grant, and return its role, its name and its values by option. Raise ValueError if invalid."""
     role = entry.get("role")
     if not isinstance(role, str) or role not in _RIGHTS:
         raise ValueError(f"{role} is not a role: use one of {', '.join(ROLES)}")
     if ":" not in principal:
         raise ValueError(f"{principal} is not a principal: write User:{principal}")
     values: dict[str, list[str]] = {}
-    for key, given in entry.items():
-        if key == "role" or given is None or given in ((), []):
+    for key, option in entry.items():
+        if key == "role" or option is None or option in ((), []):
             continue
         if key not in _RIGHTS[role]:
             raise ValueError(f"the role {role} has no {key}: it takes {', '.join(_RIGHTS[role])}")
-        listed = [given] if isinstance(given, str) else given
-        if not isinstance(listed, (list, tuple)) or not all(isinstance(each, str) for each in listed):
+        listed = [option] if isinstance(option, str) else option
+        if not isinstance(listed, (list, tuple)) or not all(isinstance(value, str) for value in listed):
             raise ValueError(f"{key} of the role {role} must be a name or a list of names")
-        values[key] = [_value(role, key, each) for each in dict.fromkeys(listed)]
+        values[key] = [_value(role, key, value) for value in dict.fromkeys(listed)]
     names = values.pop("name", [])
     if len(names) > 1:
         raise ValueError(f"the role {role} takes one name")
@@ -223,6 +213,7 @@ def _checked(principal: str, entry: Mapping[str, Any]) -> tuple[str, str, dict[s
 
 
 def _value(role: str, key: str, value: str) -> str:
+    """Return the value of a role's option unchanged, or raise ValueError if it is invalid."""
     if not 0 < len(value) <= VALUE_LENGTH_MAX:
         raise ValueError(f"a name in {key} must have 1 to {VALUE_LENGTH_MAX} characters")
     if key in _TOPIC_KEYS and not _TOPIC_PATTERN.fullmatch(value):

@@ -7,9 +7,6 @@
         assert moldau_consumer(moldau_topic).poll(5.0).value() == b"one"
 
 Tests that use no fixture do not import the broker.
-
-Implementation:
-Imports nothing until something is used, because pytest loads `plugin.py` in every run.
 """
 
 __all__ = ["Fault", "Faults", "Frozen", "FullDisk", "MovedClock", "ThreadedBroker"]
@@ -25,6 +22,7 @@ _HOMES = {
 
 
 def __getattr__(name: str) -> object:
+    """Import an exported class on first use. pytest loads this package in every run, so it must be cheap."""
     import importlib
 
     home = _HOMES.get(name)

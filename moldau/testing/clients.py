@@ -38,11 +38,12 @@ class ClientFactory:
         self._alive: list[Any] = []  # keeps clients from being collected, which would cancel their futures
 
     def _confluent(self, config: Mapping[str, Any] | None, **defaults: Any) -> dict[str, Any]:
+        """Build confluent-kafka settings from the broker's address, `defaults` and the test's `config`."""
         settings = {key.replace("_", "."): value for key, value in defaults.items()}
         return {"bootstrap.servers": self.bootstrap_servers, **settings, **(config or {})}
 
     async def _started(self, client: Any, stop: str = "stop") -> Any:
-        """An aiokafka client, started; the loop it runs on stops it at the end of the test."""
+        """Start an aiokafka client, and arrange for it to be stopped at the end of the test."""
         loop = asyncio.get_running_loop()
         await client.start()
         self._keep(lambda: _on_its_loop(loop, client, stop))
@@ -209,7 +210,7 @@ class AdminFactory(ClientFactory):
 
 
 def library(name: str) -> Any:
-    """Import a client library. Raises MissingClient."""
+    """Import a client library. Raise MissingClient if it is not installed."""
     try:
         return importlib.import_module(name)
     except ModuleNotFoundError as error:
@@ -218,14 +219,14 @@ def library(name: str) -> Any:
 
 
 def fresh_group() -> str:
-    """A new, unique group id."""
+    """Return a new, unique group id."""
     return f"group-{uuid.uuid4().hex[:12]}"
 
 
 def _on_its_loop(loop: asyncio.AbstractEventLoop, client: Any, stop: str) -> None:
-    """Stop a client of asyncio once its test is over, on the loop it was started on.
+    """Stop an asyncio client after its test, on the loop that it was started on.
 
-    Raises RuntimeError when that loop is gone and the client was not stopped before.
+    Raise RuntimeError if the client is still running but that loop is closed.
     """
     if getattr(client, "_closed", False):
         return

@@ -47,7 +47,7 @@ class InterceptedRequest(NamedTuple):
     version: int
 
     def served(self) -> Any:
-        """The real handler's response."""
+        """Call the real handler and return its response."""
         return self.handler(self.ctx, self.request, self.version)
 
 
@@ -134,20 +134,24 @@ class ErrorFault(Fault):
     code = ErrorCode.NONE
 
     def meets(self, asked: InterceptedRequest) -> bool:
-        """A Metadata request for no topics only discovers brokers and cannot carry an error, so it passes."""
+        """Return whether this fault applies to a request.
+
+        A Metadata request for no topics is exempt, because its response cannot carry an error.
+        """
         no_topics = self.api.key == METADATA and asked.version > 0 and asked.request.topics == []
         return not no_topics and super().meets(asked)
 
     def serve(self, asked: InterceptedRequest) -> Any:
+        """Return the injected error response, or close the connection if no response can carry the error."""
         _, ctx, request, version = asked
         if self.api.key == PRODUCE and request.acks == 0:
             raise CloseConnection(f"{MESSAGE}: {self.code.name}, and acks=0 has no response")
-        answer = error_response(self.api, request, version, self.code, MESSAGE)
+        response = error_response(self.api, request, version, self.code, MESSAGE)
         if self.api.key == METADATA:
-            answer = _metadata(answer, ctx, self.code)
-        if answer is None:
+            response = _metadata(response, ctx, self.code)
+        if response is None:
             raise CloseConnection(f"{MESSAGE}: {self.code.name}, which {self.api.name} version {version} cannot carry")
-        return answer
+        return response
 
 
 class DelayFault(Fault):
@@ -156,24 +160,24 @@ class DelayFault(Fault):
     seconds = 0.0
 
     def serve(self, asked: InterceptedRequest) -> Any:
-        answer = asked.served()
-        if answer is NO_RESPONSE:
-            return answer
-        return _DelayedResponse(answer, asked.ctx.services.loop, self.seconds)
+        response = asked.served()
+        if response is NO_RESPONSE:
+            return response
+        return _DelayedResponse(response, asked.ctx.services.loop, self.seconds)
 
 
 class DisconnectFault(Fault):
-    """Closes the connection, before the request is handled or after, so that only the response is lost."""
+    """Closes the connection. With `served`, the request is handled first, so that only its response is lost."""
 
     served = False
 
     def serve(self, asked: InterceptedRequest) -> Any:
         if self.served:
-            answer = asked.served()
-            if isinstance(answer, Pending):
-                answer.then(_release_records)
+            response = asked.served()
+            if isinstance(response, Pending):
+                response.then(_release_records)
             else:
-                _release_records(answer)
+                _release_records(response)
         raise CloseConnection(f"disconnect injected by a test for {self.api.name}")
 
 
@@ -368,10 +372,10 @@ class Faults:
         """
 
         def freeze() -> Frozen:
-            found = self._broker.server.replicas.get(topic, partition)
-            if found is None:
+            replica = self._broker.server.replicas.get(topic, partition)
+            if replica is None:
                 raise LookupError(f"there is no {topic}-{partition}")
-            frozen = Frozen(found, self._run)
+            frozen = Frozen(replica, self._run)
             frozen.freeze()
             self._frozen.append(frozen)
             return frozen
@@ -431,14 +435,16 @@ class Faults:
             interceptor.clear()
         self._interceptors.clear()
         frozen, self._frozen = self._frozen, []
-        for each in frozen:
-            each.thaw_on_loop()
+        for partition in frozen:
+            partition.thaw_on_loop()
         if isinstance(self._broker.files, FullDisk):
             self._broker.files.full = False
         if isinstance(self._broker.clock, MovedClock):
             self._broker.clock.right()
 
     def _set(self, fault: Fault) -> Fault:
+        """Install a fault in front of its API's handler, and return it."""
+
         def put() -> Fault:
             table = self._broker.server.handling.table
             if fault.api.key not in table.apis:
@@ -483,6 +489,7 @@ class _Interceptor:
         self._table.set_handler(self._key, self._handler)
 
     def __call__(self, ctx: Any, request: Any, version: int) -> Any:
+        """Handle a request with the oldest fault that applies to it, or else with the real handler."""
         asked = InterceptedRequest(self._handler, ctx, request, version)
         for fault in self._faults:
             if fault.meets(asked):
@@ -494,6 +501,8 @@ class _Interceptor:
 
 
 class _DelayedResponse(Pending[Any]):
+    """A response that is sent `seconds` after the real response is ready."""
+
     __slots__ = ("_inner", "_loop", "_seconds", "_timer")
 
     def __init__(self, answer: Any, loop: Any, seconds: float) -> None:
@@ -513,6 +522,7 @@ class _DelayedResponse(Pending[Any]):
         self._timer = self._loop.call_later(self._seconds, self.complete, answer)
 
     def _dropped(self) -> None:
+        """Clean up when the connection closes before the delayed response is sent."""
         if self._timer is None:
             self._inner.abandon()
         else:
@@ -530,7 +540,10 @@ def _release_records(answer: Any) -> None:
 
 
 def _metadata(answer: Any, ctx: RequestContext, code: ErrorCode) -> MetadataResponse:
-    """A Metadata error response that still lists the broker. A request for all topics gets an error for each."""
+    """Add the broker and the cluster id to a Metadata error response.
+
+    If `answer` is None, build a response with the error for every topic.
+    """
     if answer is None:
         failed = [MetadataResponseTopic(code, topic.name, topic.id) for topic in ctx.image.topics_by_id.values()]
         answer = MetadataResponse(topics=failed)
@@ -541,6 +554,7 @@ def _metadata(answer: Any, ctx: RequestContext, code: ErrorCode) -> MetadataResp
 
 
 def _api(name: str | int) -> ApiSpec:
+    """Return the API with this key or name, ignoring case and underscores. Raise LookupError if there is none."""
     if isinstance(name, int):
         if name in APIS:
             return APIS[name]

@@ -53,4 +53,4 @@ class FullDisk(OsFiles):
 
 
 class UnsyncedFullDisk(FullDisk, UnsyncedFiles):
-    """The same for an ephemeral broker."""
+    """A `FullDisk` that skips syncs, for an ephemeral broker."""

@@ -149,7 +149,7 @@ def _quick_imports() -> Iterator[None]:
 
 
 def _keeper(request: pytest.FixtureRequest, broker: ThreadedBroker) -> Callable[[Callable[[], None]], None]:
-    """Close clients before the test's topic and event loop are torn down.
+    """Return a function that registers a client to be closed before the test's topic and event loop are torn down.
 
     Faults are cleared first: a closing client would otherwise wait for responses that never come.
     """

@@ -91,9 +91,9 @@ def temporary_share_group(broker: ThreadedBroker, keep: Keep) -> Iterator[ShareG
     finally:
         broker.faults.clear()
         with BrokerPool(connection) as brokers:
-            with suppress(NotFound, KafkaError):  # nobody has joined, or a consumer of the test's own is still a member
+            with suppress(NotFound, KafkaError):  # nobody has joined, or the test has left a consumer running
                 delete_group(brokers, group.name)
-            own = [config.name for config in describe_group_configs(brokers, group.name) if config.own]
+            overrides = [config.name for config in describe_group_configs(brokers, group.name) if config.own]
             with suppress(KafkaError):  # the test has deleted the topic, or filled the disk
-                alter_group_configs(brokers, group.name, {}, own)
+                alter_group_configs(brokers, group.name, {}, overrides)
                 broker.delete_topic(group.dead_letter_topic)

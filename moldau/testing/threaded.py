@@ -1,4 +1,4 @@
-"""A broker in a thread and on a loop of its own, so that a blocking client in the test cannot stop it.
+"""Runs a broker on its own thread and event loop, so that a test's blocking clients cannot stall it.
 
 Everything here may be called from any thread but the broker's own.
 """
@@ -172,9 +172,9 @@ class ThreadedBroker:
         ]
         wanted = NewTopic(name, partitions, configs=texts)
         outcome = self._settle(lambda: self._embedded.server.controller.create_topics([wanted]))
-        made = outcome if isinstance(outcome, Refusal) else outcome[name]
-        if not isinstance(made, CreatedTopic):
-            raise KafkaError(made.code, made.message)
+        result = outcome if isinstance(outcome, Refusal) else outcome[name]
+        if not isinstance(result, CreatedTopic):
+            raise KafkaError(result.code, result.message)
         return name
 
     def delete_topic(self, name: str) -> None:
@@ -202,12 +202,16 @@ class ThreadedBroker:
     # -- the thread
 
     def _call(self, call: Callable[[], T]) -> T:
+        """Run `call` on the broker's loop and return its result."""
+
         async def run() -> T:
             return call()
 
         return self._await(run())
 
     def _settle(self, call: Callable[[], Pending[T]]) -> T:
+        """Run `call` on the broker's loop, and wait for the `Pending` that it returns."""
+
         async def run() -> T:
             return await wait_for_pending(call())
 

@@ -26,8 +26,8 @@ from moldau.core.protocol.schema import FieldSpec, schema_of
 
 Decoder = Callable[[Any, int, int], tuple[Any, int]]
 
-# Two levels of arrays whose counts take one byte each cannot hold enough items for their number to matter; more levels
-# can, in a frame of more bytes than this.
+# Two levels of arrays with one-byte counts cannot exceed the limit on items. More levels can, but only in a frame of
+# more than LARGE bytes.
 SHALLOW = 2
 LARGE = 64 << 10
 
@@ -50,7 +50,7 @@ compact_text_readers = cache(primitives.compact_text_readers)
 
 
 def min_size(fields: tuple[FieldSpec, ...], version: int, flexible: bool) -> int:
-    """The minimum encoded size of a struct with these fields at `version`."""
+    """Return the minimum encoded size of a struct with these fields at `version`."""
     size = 1 if flexible else 0
     for field in fields:
         if field.versions.covers(version) and not field.tagged.covers(version):
@@ -59,6 +59,7 @@ def min_size(fields: tuple[FieldSpec, ...], version: int, flexible: bool) -> int
 
 
 def _smallest_value(field: FieldSpec, version: int, flexible: bool) -> int:
+    """Return the minimum encoded size of one field at `version`."""
     if field.type in FIXED:
         return struct.calcsize(">" + FIXED[field.type])
     if field.struct is not None:
@@ -69,7 +70,7 @@ def _smallest_value(field: FieldSpec, version: int, flexible: bool) -> int:
 
 
 def holds_records(cls: type[Any]) -> bool:
-    """Whether a `records` field is anywhere inside."""
+    """Return whether a message has a `records` field at any depth."""
     for field in schema_of(cls).fields:
         inner = field.item or field
         if inner.type == "records" or (inner.struct is not None and holds_records(inner.struct)):
@@ -78,7 +79,7 @@ def holds_records(cls: type[Any]) -> bool:
 
 
 def array_depth(cls: type[Any]) -> int:
-    """How many levels of arrays a message has."""
+    """Return how deeply the arrays of a message are nested."""
     deepest = 0
     for field in schema_of(cls).fields:
         inner = field.item or field
@@ -88,10 +89,17 @@ def array_depth(cls: type[Any]) -> int:
 
 
 class DecoderSource:
-    """Collects the lines of one decoder. `pending` is the run of fixed-size reads not yet written out."""
+    """Generates the source of one decoder.
+
+    `pending` collects adjacent fixed-size reads, so that they can be emitted as one struct call.
+    """
 
     def __init__(self, cls: type[Any], version: int, careful: Decoder | None = None) -> None:
-        """The fast decoder with `careful` as its fallback; without `careful`, the careful decoder itself."""
+        """Generate the source of a decoder for one version of a message.
+
+        With `careful`, this is a fast decoder that passes difficult input to `careful`. Without it, this is the careful
+        decoder itself.
+        """
         schema = schema_of(cls)
         self.version = version
         self.flexible = schema.flexible.covers(version)
@@ -123,6 +131,7 @@ class DecoderSource:
         self.text = self._whole(cls)
 
     def make(self) -> Decoder:
+        """Compile the generated source and return the decoder function."""
         exec(compile(self.text, f"<decoder of {self.title}>", "exec"), self.names)
         decoder: Decoder = self.names["decode"]
         return decoder
@@ -130,7 +139,8 @@ class DecoderSource:
     # --- the frame of the function
 
     def _whole(self, cls: type[Any]) -> str:
-        made = self._struct(cls)
+        """Return the complete source of the `decode` function for the message class `cls`."""
+        message = self._struct(cls)
         if self.views:
             arguments, result = "buf, p, end", "p"
             head = ["    if type(buf) is not memoryview:", "        buf = memoryview(buf)", "    start = p"]
@@ -153,7 +163,7 @@ class DecoderSource:
                 *head,
                 "    try:",
                 *self.lines,
-                f"        made = {made}",
+                f"        made = {message}",
                 "    except (IndexError, StructError):",
                 f'        raise CorruptData("{self.title} ends early") from None',
                 *([] if self.careful else ["    except UnicodeDecodeError:", f"        {self.again}"]),
@@ -168,10 +178,12 @@ class DecoderSource:
         self.lines.append("    " * self.depth + line)
 
     def _local(self, stem: str) -> str:
+        """Return a new, unique variable name for the generated code."""
         self.counter += 1
         return f"{stem}{self.counter}"
 
     def _constant(self, value: Any, stem: str) -> str:
+        """Make `value` a global of the generated code, and return its name."""
         name = self._local(stem)
         self.names[name] = value
         return name
@@ -179,10 +191,11 @@ class DecoderSource:
     # --- fixed-size runs
 
     def _fixed(self, code: str, target: str) -> None:
+        """Queue a fixed-size read with the struct format `code` into the variable `target`."""
         self.pending.append((code, target))
 
     def _flush(self, held: int = 0) -> None:
-        """Writes the pending reads; `p` stays at the last `held` bytes of them."""
+        """Emit code for the queued fixed-size reads. The read position `p` stops `held` bytes before their end."""
         if not self.pending:
             return
         codes = "".join(code for code, _ in self.pending)
@@ -205,11 +218,11 @@ class DecoderSource:
     # --- structs
 
     def _struct(self, cls: type[Any]) -> str:
-        """Writes the reads of one struct and returns the expression that builds it."""
+        """Emit code that reads the fields of one struct, and return the expression that builds it."""
         schema = schema_of(cls)
         self.names[cls.__name__] = cls
         arguments: list[str] = []
-        last = 0  # the arguments up to the last one that is not a declared default
+        last = 0  # the number of arguments to pass; the later ones keep their defaults
         tagged: list[tuple[FieldSpec, str]] = []
         for field in schema.fields:
             if not field.versions.covers(self.version):
@@ -228,6 +241,7 @@ class DecoderSource:
         return f"{cls.__name__}({', '.join(arguments[:last])})"
 
     def _default(self, field: FieldSpec) -> str:
+        """Return the source expression for a field's default value."""
         if field.has_new_default():
             return "[]"
         if field.default is None or isinstance(field.default, (int, str)):
@@ -235,6 +249,7 @@ class DecoderSource:
         return self._constant(field.default, "default")
 
     def _tags(self, name: str, tagged: list[tuple[FieldSpec, str]]) -> None:
+        """Emit code that reads or skips the tagged fields of a struct."""
         for field, target in tagged:
             self._write(f"{target} = {self._default(field)}")
         count = self._local("t")
@@ -249,6 +264,7 @@ class DecoderSource:
         self.depth -= 1
 
     def _known_tags(self, name: str, count: str, tagged: list[tuple[FieldSpec, str]]) -> None:
+        """Emit a loop that decodes the declared tagged fields and skips unknown tags."""
         tag, size, stop = self._local("tag"), self._local("size"), self._local("stop")
         self._write(f"if {count} > 127:")
         self._write(f"    {count}, p = uvarint_tail(buf, p, {count})")
@@ -276,7 +292,7 @@ class DecoderSource:
     # --- values
 
     def _value(self, field: FieldSpec, target: str) -> None:
-        """Writes what puts one value into the local `target`; fixed-size values stay pending."""
+        """Emit code that reads one field into the variable `target`. A fixed-size read is only queued."""
         nullable = field.nullable.covers(self.version)
         if field.type in FIXED:
             self._fixed(FIXED[field.type], target)
@@ -286,6 +302,7 @@ class DecoderSource:
             self._sized(field, target, nullable)
 
     def _nested(self, field: FieldSpec, target: str, nullable: bool) -> None:
+        """Emit code that reads a nested struct into the variable `target`."""
         assert field.struct is not None
         if not nullable:
             self._write(f"{target} = {self._struct(field.struct)}")
@@ -301,7 +318,10 @@ class DecoderSource:
         self.depth -= 1
 
     def _sized(self, field: FieldSpec, target: str, nullable: bool) -> None:
-        """A length-prefixed value. A compact prefix is the length plus one, 0 for null; a classic null is -1."""
+        """Emit code that reads a length-prefixed value.
+
+        A compact prefix is the length plus one, and 0 means null. A classic prefix uses -1 for null.
+        """
         length = self._local("n")
         if not self.flexible:
             self._fixed(_CLASSIC_PREFIX[field.type], length)
@@ -327,21 +347,24 @@ class DecoderSource:
         self.depth -= 1
 
     def _refuse(self, condition: str, why: str) -> None:
+        """Emit code that raises CorruptData if `condition` holds."""
         self._write(f"if {condition}:")
         self._write(f'    raise CorruptData("{self.title}: {why}")')
 
     def _null(self, field: FieldSpec, target: str, nullable: bool) -> None:
+        """Emit code that handles a null: it assigns None, or raises CorruptData if the field is not nullable."""
         if nullable:
             self._write(f"{target} = None")
         else:
             self._write(f'raise CorruptData("{self.title}: {field.name} is null")')
 
     def _long_length(self, field: FieldSpec, length: str) -> None:
+        """Emit code that handles a compact length of more than one byte."""
         self._write(f"if {length} > 127:")
         if field.type == "array":
             self._write(f"    {self.again if self.hands_over else f'{length}, p = array_tail(buf, p, {length})'}")
             return
-        # Two bytes are usual here, and a call costs more than all else of a small batch.
+        # Two-byte lengths are common, so they are read inline: a call would cost more than the rest of a small batch.
         second = self._local("n")
         self._write(f"    {second} = buf[p]")
         self._write(f"    if {second} < 128:")
@@ -351,11 +374,11 @@ class DecoderSource:
         self._write(f"        {length}, p = length_tail(buf, p, {length})")
 
     def _compact_text(self, field: FieldSpec, target: str, length: str, nullable: bool) -> None:
-        """Short strings are read inline, skipping their length byte; all others by a call."""
+        """Emit code that reads a compact string. The fast decoder reads short strings inline, without a call."""
         self._fixed("B", length)
         self._flush(held=1)
         if self.views:
-            # A struct copies out of a memoryview faster than a slice of it is made.
+            # Unpacking a struct is faster than slicing a memoryview.
             self.names["read_compact_text"] = compact_text_readers()
             short, text = SHORT_LIMIT, f"read_compact_text[{length}](buf, p)[0].decode()"
         else:
@@ -380,6 +403,7 @@ class DecoderSource:
         self.depth -= 1
 
     def _octets(self, field: FieldSpec, target: str, length: str) -> None:
+        """Emit code that reads the content of a string, bytes or records field whose length is known."""
         stop = self._local("stop")
         self._write(f"{stop} = p + {length}")
         if field.type == "string":
@@ -394,7 +418,10 @@ class DecoderSource:
         self._write(f"p = {stop}")
 
     def _array(self, field: FieldSpec, target: str, count: str) -> None:
-        """Reads `count` items (one less if compact), after checking that enough bytes remain."""
+        """Emit code that checks an array's item count and reads its items.
+
+        The variable `count` holds the array's prefix, which is the count plus one in flexible versions.
+        """
         item = field.item
         assert item is not None
         least = _smallest_value(item, self.version, self.flexible)
@@ -405,7 +432,7 @@ class DecoderSource:
                 self._write(f"if {count} > 127:")
                 self._write(f"    {self.again}")
         elif self.views or not self.hands_over:
-            # Where the buffer ends with the frame, a count of one byte does no harm: reading past the end is an error.
+            # The check is needless if the buffer ends with the frame and the count has one byte: the read fails anyway.
             self._refuse(f"{need} > end - p + {least}", f"{field.name} has more items than bytes")
         if self.counted:
             self._write(f"left -= {count}")
@@ -416,20 +443,21 @@ class DecoderSource:
             self._numbers(FIXED[item.type], target, count)
             return
         self._write(f"{target} = []")
-        # Cheaper than a range for the few items that are usual.
+        # For short arrays, a while loop is cheaper than a range.
         self._write(f"while {count} > 1:" if self.flexible else f"while {count}:")
         self.depth += 1
         self._write(f"{count} -= 1")
         if item.struct is not None:
-            made = self._struct(item.struct)
+            element = self._struct(item.struct)
         else:
-            made = self._local("v")
-            self._value(item, made)
+            element = self._local("v")
+            self._value(item, element)
             self._flush()
-        self._write(f"{target}.append({made})")
+        self._write(f"{target}.append({element})")
         self.depth -= 1
 
     def _numbers(self, code: str, target: str, count: str) -> None:
+        """Emit code that reads an array of numbers with one struct call."""
         self.names[f"read_some_{code}"] = number_readers(code)
         self._write(f"if {count} < {SHORT_LIMIT}:")
         self._write(f"    {target} = list(read_some_{code}[{count}](buf, p))")

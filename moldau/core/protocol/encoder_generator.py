@@ -26,7 +26,7 @@ number_writers = cache(primitives.number_writers)
 
 @cache
 def text_cache(compact: bool, lenient: bool) -> primitives.TextCache:
-    """The encoded strings that all encoders of a kind share."""
+    """Return the cache of encoded strings that is shared by all encoders with these options."""
     return primitives.TextCache(compact=compact, errors="replace" if lenient else "strict")
 
 
@@ -35,9 +35,17 @@ class CannotEncode(InvariantBroken):
 
 
 class EncoderSource:
-    """Collects the lines of one encoder. `pending` is the run of fixed-size writes not yet written out."""
+    """Generates the source of one encoder.
+
+    `pending` collects adjacent fixed-size writes, so that they can be emitted as one struct call.
+    """
 
     def __init__(self, cls: type[Any], version: int, *, chunks: bool, lenient: bool, fallback: Encoder | None) -> None:
+        """Generate the source of an encoder for one version of a message.
+
+        With `chunks`, the encoder returns a list in which file slices stay separate. A `lenient` encoder replaces
+        characters that UTF-8 cannot encode. Other encoders pass such messages to `fallback`.
+        """
         schema = schema_of(cls)
         self.version = version
         self.first = schema.versions.low
@@ -63,6 +71,7 @@ class EncoderSource:
         self.text = self._whole(cls)
 
     def make(self) -> Encoder:
+        """Compile the generated source and return the encoder function."""
         exec(compile(self.text, f"<encoder of {self.title}>", "exec"), self.names)
         encoder: Encoder = self.names["encode"]
         return encoder
@@ -70,6 +79,7 @@ class EncoderSource:
     # --- the frame of the function
 
     def _whole(self, cls: type[Any]) -> str:
+        """Return the complete source of the `encode` function for the message class `cls`."""
         self._struct(cls, "made")
         self._flush()
         if self.chunks:
@@ -96,21 +106,24 @@ class EncoderSource:
         self.lines.append("    " * self.depth + line)
 
     def _local(self, stem: str) -> str:
+        """Return a new, unique variable name for the generated code."""
         self.counter += 1
         return f"{stem}{self.counter}"
 
     def _constant(self, value: Any) -> str:
+        """Make `value` a global of the generated code, and return its name."""
         name = self._local("constant")
         self.names[name] = value
         return name
 
-    # --- fixed-size runs: a format and the value's expression; "x" (a zero byte) has none
+    # --- fixed-size runs
 
     def _fixed(self, code: str, value: str = "") -> None:
+        """Queue a write of the expression `value` with the struct format `code`. "x" writes a zero byte."""
         self.pending.append((code, value))
 
     def _packed(self, *more: tuple[str, str]) -> str:
-        """The expression that packs the pending fields followed by `more`. They stay pending."""
+        """Return the expression that packs the queued fields followed by `more`. The fields stay queued."""
         run = [*self.pending, *more]
         codes = "".join(code for code, _ in run)
         values = ", ".join(value for _, value in run if value)
@@ -123,12 +136,13 @@ class EncoderSource:
         return f"{name}({values})"
 
     def _flush(self) -> None:
+        """Emit code for the queued fixed-size writes."""
         if self.pending:
             self._write(f"out.append({self._packed()})")
             self.pending = []
 
     def _length(self, length: str) -> None:
-        """Writes the pending fields, then the length of a value (plus one if compact)."""
+        """Emit code that writes the queued fields and then the length prefix in the variable `length`."""
         if not self.flexible:
             self._fixed("i", length)
             self._flush()
@@ -141,7 +155,10 @@ class EncoderSource:
         self._write(f"out.append({short} if {length} < 128 else {long})")
 
     def _unless_null(self, field: FieldSpec, value: str) -> bool:
-        """Writes null and opens the other branch, one level deeper; False if the field has no null here."""
+        """Emit code that writes a null, and open an `else` branch for other values.
+
+        Return False, and emit nothing, if the field is not nullable in this version.
+        """
         if not field.nullable.covers(self.version):
             return False
         before = list(self.pending)
@@ -156,6 +173,7 @@ class EncoderSource:
         return True
 
     def _null(self, field: FieldSpec) -> tuple[str, str]:
+        """Return the struct format and the value that encode a null for this field."""
         if self.flexible:
             return "x", ""
         return ("h" if field.type == "string" else "i"), "-1"
@@ -163,20 +181,21 @@ class EncoderSource:
     # --- structs
 
     def _struct(self, cls: type[Any], source: str) -> None:
+        """Emit code that writes all fields of the struct in the variable `source`."""
         schema = schema_of(cls)
         for field in schema.fields:
             if not field.versions.covers(self.version) and not field.ignorable:
                 self._absent(schema.name, field, source)
-        there = [field for field in schema.fields if field.versions.covers(self.version)]
-        plain = [field for field in there if not field.tagged.covers(self.version)]
+        present = [field for field in schema.fields if field.versions.covers(self.version)]
+        plain = [field for field in present if not field.tagged.covers(self.version)]
         tagged = sorted(
-            (field for field in there if field.tagged.covers(self.version)), key=lambda field: field.tag or 0
+            (field for field in present if field.tagged.covers(self.version)), key=lambda field: field.tag or 0
         )
         spare = [field for field in plain if self._is_usually_empty(field)]
         if len(spare) + bool(tagged) < 2:
             self._fields(plain, tagged, source)
             return
-        # What versions added later is nearly always empty: then a whole struct is one run.
+        # Several fields are nearly always empty. A separate branch for that case packs them with their neighbours.
         conditions = [self._spare_condition(field, f"{source}.{field.name}") for field in spare]
         conditions += [f"not ({self._differs(field, f'{source}.{field.name}')})" for field in tagged]
         before = list(self.pending)
@@ -199,6 +218,7 @@ class EncoderSource:
         self.depth -= 1
 
     def _fields(self, plain: list[FieldSpec], tagged: list[FieldSpec], source: str) -> None:
+        """Emit code that writes a struct's regular fields and then its tagged fields."""
         for field in plain:
             self._value(field, f"{source}.{field.name}")
         if tagged:
@@ -207,25 +227,32 @@ class EncoderSource:
             self._fixed("x")
 
     def _is_usually_empty(self, field: FieldSpec) -> bool:
-        """Whether a field is nearly always empty: an array or nullable value that later versions added, or a null."""
+        """Return whether a field is nearly always empty.
+
+        That is assumed for arrays that are nullable or were added in a later version, and for strings and bytes that
+        default to null.
+        """
         if field.type == "array":
             return field.versions.low > self.first or field.nullable.covers(self.version)
         return field.type in ("string", "bytes") and field.nullable.covers(self.version) and field.default is None
 
     def _spare_condition(self, field: FieldSpec, value: str) -> str:
+        """Return the source of a condition that holds if a usually empty field is empty."""
         return f"{value} is None" if field.nullable.covers(self.version) else f"not {value}"
 
     def _spare_bytes(self, field: FieldSpec) -> tuple[str, str]:
+        """Return the struct format and the value that encode a null or an empty array."""
         if field.nullable.covers(self.version):
             return self._null(field)
         return ("B", "1") if self.flexible else ("i", "0")
 
     def _absent(self, name: str, field: FieldSpec, source: str) -> None:
+        """Emit code that raises CannotEncode if a field is set although this version lacks it."""
         self._write(f"if {self._differs(field, f'{source}.{field.name}')}:")
         self._write(f'    raise CannotEncode("{self.title} cannot carry {name}.{field.name}")')
 
     def _differs(self, field: FieldSpec, value: str) -> str:
-        """The condition that a value is not the declared default."""
+        """Return the source of a condition that holds if `value` differs from the field's default."""
         default = field.default
         if field.has_new_default():
             return f"{value} is None or {value}" if field.nullable.covers(self.version) else value
@@ -239,9 +266,10 @@ class EncoderSource:
         return f"{value} is not {constant} and {value} != {constant}"
 
     def _tags(self, tagged: list[FieldSpec], source: str) -> None:
+        """Emit code that writes the tagged fields that differ from their defaults."""
         conditions = [self._differs(field, f"{source}.{field.name}") for field in tagged]
         values = self._local("some")
-        # The usual case, no tag at all, goes out with the run before it.
+        # Usually no tag is set. The zero count is then packed with the preceding fields.
         before = list(self.pending)
         self._write(f"if {' or '.join(f'({condition})' for condition in conditions)}:")
         self.depth += 1
@@ -273,6 +301,7 @@ class EncoderSource:
     # --- values
 
     def _value(self, field: FieldSpec, source: str) -> None:
+        """Emit code that writes one field, whose value is the expression `source`."""
         if field.type in FIXED:
             self._fixed(FIXED[field.type], source)
         elif field.type == "struct":
@@ -285,6 +314,7 @@ class EncoderSource:
             self._octets(field, source)
 
     def _nested(self, field: FieldSpec, source: str) -> None:
+        """Emit code that writes a nested struct, preceded by a presence byte if it is nullable."""
         assert field.struct is not None
         value = self._local("s")
         if not field.nullable.covers(self.version):
@@ -303,6 +333,7 @@ class EncoderSource:
         self.depth -= 1
 
     def _text(self, field: FieldSpec, source: str) -> None:
+        """Emit code that writes a string, using the cache of encoded strings."""
         if not field.nullable.covers(self.version):
             self._flush()
             self._write(f"out.append(texts[{source}])")
@@ -315,7 +346,7 @@ class EncoderSource:
         self.depth -= 1
 
     def _octets(self, field: FieldSpec, source: str) -> None:
-        """Bytes and records: a length prefix, then the content."""
+        """Emit code that writes a bytes or records field with its length prefix."""
         value, length = self._local("b"), self._local("n")
         self._write(f"{value} = {source}")
         deeper = self._unless_null(field, value)
@@ -333,6 +364,7 @@ class EncoderSource:
         self.depth -= deeper
 
     def _array(self, field: FieldSpec, source: str) -> None:
+        """Emit code that writes an array's count and items."""
         item = field.item
         assert item is not None
         value, length = self._local("a"), self._local("n")
@@ -344,17 +376,18 @@ class EncoderSource:
             self._numbers(FIXED[item.type], value)
             self.depth -= deeper
             return
-        each = self._local("x")
-        self._write(f"for {each} in {value}:")
+        element = self._local("x")
+        self._write(f"for {element} in {value}:")
         self.depth += 1
         if item.struct is not None:
-            self._struct(item.struct, each)
+            self._struct(item.struct, element)
         else:
-            self._value(item, each)
+            self._value(item, element)
         self._flush()
         self.depth -= 1 + deeper
 
     def _numbers(self, code: str, value: str) -> None:
+        """Emit code that writes an array of numbers with one struct call."""
         self.names[f"write_some_{code}"] = number_writers(code)
         self._write(f"if {value}:")
         self._write(f"    if len({value}) < {SHORT_LIMIT}:")

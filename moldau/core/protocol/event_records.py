@@ -1,22 +1,15 @@
-"""In an event topic, each record's key is the name of its stream, and its value is JSON.
+"""Defines the record headers and special keys of event topics, for the broker and the event store.
 
-| Header | Value |
-|---|---|
-| `moldau.version` | The stream's version after this record, in ASCII digits; 1 for its first record |
-| `moldau.id` | Optional: the id of the append, of up to 36 bytes, which makes retries safe |
-| `moldau.expect` | Optional, any number: `VERSION:KEY`, a version that a key must have before the batch |
-| `moldau.type` | The event's type; the broker does not read it |
-| `moldau.metadata` | Optional: a JSON object; the broker does not read it |
+A record's key is the name of its stream. A stream without records has the version 0. The broker reads three headers:
 
-A key without records has the version 0.
+    moldau.version   the stream's version after this record, in ASCII digits
+    moldau.id        optional: the id of the append, which makes retries safe
+    moldau.expect    optional, repeatable: VERSION:KEY, the version that a key must have before the batch
 
-A key that starts with `moldau.receipt.PARTITION:` is a receipt, which consumers should skip. A receipt remembers an id
-without changing the version of any other stream. Its name contains its partition, so that it can be written in one
-batch with the streams that it is about. Receipts are kept as long as the events.
+A key that starts with `moldau.receipt.PARTITION:` is a receipt. A receipt stores an id without changing the version of
+any other stream. Its name contains its partition, so that it can be written in one batch with the streams it concerns.
 
-A record with the version 999999999999999999 is a deletion marker. It may follow any version, unless a `moldau.expect`
-for its own key restricts that. Every later append is a conflict, and a load gets that version without events. Write
-markers with `Store.delete`, which also hides the events from the store's other readers.
+A record with DELETED_VERSION marks its stream as deleted. It may follow any version, and every later append conflicts.
 """
 
 from __future__ import annotations
@@ -37,7 +30,10 @@ _PARTITION_DIGITS_MAX = 9
 
 
 def receipt_name(partition: int, id: str, stream: str = "") -> str:
-    """The receipt of a command on `stream`, or of a transaction. The length keeps colons in names unambiguous."""
+    """Return the record key of the receipt that stores the id of a command on `stream`, or of a transaction.
+
+    The key includes the id's length, because ids and stream names may contain colons.
+    """
     return f"{RECEIPT_PREFIX}{partition}:{len(id)}:{id}:{stream}"
 
 
@@ -48,7 +44,7 @@ def id_in_receipt(name: str) -> str:
 
 
 def partition_of_stream(key: bytes, partitions: int) -> int:
-    """The only partition that may hold a key."""
+    """Return the partition of an event stream. A receipt's key names its partition; other keys are hashed."""
     if key.startswith(_RECEIPT_PREFIX):
         digits = key[len(_RECEIPT_PREFIX) :].partition(b":")[0]
         if digits.isdigit() and len(digits) <= _PARTITION_DIGITS_MAX:

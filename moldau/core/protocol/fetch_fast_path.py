@@ -25,11 +25,11 @@ from moldau.core.protocol.messages.fetch import (
 from moldau.core.protocol.primitives import Buffer, uvarint
 
 SINCE = 15
-ONE = 2  # a compact count of one
+ONE = 2  # the compact encoding of an array length of one
 
 # Wait, sizes, isolation, session; one topic; one partition; the fixed trailer; the follower; no more tags.
 _REQUEST = struct.Struct(">iiibiiB16sBiiqiqi7siqB")
-# Tags of partition and topic: none. Forgotten topics, rack: none. One tag: the first, of 13 bytes.
+# No tags on the partition or topic, no forgotten topics and no rack. Then the request's only tag: number 1, 13 bytes.
 _TRAILER = b"\0\0\1\1\1\1\x0d"
 _pack_request = _REQUEST.pack
 DEFAULT_REPLICA_STATE, DEFAULT_PARTITION = ReplicaState(), FetchPartition()  # defaults, which are not encoded
@@ -39,6 +39,8 @@ _TAGS = bytes(3)  # no tags for the partition, the topic and the response
 
 
 class SinglePartitionFetch(msgspec.Struct, gc=False):
+    """A follower's Fetch request for one partition, in flat form."""
+
     max_wait_ms: int
     min_bytes: int
     max_bytes: int
@@ -51,6 +53,7 @@ class SinglePartitionFetch(msgspec.Struct, gc=False):
     metered: bool = False  # what it reads counts against a quota
 
     def whole(self) -> FetchRequest:
+        """Convert this flat request to a regular FetchRequest."""
         return FetchRequest(
             replica_state=ReplicaState(self.follower, self.follower_epoch),
             max_wait_ms=self.max_wait_ms,
@@ -71,13 +74,14 @@ class SinglePartitionFetchResponse(msgspec.Struct, gc=False):
 
 
 def decoder(_cls: type[FetchRequest], version: int) -> Decoder:
-    """A decoder that returns a `SinglePartitionFetch` if possible, and otherwise a FetchRequest."""
-    whole: Decoder = codec.decoder(FetchRequest, version)
+    """Build a Fetch decoder that returns a `SinglePartitionFetch` if possible, and otherwise a FetchRequest."""
+    generic: Decoder = codec.decoder(FetchRequest, version)
     if version < SINCE:
-        return whole
+        return generic
     size, read = _REQUEST.size, _REQUEST.unpack_from
 
     def decode(buffer: Buffer, start: int, end: int) -> tuple[Any, int]:
+        """Decode a follower's single-partition Fetch with one struct, or fall back to the generic decoder."""
         if end - start == size:
             (
                 max_wait_ms,
@@ -95,12 +99,12 @@ def decoder(_cls: type[FetchRequest], version: int) -> Decoder:
                 last_epoch,
                 log_start,
                 partition_max_bytes,
-                behind,
+                trailer,
                 follower,
                 follower_epoch,
                 tags,
             ) = read(buffer, start)
-            if behind == _TRAILER and topics == partitions == ONE and isolation == tags == 0:
+            if trailer == _TRAILER and topics == partitions == ONE and isolation == tags == 0:
                 asked = FetchPartition(index, leader_epoch, offset, last_epoch, log_start, partition_max_bytes)
                 return (
                     SinglePartitionFetch(
@@ -116,18 +120,19 @@ def decoder(_cls: type[FetchRequest], version: int) -> Decoder:
                     ),
                     end,
                 )
-        return whole(buffer, start, end)
+        return generic(buffer, start, end)
 
     return decode
 
 
 def encoder(version: int) -> Callable[[FetchRequest], bytes]:
-    """A request encoder with the same output as the generic codec."""
-    whole = codec.encoder(FetchRequest, version)
+    """Build a Fetch request encoder that is faster for a single partition, with the generic codec's output."""
+    generic = codec.encoder(FetchRequest, version)
     if version < SINCE:
-        return whole
+        return generic
 
     def encode(request: FetchRequest) -> bytes:
+        """Encode a follower's single-partition Fetch with one struct, or fall back to the generic encoder."""
         topics = request.topics
         if len(topics) == 1 and len(topics[0].partitions) == 1 and not request.forgotten_topics_data:
             topic, state = topics[0], request.replica_state
@@ -162,7 +167,7 @@ def encoder(version: int) -> Callable[[FetchRequest], bytes]:
                     state.replica_epoch,
                     0,
                 )
-        return whole(request)
+        return generic(request)
 
     return encode
 
@@ -181,10 +186,10 @@ def encode_response(
 
 
 def chunk_encoder(version: int) -> Callable[[Any], list[Any]]:
-    """The chunk encoder for Fetch responses, which passes already encoded ones through."""
-    whole = codec.chunk_encoder(FetchResponse, version)
+    """Build a chunk encoder for Fetch responses that passes already encoded responses through."""
+    generic = codec.chunk_encoder(FetchResponse, version)
 
     def encode(answer: Any) -> list[Any]:
-        return [answer.body] if type(answer) is SinglePartitionFetchResponse else whole(answer)
+        return [answer.body] if type(answer) is SinglePartitionFetchResponse else generic(answer)
 
     return encode

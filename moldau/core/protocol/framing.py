@@ -28,7 +28,10 @@ _NOTHING = struct.Struct("0s").unpack_from
 
 
 def parse_request_header(buffer: Buffer, start: int, end: int, flexible: bool) -> tuple[str | None, int]:
-    """The client id and the start of the body. `start` is at the API key, after the size. Raises CorruptData."""
+    """Parse a request header, and return the client id and the position of the body.
+
+    `start` is the position of the API key. Raise CorruptData if the header is malformed.
+    """
     start += HEAD.size
     try:
         length = buffer[start + 1]
@@ -61,7 +64,10 @@ class HeaderReader:
         self._known: list[tuple[Callable[..., tuple[bytes]], bytes | None, int]] = [(_NOTHING, None, 0)] * 2
 
     def body_start(self, buffer: Buffer, start: int, end: int, flexible: bool) -> int:
-        """Where the body starts; `client_id` is this request's. `start` is at the api key. Raises CorruptData."""
+        """Read a request header, update `client_id`, and return the position of the body.
+
+        `start` is the position of the API key. Raise CorruptData if the header is malformed.
+        """
         read, known, size = self._known[flexible]
         try:
             if read(buffer, start)[0] == known and start + size <= end:
@@ -79,7 +85,7 @@ class HeaderReader:
 
 
 def _long_client_id(buffer: Buffer, position: int, length: int, end: int) -> tuple[str | None, int]:
-    """A client id that is null or long."""
+    """Read a client id that is null or too long for the fast path. Return it with the position after it."""
     if length >= _NULL_LENGTH:
         return None, position
     stop = position + length
@@ -89,14 +95,14 @@ def _long_client_id(buffer: Buffer, position: int, length: int, end: int) -> tup
 
 
 def response_frame(correlation_id: int, body: bytes, flexible: bool) -> bytes:
-    """A whole response of an encoded body."""
+    """Put the size and the response header before an encoded body."""
     if flexible:
         return _FLEXIBLE_RESPONSE.pack(len(body) + 5, correlation_id) + body
     return _RESPONSE.pack(len(body) + 4, correlation_id) + body
 
 
 def response_chunks(correlation_id: int, chunks: list[Any], flexible: bool) -> list[Any]:
-    """Like `response_frame`, for the chunks of `codec.chunk_encoder`; the header joins the first one if it is bytes."""
+    """Put the size and the response header before a body that consists of chunks."""
     size = sum(map(len, chunks)) + (5 if flexible else 4)
     head = (_FLEXIBLE_RESPONSE if flexible else _RESPONSE).pack(size, correlation_id)
     if chunks and type(chunks[0]) is bytes:
@@ -105,11 +111,14 @@ def response_chunks(correlation_id: int, chunks: list[Any], flexible: bool) -> l
 
 
 def parse_response_header(buffer: Buffer, correlation_id: int, flexible: bool) -> int:
-    """The start of the body in a response without its size. Raises CorruptData, also for a wrong correlation id."""
+    """Return the position of the body in a response whose size prefix was removed.
+
+    Raise CorruptData if the header is malformed or has the wrong correlation id.
+    """
     try:
-        (found,) = SIZE.unpack_from(buffer, 0)
-        if found != correlation_id:
-            raise CorruptData(f"a response has correlation id {found}, expected {correlation_id}")
+        (received,) = SIZE.unpack_from(buffer, 0)
+        if received != correlation_id:
+            raise CorruptData(f"a response has correlation id {received}, expected {correlation_id}")
         position = SIZE.size
         if flexible:
             tags = buffer[position]
@@ -124,7 +133,7 @@ def parse_response_header(buffer: Buffer, correlation_id: int, flexible: bool) -
 def request_frame(
     key: int, version: int, correlation_id: int, client_id: str | None, body: bytes, flexible: bool
 ) -> bytes:
-    """A whole request of an encoded body."""
+    """Put the size and the request header before an encoded body."""
     name = b"" if client_id is None else client_id.encode()
     length = -1 if client_id is None else len(name)
     head = HEAD.pack(key, version, correlation_id) + struct.pack(">h", length) + name + (b"\0" if flexible else b"")

@@ -15,7 +15,7 @@ _POSITIVE = 0x7FFF_FFFF
 
 
 def murmur2(data: bytes) -> int:
-    """Kafka's 32-bit murmur2, unsigned."""
+    """Return Kafka's 32-bit murmur2 hash as an unsigned number."""
     return _finished(_SEED ^ len(data), data)
 
 
@@ -24,7 +24,7 @@ def partition_of(key: bytes, partitions: int) -> int:
 
 
 def partitions_of(keys: Sequence[bytes], partitions: int) -> list[int]:
-    """`partition_of` each key. Their common start, such as a JSON schema, is hashed once per key length."""
+    """Return the partition of each key. A common prefix, such as a JSON schema, is hashed once per key length."""
     if not keys:
         return []
     first, last = min(keys), max(keys)
@@ -34,6 +34,7 @@ def partitions_of(keys: Sequence[bytes], partitions: int) -> list[int]:
 
 
 def _mixed(hashed: int, blocks: bytes) -> int:
+    """Mix whole four-byte blocks into a murmur2 state."""
     for (block,) in struct.iter_unpack("<I", blocks):
         block = block * _M & _ALL
         hashed = hashed * _M & _ALL ^ (block ^ block >> 24) * _M & _ALL
@@ -41,6 +42,7 @@ def _mixed(hashed: int, blocks: bytes) -> int:
 
 
 def _finished(hashed: int, rest: bytes) -> int:
+    """Mix the remaining bytes into a murmur2 state, and return the final hash."""
     whole = len(rest) & ~3
     hashed = _mixed(hashed, rest[:whole])
     if len(rest) > whole:

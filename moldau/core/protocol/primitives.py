@@ -33,7 +33,7 @@ BYTES = tuple(bytes((n,)) for n in range(128))
 
 
 def uvarint(value: int) -> bytes:
-    """An unsigned varint of 0 <= value < 2**32."""
+    """Encode a non-negative number as an unsigned varint."""
     if value < 128:
         return BYTES[value]
     if value < _TWO_BYTES_BELOW:
@@ -58,7 +58,10 @@ class TextCache(dict[str, bytes]):
         self.errors = errors
 
     def __missing__(self, text: str) -> bytes:
-        """Raises ValueError for a string longer than Kafka allows, AttributeError for a non-string."""
+        """Encode a string with its length prefix, and cache it if it is short.
+
+        Raise ValueError if it is longer than Kafka allows, and AttributeError if it is not a string.
+        """
         octets = text.encode("utf-8", self.errors)
         if len(octets) > MAX_STRING:
             raise ValueError(f"a string of {len(octets)} bytes is too long")
@@ -72,14 +75,14 @@ class TextCache(dict[str, bytes]):
 
 
 def zigzag(value: int) -> bytes:
-    """A zig-zag varint of a signed value of up to 64 bits."""
+    """Encode a signed number of up to 64 bits as a zig-zag varint."""
     if 0 <= value < 64:  # most lengths and counts in a record
         return BYTES[value << 1]
     return uvarint(value << 1 if value >= 0 else (-value << 1) - 1)
 
 
 def read_uvarint(buffer: Buffer, position: int) -> tuple[int, int]:
-    """An unsigned varint of at most five bytes; bits above the 32nd are dropped."""
+    """Read an unsigned 32-bit varint, and return it with the next position. Higher bits are dropped."""
     first = buffer[position]
     if first < 128:
         return first, position + 1
@@ -87,7 +90,7 @@ def read_uvarint(buffer: Buffer, position: int) -> tuple[int, int]:
 
 
 def uvarint_tail(buffer: Buffer, position: int, first: int) -> tuple[int, int]:
-    """The rest of an unsigned varint whose first byte (above 127) is read already."""
+    """Finish reading an unsigned varint whose first byte was `first`. Return it with the next position."""
     value = first & 127
     for shift in range(7, 7 * _VARINT_BYTES, 7):
         byte = buffer[position]
@@ -99,13 +102,13 @@ def uvarint_tail(buffer: Buffer, position: int, first: int) -> tuple[int, int]:
 
 
 def length_tail(buffer: Buffer, position: int, first: int) -> tuple[int, int]:
-    """Like `uvarint_tail`, for a length plus one: what Java would see as negative means null (0)."""
+    """Finish reading a compact length prefix. A value that is negative in Java becomes 0, which means null."""
     value, position = uvarint_tail(buffer, position, first)
     return (value, position) if value < _SIGN else (0, position)
 
 
 def array_tail(buffer: Buffer, position: int, first: int) -> tuple[int, int]:
-    """Like `length_tail`, for an array: it has at most a million items."""
+    """Finish reading a compact array's length prefix. Raise CorruptData if the array has too many items."""
     value, position = length_tail(buffer, position, first)
     if value > MAX_ARRAY + 1:
         raise CorruptData(f"an array of {value - 1} items is too long")
@@ -113,18 +116,22 @@ def array_tail(buffer: Buffer, position: int, first: int) -> tuple[int, int]:
 
 
 def long_text(buffer: Buffer, position: int, first: int) -> tuple[str | None, int]:
-    """The slow path for a compact string whose length starts with the byte `first` at `position`."""
+    """Read a compact string of any length, and return it with the next position.
+
+    `first` is the byte at `position`, where the length prefix starts.
+    """
     octets, position = _text_octets(buffer, position, first)
     return (None if octets is None else str(octets, "utf-8")), position
 
 
 def lenient_text(buffer: Buffer, position: int, first: int) -> tuple[str | None, int]:
-    """Like `long_text`; invalid UTF-8 becomes U+FFFD."""
+    """Read a compact string, replacing invalid UTF-8 by U+FFFD. Return it with the next position."""
     octets, position = _text_octets(buffer, position, first)
     return (None if octets is None else str(octets, "utf-8", "replace")), position
 
 
 def _text_octets(buffer: Buffer, position: int, first: int) -> tuple[Buffer | None, int]:
+    """Return the undecoded bytes of a compact string, or None for null, and the next position."""
     length, position = length_tail(buffer, position + 1, first) if first > 127 else (first, position + 1)
     if length == 0:
         return None, position
@@ -135,9 +142,9 @@ def _text_octets(buffer: Buffer, position: int, first: int) -> tuple[Buffer | No
 
 
 def read_zigzag(buffer: Buffer, position: int, max_bytes: int = _VARINT_BYTES) -> tuple[int, int]:
-    """A zig-zag varint of at most `max_bytes` (10 for 64 bits)."""
+    """Read a zig-zag varint of at most `max_bytes`, and return it with the next position."""
     value = buffer[position]
-    if value < 128:  # most have one or two bytes, and the loop takes three times as long
+    if value < 128:  # most varints have one or two bytes, and the loop is three times slower
         return (value >> 1) ^ -(value & 1), position + 1
     if (byte := buffer[position + 1]) < 128:
         value += (byte << 7) - 128
@@ -153,12 +160,12 @@ def read_zigzag(buffer: Buffer, position: int, max_bytes: int = _VARINT_BYTES) -
 
 
 def read_zigzag64(buffer: Buffer, position: int) -> tuple[int, int]:
-    """A zig-zag varint of at most 64 bits."""
+    """Read a zig-zag varint of at most 64 bits, and return it with the next position."""
     return read_zigzag(buffer, position, _VARLONG_BYTES)
 
 
 def skip_tags(buffer: Buffer, position: int, first: int, end: int) -> int:
-    """Skips a tagged-field section whose count starts with the byte `first`, and returns its end."""
+    """Skip a section of tagged fields and return its end. `first` is its first byte, which is already read."""
     count = first
     if count > 127:
         count, position = uvarint_tail(buffer, position, first)
@@ -178,21 +185,21 @@ SHORT_LIMIT = 64
 
 
 def number_readers(code: str) -> tuple[Callable[[Buffer, int], tuple[int, ...]], ...]:
-    """`unpack_from` for each short count of big-endian numbers in the struct format `code`."""
+    """Return a table whose entry `n` unpacks `n` big-endian numbers of the struct format `code`."""
     return tuple(struct.Struct(f">{n}{code}").unpack_from for n in range(SHORT_LIMIT))
 
 
 def text_readers() -> tuple[Callable[[Buffer, int], tuple[bytes]], ...]:
-    """`unpack_from` for each short count of raw bytes."""
+    """Return a table whose entry `n` unpacks `n` raw bytes."""
     return cast("tuple[Callable[[Buffer, int], tuple[bytes]], ...]", number_readers("s"))
 
 
 def compact_text_readers() -> tuple[Callable[[Buffer, int], tuple[bytes]], ...]:
-    """`unpack_from` for short compact strings, indexed by their length byte, which is skipped."""
+    """Return a table of functions that unpack a short compact string, indexed by the string's length byte."""
     layouts = (struct.Struct(f">x{max(0, n - 1)}s") for n in range(SHORT_LIMIT))
     return cast("tuple[Callable[[Buffer, int], tuple[bytes]], ...]", tuple(layout.unpack_from for layout in layouts))
 
 
 def number_writers(code: str) -> tuple[Callable[..., bytes], ...]:
-    """`pack` for each short count of big-endian numbers in the struct format `code`."""
+    """Return a table whose entry `n` packs `n` big-endian numbers of the struct format `code`."""
     return tuple(struct.Struct(f">{n}{code}").pack for n in range(SHORT_LIMIT))

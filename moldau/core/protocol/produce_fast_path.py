@@ -23,13 +23,13 @@ SINCE = 9  # the first flexible version
 IDS_SINCE = 13
 ID_BYTES = 16
 NAME_AT = 8  # after the transactional id, acks, timeout and topic count
-ONE = 2  # a compact count of one
-TAGS = bytes(3)  # of partition, topic and request: none
+ONE = 2  # the compact encoding of an array length of one
+TAGS = bytes(3)  # no tags for the partition, the topic and the request
 RESPONSE_BODY_AT = 9  # after the size, the correlation id and the header's tags
 
 
 class SingleBatchProduce(msgspec.Struct, gc=False):
-    """The request. `key` is the topic on the wire: its name, or its id."""
+    """A Produce request with one batch, in flat form. `key` is the topic's name or id as it was sent."""
 
     acks: int
     timeout_ms: int
@@ -39,10 +39,11 @@ class SingleBatchProduce(msgspec.Struct, gc=False):
     records: Any  # a memoryview of the input, as in `ProduceRequest`
 
     def without_records(self) -> SingleBatchProduce:
-        """A copy that does not refer to the input."""
+        """Return a copy without the records, which refer to the receive buffer."""
         return msgspec.structs.replace(self, records=None)
 
     def whole(self) -> ProduceRequest:
+        """Convert this flat request to a regular ProduceRequest."""
         parts = [PartitionProduceData(self.index, self.records)]
         named = (
             TopicProduceData(self.topic, bytes(ID_BYTES), parts)
@@ -52,7 +53,8 @@ class SingleBatchProduce(msgspec.Struct, gc=False):
         return ProduceRequest(None, self.acks, self.timeout_ms, [named])
 
 
-# By the length byte of the name: transactional id, acks, timeout, topics, name, partitions, index, size of the records.
+# Request readers, indexed by the length byte of the topic name. They read the transactional id, acks, timeout, topic
+# count, name, partition count, partition index, and size of the records.
 _BY_NAME = tuple(struct.Struct(f">bhibx{max(0, n - 1)}sbiBB").unpack_from for n in range(SHORT_LIMIT))
 _BY_ID = struct.Struct(f">bhib{ID_BYTES}sbiBB").unpack_from
 read_tags = struct.Struct(f"{len(TAGS)}s").unpack_from
@@ -64,13 +66,14 @@ _WITH_ID = struct.Struct(f">B{ID_BYTES}sBihqqqB8x").pack
 
 
 def decoder(_cls: type[ProduceRequest], version: int) -> Decoder:
-    """A decoder that returns a `SingleBatchProduce` if possible, and otherwise a ProduceRequest."""
-    whole: Decoder = codec.decoder(ProduceRequest, version)
+    """Build a Produce decoder that returns a `SingleBatchProduce` if possible, and otherwise a ProduceRequest."""
+    generic: Decoder = codec.decoder(ProduceRequest, version)
     if version < SINCE:
-        return whole
+        return generic
     by_id = version >= IDS_SINCE
 
     def decode(buffer: Buffer, start: int, end: int) -> tuple[Any, int]:
+        """Decode a single-batch Produce request with one struct, or fall back to the generic decoder."""
         try:
             if by_id:
                 at = start + NAME_AT + ID_BYTES + 6
@@ -98,13 +101,13 @@ def decoder(_cls: type[ProduceRequest], version: int) -> Decoder:
                 return SingleBatchProduce(acks, timeout_ms, topic, key, index, buffer[at:stop]), end
         except (IndexError, struct.error, UnicodeDecodeError):
             pass
-        return whole(buffer, start, end)
+        return generic(buffer, start, end)
 
     return decode
 
 
 def encode_response(single: SingleBatchProduce, base_offset: int, append_time_ms: int, log_start_offset: int) -> bytes:
-    """The encoded response for an appended batch, identical to the generic codec's."""
+    """Encode the Produce response for one appended batch. The bytes are the same as the generic codec's."""
     key = single.key
     if single.topic:
         size = len(key)
@@ -122,7 +125,10 @@ RepeatedLayout = tuple[Callable[[Buffer], tuple[Any, ...]], bytes, int, Callable
 
 
 def repeated_layout(header: bytes, single: SingleBatchProduce) -> RepeatedLayout:
-    """The layout of whole frames that have the header, acks, timeout and topic of `single`, and of their responses."""
+    """Precompute the structs that read further Produce requests like `single` and write their responses.
+
+    They fit whole frames with the same header, acks, timeout and topic.
+    """
     topic = bytes([ONE, len(single.key) + 1] if single.topic else [ONE]) + single.key + bytes([ONE])
     common = header[HEAD.size :] + struct.pack(">xhi", single.acks, single.timeout_ms) + topic
     request = struct.Struct(f">iii{len(common)}sIBB")

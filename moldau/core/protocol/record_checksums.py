@@ -1,7 +1,8 @@
-"""Checksums with which a dead letter identifies its record. An offset alone does not: after a topic is recreated,
-restored or truncated, another record has it.
+"""Computes the checksums by which a dead letter identifies its original record.
 
-They are stored in dead letters, so the formulas must not change.
+An offset is not enough: after a topic is recreated, restored or truncated, it belongs to a different record.
+
+The checksums are stored in dead letters, so the formulas must not change.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ _NUMBER = struct.Struct(">q")
 
 
 def record_checksum(record: Record) -> str:
-    """16 hexadecimal digits for the timestamp, key, value and headers. Compaction does not change them."""
+    """Hash a record's timestamp, key, value and headers to 16 hexadecimal digits. The hash survives compaction."""
     digest = hashlib.sha256(b"%d;" % record.timestamp)
     fields = [record.key, record.value]
     for name, value in record.headers:
@@ -27,5 +28,5 @@ def record_checksum(record: Record) -> str:
 
 
 def batch_checksum(batch: RecordBatch, offset: int) -> str:
-    """For a record whose batch is not decoded: the batch's CRC, and the record's index in it."""
+    """Identify a record without decoding its batch, by the batch's CRC and the record's offset within it."""
     return f"{batch.crc:08x}+{offset - batch.base_offset}"

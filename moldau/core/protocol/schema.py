@@ -1,4 +1,4 @@
-"""How a message is declared: once, as a typed class whose fields give type, versions and default.
+"""Provides the decorators and field helpers that declare a protocol message as a typed class.
 
 The codecs and the API table are derived from the declarations, and a test compares them with Apache Kafka's JSON
 definitions.
@@ -53,7 +53,7 @@ NO_VERSIONS = Versions(0, -1)
 
 @cache
 def parse_versions(text: str) -> Versions:
-    """Kafka's range syntax: "3", "3+", "3-7", "none"."""
+    """Parse a version range in Kafka's syntax: "3", "3+", "3-7" or "none"."""
     if text == "none":
         return NO_VERSIONS
     if text.endswith("+"):
@@ -63,7 +63,7 @@ def parse_versions(text: str) -> Versions:
 
 
 class _Unset:
-    """No default was given, so the type's default applies."""
+    """Marks a field that has no explicit default, so that its type's default applies."""
 
 
 UNSET = _Unset()
@@ -81,14 +81,18 @@ _TYPE_DEFAULTS: dict[str, Any] = {
 class FieldOptions(TypedDict, total=False):
     nullable: str  # the versions in which null is a value
     default: Any
-    tag: int  # a tagged field of the versions `tagged` (else of all its versions)
+    tag: int  # makes the field tagged, in the versions `tagged` or by default in all its versions
     tagged: str
     ignorable: bool  # silently dropped when encoding a version without it
     entity: EntityType
 
 
 class FieldSpec:
-    """One declared field. `type` is Kafka's name of it, "array" (of `item`) or "struct" (of class `struct`)."""
+    """One declared field of a message.
+
+    `type` is Kafka's name of a primitive type, "array" or "struct". An array has its element type in `item`, and a
+    struct has its class in `struct`.
+    """
 
     __slots__ = (
         "default",
@@ -132,11 +136,11 @@ class FieldSpec:
 
     @property
     def is_extension(self) -> bool:
-        """Whether Apache Kafka does not have this field."""
+        """Whether this field is a Moldau extension that Apache Kafka does not have."""
         return self.tag is not None and self.tag >= EXTENSION_TAGS_FROM
 
     def has_new_default(self) -> bool:
-        """Whether the default is a fresh empty list."""
+        """Return whether each instance gets a new empty list as this field's default."""
         return self.type == "array" and isinstance(self.default, _Unset)
 
 
@@ -152,7 +156,7 @@ class MessageSpec(NamedTuple):
 
 
 def schema_of(cls: type[Any]) -> MessageSpec:
-    """The spec of a declared class. Raises InvariantBroken for any other class."""
+    """Return the spec of a declared message or struct. Raise InvariantBroken for any other class."""
     schema = cls.__dict__.get("__schema__")
     if not isinstance(schema, MessageSpec):
         raise InvariantBroken(f"{cls.__name__} is not a declared message or struct")
@@ -160,12 +164,12 @@ def schema_of(cls: type[Any]) -> MessageSpec:
 
 
 def cache_by_type(function: Callable[[type], T]) -> Callable[[type], T]:
-    """`functools.cache` for a function of a message class, which its annotations do not accept as hashable."""
+    """Cache a function of a message class. This is `functools.cache` with annotations that accept a class."""
     return cache(function)
 
 
 def declared_in(modules: Iterable[ModuleType], kind: MessageKind) -> dict[int, type[Any]]:
-    """The messages of this kind that `modules` declare, by key."""
+    """Return the message classes of this kind that `modules` declare, by API key or record type."""
     classes = (item for module in modules for item in vars(module).values() if hasattr(item, "__schema__"))
     return {schema_of(cls).key: cls for cls in classes if schema_of(cls).kind == kind}
 
@@ -203,31 +207,35 @@ def float64(versions: str = "0+", **more: Unpack[FieldOptions]) -> float:
 
 
 def boolean(versions: str = "0+", **more: Unpack[FieldOptions]) -> bool:
-    """A byte; anything but 0 is true."""
+    """Declare a boolean field. Any byte but 0 is true."""
     return cast("bool", FieldSpec("bool", versions, **more))
 
 
 def uuid(versions: str = "0+", **more: Unpack[FieldOptions]) -> bytes:
-    """16 raw bytes."""
+    """Declare a UUID field of 16 raw bytes."""
     return cast("bytes", FieldSpec("uuid", versions, **more))
 
 
 def string(versions: str = "0+", **more: Unpack[FieldOptions]) -> str:
-    """UTF-8 text of at most 32,767 bytes."""
+    """Declare a field of UTF-8 text with at most 32,767 bytes."""
     return cast("str", FieldSpec("string", versions, **more))
 
 
 def octets(versions: str = "0+", **more: Unpack[FieldOptions]) -> bytes:
-    """Kafka's `bytes`: a copy on decode."""
+    """Declare a field of Kafka's type `bytes`. Decoding copies its content."""
     return cast("bytes", FieldSpec("bytes", versions, **more))
 
 
 def records(versions: str = "0+", **more: Unpack[FieldOptions]) -> Any:
-    """Record batches: on decode a memoryview of the input; on encode bytes-like, or anything with a length."""
+    """Declare a field of record batches.
+
+    It decodes to a memoryview of the input. For encoding, it may hold bytes or any object with a length.
+    """
     return FieldSpec("records", versions, **more)
 
 
 def nested(cls: type[T], versions: str = "0+", **more: Unpack[FieldOptions]) -> T:
+    """Declare a field that holds one struct of class `cls`."""
     return cast("T", FieldSpec("struct", versions, struct=cls, **more))
 
 
@@ -236,7 +244,7 @@ def array(item: type[T], versions: str = "0+", **more: Unpack[FieldOptions]) -> 
 @overload
 def array(item: T, versions: str = "0+", **more: Unpack[FieldOptions]) -> list[T]: ...
 def array(item: Any, versions: str = "0+", **more: Unpack[FieldOptions]) -> Any:
-    """A list of structs (`array(Class)`) or of plain values (`array(int32())`)."""
+    """Declare a list of structs, as in `array(Class)`, or of plain values, as in `array(int32())`."""
     # A struct that is only ever an array's item needs no default instance.
     of = item if isinstance(item, FieldSpec) else FieldSpec("struct", struct=item, default=None)
     return FieldSpec("array", versions, item=of, **more)
@@ -249,7 +257,7 @@ def array(item: Any, versions: str = "0+", **more: Unpack[FieldOptions]) -> Any:
 def message(
     kind: MessageKind, key: int, versions: str, *, flexible: str = "none", name: str | None = None
 ) -> Callable[[type[T]], type[T]]:
-    """Declares a top-level message. `key` is its API key or record type (-1: none)."""
+    """Declare a class as a top-level message. `key` is its API key or record type, or -1 if it has neither."""
 
     def declare(cls: type[T]) -> type[T]:
         return _declare(cls, kind, key, parse_versions(versions), parse_versions(flexible), name, frozen=False)
@@ -265,7 +273,7 @@ def struct(*, name: str | None = None, frozen: bool = False) -> Callable[[type[T
 def struct(
     cls: type[T] | None = None, /, *, name: str | None = None, frozen: bool = False
 ) -> type[T] | Callable[[type[T]], type[T]]:
-    """Declares a part of messages. `name` is Kafka's, where ours must differ to be unique in its file."""
+    """Declare a class as a struct within messages. `name` gives Kafka's name for it, if that differs."""
 
     def declare(cls: type[T]) -> type[T]:
         return _declare(cls, None, -1, Versions(0, MAX_VERSION), NO_VERSIONS, name, frozen=frozen)
@@ -283,6 +291,7 @@ def _declare(
     *,
     frozen: bool,
 ) -> type[T]:
+    """Turn a class of field declarations into a msgspec Struct that has its spec in `__schema__`."""
     fields = []
     for attribute in get_annotations(cls):
         declared = cls.__dict__[attribute]
@@ -291,7 +300,7 @@ def _declare(
         declared.name = attribute
         fields.append(declared)
     schema = MessageSpec(name or cls.__name__, tuple(fields), kind, key, versions, flexible)
-    made = msgspec.defstruct(
+    struct_class = msgspec.defstruct(
         cls.__name__,
         [(field.name, Any, _default_of(field)) for field in fields],
         module=cls.__module__,
@@ -299,7 +308,7 @@ def _declare(
         frozen=frozen,
         gc=False,  # a message is a tree: nothing in it ever points back
     )
-    return cast("type[T]", made)
+    return cast("type[T]", struct_class)
 
 
 def _default_of(field: FieldSpec) -> Any:

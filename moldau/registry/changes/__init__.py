@@ -1,1 +1,1 @@
-"""Pure decisions on write requests: registration, deletion, configs and compatibility."""
+"""Decides the registry's write requests without any I/O: registration, deletion, configs and compatibility."""

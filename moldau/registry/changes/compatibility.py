@@ -23,29 +23,35 @@ def incompatibilities(
     *,
     is_migration: bool = False,
 ) -> list[str]:
-    """Messages about the newest of `others` (oldest first) that `schema` is incompatible with; empty if none."""
+    """Return the reasons why `schema` violates the subject's compatibility level, or [] if it is compatible.
+
+    `others` holds the versions to compare with, oldest first. Only the newest incompatible version is reported.
+    """
     config = state.effective_setting(KeyType.CONFIG, subject)
     level, group = state.level(subject), config.get("compatibilityGroup")
     if is_migration and not config.get("compatibilityLevel"):
         level = "NONE"
     validates = bool(config.get("validateFields"))
-    found = _reserved_field_violations(schema, metadata, others[-1].metadata if others else None) if validates else []
+    messages = (
+        _reserved_field_violations(schema, metadata, others[-1].metadata if others else None) if validates else []
+    )
     if group:
-        own = data_contracts.property_of(metadata, group)
-        others = [other for other in others if data_contracts.property_of(other.metadata, group) == own]
+        value = data_contracts.property_of(metadata, group)
+        others = [other for other in others if data_contracts.property_of(other.metadata, group) == value]
     if not level.endswith("_TRANSITIVE"):
         others = others[-1:]
     for version in reversed(others if level != "NONE" else ()):
         reasons = _differences(parser, schema, version, level, lenient=config.get("compatibilityPolicy") == "LENIENT")
         if reasons:
-            found += [*reasons, *old_schema(version.version, version.text)]
+            messages += [*reasons, *old_schema(version.version, version.text)]
             break
-    return [*found, settings(level, validates_fields=validates)] if found else []
+    return [*messages, settings(level, validates_fields=validates)] if messages else []
 
 
 def _differences(
     parser: SchemaParser, schema: ParsedSchema, version: SchemaVersion, level: str, *, lenient: bool
 ) -> list[str]:
+    """Return the reasons why `schema` is incompatible with one stored version at this compatibility level."""
     if version.kind != schema.kind:
         why = f"the old schema has the type {version.kind}, the new one {schema.kind}"
         return [difference(schema.kind, "SCHEMA_TYPE_CHANGED", why)]
@@ -59,7 +65,7 @@ def _differences(
 
 
 def _reserved_field_violations(schema: ParsedSchema, metadata: Any, before: Any) -> list[str]:
-    """A name reserved in the metadata must stay reserved, and no field may use it."""
+    """Return a message for each reserved name that a field uses, or that the new metadata no longer reserves."""
     names = data_contracts.reserved_names(metadata)
     lost, taken = sorted(data_contracts.reserved_names(before) - names), sorted(names.intersection(schema.fields))
     return [

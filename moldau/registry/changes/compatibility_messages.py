@@ -13,19 +13,22 @@ import re
 from moldau.serialization.schemas.errors import excerpt
 
 _REASON = re.compile(r"(?P<kind>[A-Z_]+) at (?P<path>\S+): (?P<why>.*)", re.DOTALL)
-OLD_SCHEMA_MAX = 10_000  # characters of it in a message
+OLD_SCHEMA_MAX = 10_000  # the most characters of the old schema that a message quotes
 
 
 def format_reason(kind: str, reason: str, *, reader: str, writer: str) -> str:
-    """Format a schema's reason (`KIND at PATH: why`). `reader` and `writer` are each "old" or "new"."""
-    found = _REASON.fullmatch(reason)
-    error_type, path, why = found.group("kind", "path", "why") if found else ("INCOMPATIBLE", "", reason)
+    """Convert a reason of the form `KIND at PATH: why` to Confluent's format.
+
+    `reader` and `writer` are each "old" or "new".
+    """
+    match = _REASON.fullmatch(reason)
+    error_type, path, why = match.group("kind", "path", "why") if match else ("INCOMPATIBLE", "", reason)
     why = why.replace("this schema", f"the {reader} schema").replace("the other schema", f"the {writer} schema")
     return difference(kind, error_type, f"at path '{path}': {why}" if path else why, path)
 
 
 def difference(kind: str, error_type: str, why: str, place: str = "") -> str:
-    """Avro's differences have single quotes, the others double ones."""
+    """Format one incompatibility as Confluent does, with single quotes for Avro and double quotes otherwise."""
     why = why.replace('"', "'")
     if kind == "AVRO":
         return f"{{errorType:'{error_type}', description:'{why}', additionalInfo:'{place}'}}"
@@ -33,8 +36,10 @@ def difference(kind: str, error_type: str, why: str, place: str = "") -> str:
 
 
 def old_schema(version: int, text: str) -> list[str]:
+    """Return the parts of an incompatibility message that identify the old schema."""
     return [f"{{oldSchemaVersion: {version}}}", f"{{oldSchema: '{excerpt(text, OLD_SCHEMA_MAX)}'}}"]
 
 
 def settings(level: str, *, validates_fields: bool) -> str:
+    """Return the part of an incompatibility message that shows the subject's settings."""
     return f"{{validateFields: '{str(validates_fields).lower()}', compatibility: '{level}'}}"

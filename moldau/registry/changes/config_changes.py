@@ -1,22 +1,8 @@
-"""`PUT /config` and `PUT /config/SUBJECT` set the compatibility level and the following settings.
+"""Decides requests that change the config or mode of a subject, a context or the whole registry.
 
-A subject inherits each setting from its context, and then from the global configuration. `null` removes a setting.
-
-- `normalize` treats schemas as equal if they differ only in form, such as the order of Protobuf fields.
-- `compatibilityGroup` names a metadata property. Only versions with the same value of it are compared.
-- `compatibilityPolicy` with the value `LENIENT` allows adding and removing optional JSON Schema properties.
-- `validateNewSchemas` rejects new Avro schemas with invalid namespaces or defaults. It is `true` by default. The
-  namespaces of the subject's latest version are always accepted.
-- `validateFields` rejects fields that the metadata property `confluent:reserved` names. The names must stay reserved.
-- `defaultMetadata`, `overrideMetadata`, `defaultRuleSet` and `overrideRuleSet` are merged into the metadata and the
-  rule set of each new version.
-- `alias` makes the subject an alias of another subject. It is not inherited.
-
-The modes are `READWRITE`, `READONLY`, `READONLY_OVERRIDE` and `IMPORT`. `READONLY_OVERRIDE` overrides the modes of
-subjects. `IMPORT` lets you register schemas with the ids and versions that they have in another registry.
-
-Implementation:
-Decides requests that change the compatibility level or mode of a subject, a context or the whole registry.
+A `scope` is a subject, a context such as `:.name:`, or None for the whole registry. A subject inherits each setting
+except `alias` from its context, and then from the global config. A decision holds the records to append and the
+response to send.
 """
 
 from __future__ import annotations
@@ -56,27 +42,31 @@ CONFIG_FIELDS: Mapping[str, type] = {
 
 
 def set_level(state: RegistryState, scope: str | None, wanted: dict[str, Any]) -> RegistryDecision:
-    """`wanted` is the request body: omitted fields stay, null removes one. Responds with the resulting config."""
+    """Return the records that update a scope's config, with the resulting config as the response.
+
+    `wanted` is the request body. Omitted settings stay unchanged, and null removes a setting.
+    """
     if scope is not None and not (subjects.is_valid(scope) or _is_context(scope)):
         raise errors.invalid_subject(scope)
-    asked = {name: value for name, value in wanted.items() if name != "compatibility"}
-    if "compatibility" in wanted and asked.get("compatibilityLevel") is None:
-        asked["compatibilityLevel"] = wanted["compatibility"]
-    if not asked:
+    changes = {name: value for name, value in wanted.items() if name != "compatibility"}
+    if "compatibility" in wanted and changes.get("compatibilityLevel") is None:
+        changes["compatibilityLevel"] = wanted["compatibility"]
+    if not changes:
         raise errors.invalid_level(None)
-    for name, value in asked.items():
+    for name, value in changes.items():
         _check_setting(name, value)
     check_writable(state, scope)
     known = state.setting(KeyType.CONFIG, scope) or {}
-    fields = {name: value for name, value in {**known, **asked}.items() if value is not None}
-    answer = config_of(fields)
-    if "compatibilityLevel" in answer:
-        fields["compatibilityLevel"] = answer["compatibilityLevel"] = str(answer["compatibilityLevel"]).upper()
-        answer = {"compatibility": answer.pop("compatibilityLevel"), **answer}
-    return RegistryDecision(set_records(state, KeyType.CONFIG, scope, fields), answer)
+    fields = {name: value for name, value in {**known, **changes}.items() if value is not None}
+    response = config_of(fields)
+    if "compatibilityLevel" in response:
+        fields["compatibilityLevel"] = response["compatibilityLevel"] = str(response["compatibilityLevel"]).upper()
+        response = {"compatibility": response.pop("compatibilityLevel"), **response}
+    return RegistryDecision(set_records(state, KeyType.CONFIG, scope, fields), response)
 
 
 def _check_setting(name: str, value: Any) -> None:
+    """Raise RegistryError if a config setting is unknown or has an invalid value."""
     if name == "compatibilityLevel":
         if value is not None and (not isinstance(value, str) or value.upper() not in LEVELS):
             raise errors.invalid_level(value)
@@ -91,22 +81,25 @@ def _check_setting(name: str, value: Any) -> None:
 
 
 def delete_level(state: RegistryState, scope: str | None) -> RegistryDecision:
-    """Responds with the deleted config."""
+    """Return the records that delete a scope's config, with the deleted config as the response."""
     check_writable(state, scope)
-    found = state.setting(KeyType.CONFIG, scope)
-    if found is None and scope is not None:
+    stored = state.setting(KeyType.CONFIG, scope)
+    if stored is None and scope is not None:
         raise errors.subject_not_found(scope)
-    deleted = {"compatibilityLevel": DEFAULT_LEVEL, **config_of(found or {})}
+    deleted = {"compatibilityLevel": DEFAULT_LEVEL, **config_of(stored or {})}
     return RegistryDecision(unset_records(state, KeyType.CONFIG, scope), deleted)
 
 
 def config_of(fields: dict[str, Any]) -> dict[str, Any]:
-    """A stored config in the form of a response."""
+    """Convert a stored config to the form that responses use."""
     return {name: value for name, value in fields.items() if name != "subject"}
 
 
 def set_mode(state: RegistryState, scope: str | None, mode: Any, *, force: bool) -> RegistryDecision:
-    """None removes the mode. IMPORT requires a scope without schemas, unless `force` is set."""
+    """Return the records and response that set a scope's mode, or remove it if `mode` is None.
+
+    IMPORT requires a scope without schemas, unless `force` is set.
+    """
     if scope is not None and not (subjects.is_valid(scope) or _is_context(scope)):
         raise errors.invalid_subject(scope)
     if mode is None:
@@ -125,17 +118,20 @@ def set_mode(state: RegistryState, scope: str | None, mode: Any, *, force: bool)
 
 
 def delete_mode(state: RegistryState, scope: str | None, *, recursive: bool = False) -> RegistryDecision:
-    """Responds with the deleted mode. `recursive` also deletes the modes of a context's subjects."""
-    found = state.setting(KeyType.MODE, scope)
+    """Return the records that delete a scope's mode, with the deleted mode as the response.
+
+    `recursive` also deletes the modes of a context's subjects.
+    """
+    stored = state.setting(KeyType.MODE, scope)
     records = unset_records(state, KeyType.MODE, scope)
     if recursive and (scope is None or _is_context(scope)):
         context = DEFAULT_CONTEXT if scope is None else subjects.context_of(scope)
         for name in state.subjects_with_setting(KeyType.MODE, context):
             records += unset_records(state, KeyType.MODE, name)
-    elif found is None and scope is not None:
+    elif stored is None and scope is not None:
         raise errors.subject_not_found(scope)
     unset = "READWRITE" if scope is None else None
-    return RegistryDecision(records, {"mode": (found or {}).get("mode", unset)})
+    return RegistryDecision(records, {"mode": (stored or {}).get("mode", unset)})
 
 
 def delete_context(state: RegistryState, context: str) -> RegistryDecision:

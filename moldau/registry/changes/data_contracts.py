@@ -10,7 +10,7 @@ from typing import Any
 
 from moldau.registry.errors import invalid_rules
 
-# Lists of a rule set, and the modes that their rules may have.
+# The lists in a rule set, and the modes that their rules may have.
 _READS_AND_WRITES = ("WRITE", "READ", "WRITEREAD")
 RULES = {
     "migrationRules": ("UPGRADE", "DOWNGRADE", "UPDOWN"),
@@ -21,7 +21,7 @@ RESERVED = "confluent:reserved"  # a metadata property: comma-separated names th
 
 
 def metadata_for(config: Mapping[str, Any], given: Any) -> Any:
-    """Merge the config's defaults, `given` and the config's overrides, in that order."""
+    """Merge the config's default metadata, the `given` metadata and the config's overrides, in that order."""
     default, override = config.get("defaultMetadata"), config.get("overrideMetadata")
     if not default and not override:
         return given
@@ -29,33 +29,36 @@ def metadata_for(config: Mapping[str, Any], given: Any) -> Any:
 
 
 def rules_for(config: Mapping[str, Any], given: Any) -> Any:
-    """As `metadata_for`. A rule replaces one of the same name."""
+    """Merge the config's default rule set, the `given` rule set and the config's overrides, in that order.
+
+    A later rule replaces an earlier rule with the same name.
+    """
     default, override = config.get("defaultRuleSet"), config.get("overrideRuleSet")
     if not default and not override:
         return given
-    sets = [each for each in (default, given, override) if each]
-    found: dict[str, Any] = {name: value for each in sets for name, value in each.items() if name not in RULES}
+    sets = [rule_set for rule_set in (default, given, override) if rule_set]
+    merged: dict[str, Any] = {name: value for source in sets for name, value in source.items() if name not in RULES}
     for name in RULES:
-        rules = {rule.get("name"): rule for each in sets for rule in each.get(name) or ()}
+        rules = {rule.get("name"): rule for source in sets for rule in source.get(name) or ()}
         if rules:
-            found[name] = list(rules.values())
-    return found
+            merged[name] = list(rules.values())
+    return merged
 
 
 def _merged(first: Mapping[str, Any], last: Mapping[str, Any]) -> dict[str, Any]:
-    """`last` wins for properties that both have; tags and sensitive names are combined."""
-    found = {**first, **last}
-    for name in found:
-        one, other = first.get(name), last.get(name)
-        if isinstance(one, list) and isinstance(other, list):
-            found[name] = list(dict.fromkeys([*one, *other]))
-        elif isinstance(one, dict) and isinstance(other, dict):
-            found[name] = _merged(one, other)
-    return found
+    """Merge two metadata objects recursively. Lists are combined, and `last` wins other conflicts."""
+    merged = {**first, **last}
+    for name in merged:
+        earlier, later = first.get(name), last.get(name)
+        if isinstance(earlier, list) and isinstance(later, list):
+            merged[name] = list(dict.fromkeys([*earlier, *later]))
+        elif isinstance(earlier, dict) and isinstance(later, dict):
+            merged[name] = _merged(earlier, later)
+    return merged
 
 
 def check_rules(rule_set: Any) -> None:
-    """Raises RegistryError for rules that no serializer could execute."""
+    """Raise RegistryError for rules that no serializer could execute."""
     for kind, modes in RULES.items():
         rules = (rule_set or {}).get(kind) or []
         if not isinstance(rules, list) or not all(isinstance(rule, dict) for rule in rules):

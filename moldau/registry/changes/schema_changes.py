@@ -39,10 +39,12 @@ class SubmittedSchema:
     id: int | None = None
     version: int | None = None
     normalize: bool = False
-    is_migration: bool = False  # the default compatibility level does not apply, but one that was set does
+    is_migration: bool = False  # skips the compatibility check unless a level was set explicitly
 
 
 class RegistryDecision(NamedTuple):
+    """The outcome of a write request: the records to append, and the response to send once they are stored."""
+
     records: list[SchemasRecord]
     answer: Any
 
@@ -58,11 +60,16 @@ class CanonicalSchema(NamedTuple):
 def canonical(
     state: RegistryState, parser: SchemaParser, subject: str, given: SubmittedSchema, *, is_new: bool = True
 ) -> CanonicalSchema:
-    """Raises RegistryError. New schemas are checked more strictly than stored ones, such as their defaults' types."""
+    """Parse a submitted schema and return it in the form in which it would be stored.
+
+    Raise RegistryError if it is invalid. `is_new` adds the stricter checks for new schemas, such as of the types of
+    default values.
+    """
     strict = is_new and state.mode(subject) != "IMPORT"  # an import accepts what another registry accepted
-    there = [parser.referred(subject, each, deleted=not strict) for each in given.references]
+    targets = [parser.referred(subject, reference, deleted=not strict) for reference in given.references]
     references = tuple(
-        each._replace(version=version.version) for each, version in zip(given.references, there, strict=True)
+        reference._replace(version=version.version)
+        for reference, version in zip(given.references, targets, strict=True)
     )
     config = state.effective_setting(KeyType.CONFIG, subject)
     validates = strict and config.get("validateNewSchemas") is not False
@@ -94,7 +101,7 @@ def canonical(
 def find(
     state: RegistryState, parser: SchemaParser, subject: str, given: SubmittedSchema, *, deleted: bool = False
 ) -> SchemaVersion | None:
-    """The newest version of a subject that has this schema. Metadata and rules must match if they are given."""
+    """Return the newest version of a subject that has this schema. Metadata and rules must match if they are given."""
     return _newest(
         *(state, parser, subject, given),
         deleted=deleted,
@@ -111,8 +118,11 @@ def _newest(
     fits: Callable[[SchemaVersion], bool],
     deleted: bool = False,
 ) -> SchemaVersion | None:
-    """The newest version with the schema that `fits`. Raises RegistryError if the schema is invalid."""
-    versions = [each for each in reversed(state.versions(subject, deleted=deleted)) if fits(each)]
+    """Return the newest version that has the given schema and satisfies `fits`, or None.
+
+    Raise RegistryError if the schema is invalid.
+    """
+    versions = [version for version in reversed(state.versions(subject, deleted=deleted)) if fits(version)]
     for version in versions:
         # An exact match needs no parsing, so it also finds a schema that only another registry can parse.
         if (version.kind, version.text, version.references) == (given.kind, given.text, given.references):
@@ -122,9 +132,10 @@ def _newest(
 
 
 def _is_same(parser: SchemaParser, version: SchemaVersion, kind: str, wanted: CanonicalSchema) -> bool:
-    """Whether a version has this schema. Text written by another registry may differ in whitespace.
+    """Return whether a stored version has the `wanted` schema, ignoring differences in formatting.
 
-    A client that generates its schema from classes inlines the types that the version only references.
+    A schema also matches if it inlines the types that the version references. Clients that generate schemas from
+    classes send that form.
     """
     is_resolved = bool(version.references) and not wanted.references
     if version.kind != kind or (version.references != wanted.references and not is_resolved):
@@ -136,11 +147,14 @@ def _is_same(parser: SchemaParser, version: SchemaVersion, kind: str, wanted: Ca
             return True
         return parser.of(version).formatted("comparable") == wanted.schema.formatted("comparable")
     except (RegistryError, SchemaError):
-        return False  # it cannot be read
+        return False  # the stored schema cannot be parsed
 
 
 def register(state: RegistryState, parser: SchemaParser, subject: str, given: SubmittedSchema) -> RegistryDecision:
-    """The response is the SchemaVersion. Nothing is written if it already exists."""
+    """Validate a schema and return the records that register it, with its SchemaVersion as the response.
+
+    There are no records if the subject already has this schema.
+    """
     if not subjects.is_valid(subject):
         raise errors.invalid_subject(subject)
     latest = state.latest(subject)
@@ -157,13 +171,13 @@ def register(state: RegistryState, parser: SchemaParser, subject: str, given: Su
     if mode != "IMPORT":
         metadata, rule_set = data_contracts.metadata_for(config, metadata), data_contracts.rules_for(config, rule_set)
     extras = metadata or None, rule_set or None
-    only = given.version if mode == "IMPORT" else None  # an import may have a schema twice
+    chosen_version = given.version if mode == "IMPORT" else None  # an import may repeat a schema in another version
 
     def fits(version: SchemaVersion) -> bool:
         return (
             given.id in (None, version.id)
             and (version.metadata or None, version.rule_set or None) == extras
-            and only in (None, ANY_VERSION, 0, version.version)
+            and chosen_version in (None, ANY_VERSION, 0, version.version)
         )
 
     known = _newest(state, parser, subject, given, fits=fits)
@@ -184,18 +198,22 @@ def register(state: RegistryState, parser: SchemaParser, subject: str, given: Su
     if given.kind != "AVRO":
         fields["schemaType"] = given.kind
     if wanted.references:
-        fields["references"] = [each.fields() for each in wanted.references]
+        fields["references"] = [reference.fields() for reference in wanted.references]
     fields |= {name: extra for name, extra in (("metadata", metadata), ("ruleSet", rule_set)) if extra}
     fields |= {"schema": wanted.text, "deleted": False}
     records = _put(state, SchemasKey(KeyType.SCHEMA, subject, number), fields)
     if not state.has_context(context):
         value = encode({"tenant": TENANT, "context": context})
         records.insert(0, SchemasRecord(SchemasKey(KeyType.CONTEXT, context).encode(), value))
-    made = SchemaVersion(subject, number, schema_id, given.kind, wanted.text, wanted.references, False, fields)
-    return RegistryDecision(records, made)
+    registered = SchemaVersion(subject, number, schema_id, given.kind, wanted.text, wanted.references, False, fields)
+    return RegistryDecision(records, registered)
 
 
 def _check_mode(state: RegistryState, subject: str, given: SubmittedSchema) -> None:
+    """Raise RegistryError if the subject's mode forbids this registration.
+
+    A schema must have an id in IMPORT mode, and must not have one otherwise.
+    """
     mode = check_writable(state, subject)
     if given.id is not None and mode != "IMPORT":
         raise errors.not_permitted(f"Subject {subject} is not in import mode")
@@ -204,6 +222,7 @@ def _check_mode(state: RegistryState, subject: str, given: SubmittedSchema) -> N
 
 
 def check_writable(state: RegistryState, subject: str | None) -> str:
+    """Return the subject's mode, or raise RegistryError if it is read-only."""
     mode = state.mode(subject)
     if mode in ("READONLY", "READONLY_OVERRIDE"):
         what = "The registry" if subject is None else f"Subject {subject}"
@@ -212,6 +231,7 @@ def check_writable(state: RegistryState, subject: str | None) -> str:
 
 
 def _version_number(state: RegistryState, subject: str, given: SubmittedSchema, mode: str) -> int:
+    """Return the version number for a new schema. Only an import may choose a number other than the next."""
     known = state.versions(subject, deleted=True)
     following = known[-1].version + 1 if known else 1
     if given.version in (None, ANY_VERSION, 0):
@@ -221,28 +241,32 @@ def _version_number(state: RegistryState, subject: str, given: SubmittedSchema, 
         raise errors.invalid_schema(f"version {given.version} cannot be given: the next one is {following}")
     if not 0 < given.version <= INT32_MAX:
         raise errors.invalid_version(given.version)
-    there = state.version(subject, given.version)
-    if there is not None and not there.is_deleted:
+    existing = state.version(subject, given.version)
+    if existing is not None and not existing.is_deleted:
         raise errors.not_permitted(f"Version {given.version} of subject {subject} has another schema")
     return given.version
 
 
 def _schema_id(state: RegistryState, context: str, given: SubmittedSchema, digest: bytes) -> int:
+    """Return the id for a schema: the imported id, the id of an identical schema, or the next free id."""
     known = state.id_of(given.kind, digest, context)
     if given.id is None:
-        found = known if known is not None else state.largest_id(context) + 1
-        if found > INT32_MAX:
+        schema_id = known if known is not None else state.largest_id(context) + 1
+        if schema_id > INT32_MAX:
             raise errors.store_error(f"context {context} has no ids left")
-        return found
+        return schema_id
     if not 0 <= given.id <= INT32_MAX:
         raise errors.invalid_schema(f"{given.id} is not an id")
-    if any((each.kind, each.digest) != (given.kind, digest) for each in state.with_id(given.id, context)):
+    if any((version.kind, version.digest) != (given.kind, digest) for version in state.with_id(given.id, context)):
         raise errors.not_permitted(f"Overwrite new schema with id {given.id} is not permitted.")
     return given.id
 
 
 def delete_version(state: RegistryState, subject: str, number: int, *, permanent: bool) -> RegistryDecision:
-    """The response is the version number."""
+    """Return the records that delete a version, with its number as the response.
+
+    A version must be soft-deleted before it can be deleted permanently.
+    """
     check_writable(state, subject)
     version = state.version(subject, number)
     if version is None:
@@ -255,7 +279,7 @@ def delete_version(state: RegistryState, subject: str, number: int, *, permanent
     _check_unreferenced(state, [version], permanent=permanent)
     key = SchemasKey(KeyType.SCHEMA, subject, number)
     if permanent:
-        return RegistryDecision([SchemasRecord(each, None) for each in state.keys(key)], number)
+        return RegistryDecision([SchemasRecord(encoded, None) for encoded in state.keys(key)], number)
     records = _put(state, key, {**version.fields, "deleted": True})
     if len(state.versions(subject)) == 1:
         records += setting_tombstones(state, subject)
@@ -263,60 +287,75 @@ def delete_version(state: RegistryState, subject: str, number: int, *, permanent
 
 
 def delete_subject(state: RegistryState, subject: str, *, permanent: bool) -> RegistryDecision:
-    """The response is the deleted version numbers."""
+    """Return the records that delete a subject, with the deleted version numbers as the response.
+
+    A subject must be soft-deleted before it can be deleted permanently.
+    """
     check_writable(state, subject)
-    every = state.versions(subject, deleted=True)
-    left = [each for each in every if not each.is_deleted]
-    if not every:
+    versions = state.versions(subject, deleted=True)
+    live = [version for version in versions if not version.is_deleted]
+    if not versions:
         raise errors.subject_not_found(subject)
-    if permanent and left:
+    if permanent and live:
         raise RegistryError(errors.SUBJECT_NOT_DELETED, f"Subject '{subject}' {_NOT_DELETED}")
-    if not permanent and not left:
+    if not permanent and not live:
         raise RegistryError(errors.SUBJECT_DELETED, f"Subject '{subject}' {_SOFT_DELETED}")
-    chosen = every if permanent else left
+    chosen = versions if permanent else live
     _check_unreferenced(state, chosen, permanent=permanent)
-    numbers = [each.version for each in chosen]
+    numbers = [version.version for version in chosen]
     if permanent:
-        keys = [each for number in numbers for each in state.keys(SchemasKey(KeyType.SCHEMA, subject, number))]
-        return RegistryDecision([SchemasRecord(each, None) for each in keys], numbers)
+        keys = [key for number in numbers for key in state.keys(SchemasKey(KeyType.SCHEMA, subject, number))]
+        return RegistryDecision([SchemasRecord(key, None) for key in keys], numbers)
     value = encode({"subject": subject, "version": numbers[-1]})
     deletion = SchemasRecord(SchemasKey(KeyType.DELETE_SUBJECT, subject).encode(), value)
     return RegistryDecision([deletion, *setting_tombstones(state, subject)], numbers)
 
 
 def _check_unreferenced(state: RegistryState, versions: Sequence[SchemaVersion], *, permanent: bool) -> None:
-    """Raises if a version is referenced. A soft-deleted referrer blocks only permanent deletion."""
+    """Raise VersionReferenced if another schema refers to one of these versions.
+
+    A reference from a soft-deleted schema blocks only permanent deletion.
+    """
     for version in versions:
-        users = [each for each in state.referring(*version.place, deleted=permanent) if each not in versions]
+        users = [user for user in state.referring(*version.place, deleted=permanent) if user not in versions]
         if users:
             raise errors.VersionReferenced(
-                version.subject, version.version, [(each.subject, each.id) for each in users]
+                version.subject, version.version, [(user.subject, user.id) for user in users]
             )
 
 
 def setting_tombstones(state: RegistryState, subject: str) -> list[SchemasRecord]:
-    """The level and mode of a subject or a context are deleted with it."""
+    """Return the tombstones that delete the config and the mode of a subject or context."""
     return [record for kind in (KeyType.CONFIG, KeyType.MODE) for record in unset_records(state, kind, subject)]
 
 
 def unset_records(state: RegistryState, kind: KeyType, scope: str | None) -> list[SchemasRecord]:
+    """Return the tombstones that delete a scope's config or mode, if it is set."""
     if state.setting(kind, scope) is None:
         return []
     return [SchemasRecord(key, None) for key in state.keys(SchemasKey(kind, scope))]
 
 
 def set_records(state: RegistryState, kind: KeyType, scope: str | None, fields: dict[str, Any]) -> list[SchemasRecord]:
-    there = {} if scope is None else {"subject": scope}
-    return _put(state, SchemasKey(kind, scope), {**there, **fields})
+    """Return the records that store a scope's config or mode."""
+    subject = {} if scope is None else {"subject": scope}
+    return _put(state, SchemasKey(kind, scope), {**subject, **fields})
 
 
 def _put(state: RegistryState, key: SchemasKey, fields: Mapping[str, Any]) -> list[SchemasRecord]:
-    """Write under the current key bytes, and delete equivalent keys: they would reappear after a later deletion."""
+    """Return the records that store `fields` under `key`.
+
+    The topic may hold the same key in several encodings. The older encodings get tombstones, because their values would
+    otherwise reappear after a later deletion.
+    """
     *old, current = state.keys(key)
-    return [*(SchemasRecord(each, None) for each in old), SchemasRecord(current, encode(fields))]
+    return [*(SchemasRecord(encoded, None) for encoded in old), SchemasRecord(current, encode(fields))]
 
 
 def leader_record(state: RegistryState, leader: str) -> SchemasRecord:
-    """The NOOP record with the leader and the largest ids. A leader writes it first, and with every tombstone."""
+    """Build the NOOP record that stores the leader's address and the largest schema ids.
+
+    A leader writes it when it takes over, and with every tombstone.
+    """
     value = encode({"leader": leader, "largestIds": state.largest_ids()})
     return SchemasRecord(SchemasKey(KeyType.NOOP).encode(), value)

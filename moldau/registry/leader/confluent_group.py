@@ -16,7 +16,7 @@ RETRY_S = 0.1
 
 
 class ConfluentGroup:
-    """The group of Confluent's registries, described over a persistent connection. Not thread-safe."""
+    """Watches the group of Confluent's registries over a persistent connection. It is not thread-safe."""
 
     def __init__(self, connection: Connection, name: str = GROUP) -> None:
         self.name = name
@@ -25,7 +25,10 @@ class ConfluentGroup:
         self._coordinator = -1
 
     def is_active(self) -> bool:
-        """Raises Unreachable, LoginFailed, KafkaError."""
+        """Return whether a Confluent registry is in the group.
+
+        Raise Unreachable, LoginFailed or KafkaError if the broker cannot be asked.
+        """
         deadline = time.monotonic() + self._connection.timeout_s
         while True:
             was_kept = self._coordinator >= 0
@@ -33,7 +36,7 @@ class ConfluentGroup:
                 return self._has_members()
             except Unreachable:
                 self.close()
-                if not was_kept:  # else the broker had closed it, as it does with idle ones
+                if not was_kept:  # a reused connection gets a retry, because the broker closes idle connections
                     raise
                 continue
             except KafkaError as error:

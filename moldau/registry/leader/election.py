@@ -3,7 +3,7 @@
 A new leader fences the previous one with their shared transactional id, reads the topic to the end, and writes its
 address. Only then does it decide requests. The other registries forward writes to that address.
 
-While Confluent's registry is active on the topic, none becomes leader and the current leader does not write.
+While Confluent's registry is active on the topic, no Moldau registry becomes leader or writes.
 """
 
 from __future__ import annotations
@@ -30,15 +30,15 @@ from moldau.registry.store.writer import NotWritten, SchemasWriter, WriteOutcome
 
 logger = logging.getLogger("moldau.registry")
 
-SESSION_MS = 10_000  # how long after a crash another registry leads
+SESSION_MS = 10_000  # after a crash, another registry takes over within this time
 POLL_S = 0.2
 CONFLUENT_CHECK_S = 1.0  # how long the check for Confluent's registry is cached
 RETRY_S, RETRY_LONGEST_S = 0.2, 5.0
-READ_S = 120.0  # for a new leader to read the topic
+READ_S = 120.0  # how long a new leader may take to read the topic
 
 
 class NotRegistryLeader(MoldauError):
-    """Another registry writes. `address` is its URL; empty where none is known."""
+    """This registry is not the leader. `address` is the leader's URL, or empty if it is unknown."""
 
     def __init__(self, address: str) -> None:
         super().__init__(f"the leader is {address or 'not known'}")
@@ -46,7 +46,10 @@ class NotRegistryLeader(MoldauError):
 
 
 class LeaderElection:
-    """`address`: the URL by which other registries reach this one. `write` may be called by any thread."""
+    """Takes part in the leader election, and performs writes while this registry leads.
+
+    `address` is the URL by which other registries reach this one. Any thread may call `write`.
+    """
 
     def __init__(self, connection: Connection, topic: SchemasTopic, group: str, address: str) -> None:
         self.read_only = ""  # why nothing can be written now
@@ -72,7 +75,7 @@ class LeaderElection:
         self._thread.start()
 
     def close(self) -> None:
-        """Leave the group, so that another one leads at once."""
+        """Leave the group, so that another registry can take over at once."""
         self._stops.set()
         if self._thread.is_alive():
             self._thread.join()
@@ -81,12 +84,12 @@ class LeaderElection:
     def write(self, decide: Callable[[RegistryView], RegistryDecision]) -> Any:
         """Decide a request, write its records and return its response.
 
-        Raises NotRegistryLeader, or RegistryError, also if it is unknown whether the records were written.
+        Raise NotRegistryLeader on a follower. Raise RegistryError if the request fails or its outcome is unknown.
         """
         with self._writing:
             leader = self._topic.view.state.leader
             if self._writer is not None or self._is_assigned or not leader:
-                self._check_confluent()  # which may be why nobody leads
+                self._check_confluent()  # an active Confluent registry may be why there is no leader
             writer = self._writer
             if writer is None:
                 raise NotRegistryLeader("" if leader == self.address else leader)
@@ -99,7 +102,7 @@ class LeaderElection:
             return self._retry_write(decide)
 
     def _retry_write(self, decide: Callable[[RegistryView], RegistryDecision]) -> Any:
-        """Retry with a new producer after nothing was written: transactional ids expire after an idle week."""
+        """Retry a failed write with a new producer. The transactional id may have expired, as after an idle week."""
         try:
             return self._decide_and_store(self._become_leader(), decide)
         except RegistryError:
@@ -109,11 +112,14 @@ class LeaderElection:
             raise self._not_stored(error) from None
 
     def _decide_and_store(self, writer: SchemasWriter, decide: Callable[[RegistryView], RegistryDecision]) -> Any:
-        """Raises NotWritten, RegistryError."""
+        """Call `decide`, write its records, and return its response once they have been read back.
+
+        Raise NotWritten if nothing was stored, and RegistryError for any other failure.
+        """
         records, response = decide(self._topic.view)
         if not records:
             return response
-        if any(each.value is None for each in records):
+        if any(record.value is None for record in records):
             # A tombstone may remove the largest id, which must never be reused.
             records = [*records, leader_record(self._topic.view.state, self.address)]
         try:
@@ -133,20 +139,21 @@ class LeaderElection:
         self._writer = None
 
     def _check_confluent(self) -> None:
-        """Raises RegistryError while Confluent's registry may write too."""
+        """Raise RegistryError if Confluent's registry is active on the topic. The check is cached briefly."""
         now_s = time.monotonic()
         if now_s >= self._confluent_checked_until_s:
             try:
-                at_work = self._confluent.is_active()
+                is_active = self._confluent.is_active()
             except MoldauError as error:
                 raise errors.store_error(f"Nothing can be written now: {error}") from None
             self._confluent_checked_until_s = now_s + CONFLUENT_CHECK_S
             why = f"Confluent's registry is active on topic {self._topic.name} (group {self._confluent.name})"
-            self._set_read_only(why if at_work else "")
+            self._set_read_only(why if is_active else "")
         if self.read_only:
             raise errors.not_permitted(f"This registry is read-only: {self.read_only}")
 
     def _set_read_only(self, why: str) -> None:
+        """Make the registry read-only for the reason `why`, or writable again if `why` is empty."""
         if why and not self.read_only:
             logger.warning("read-only: %s", why)
         if self.read_only and not why:
@@ -155,9 +162,10 @@ class LeaderElection:
                 self._resign("the topic has to be read to its end first")
         self.read_only = why
 
-    # The group, on a thread of its own
+    # Group membership, which runs on its own thread
 
     def _run(self) -> None:
+        """Stay in the election group until `close`, rejoining after errors and certificate renewals."""
         while not self._stops.is_set():
             consumer: Consumer | None = None
             try:
@@ -186,6 +194,7 @@ class LeaderElection:
             raise KafkaException(error)
 
     def _join(self) -> Consumer:
+        """Join the election group with a consumer that only tracks whether it is assigned the partition."""
         settings = {
             "group.id": self.group,
             "enable.auto.commit": False,
@@ -208,17 +217,19 @@ class LeaderElection:
         return consumer
 
     def _revoked(self, why: str = "the partition was reassigned") -> None:
+        """Record that this registry has lost the partition, and stop leading."""
         self._is_assigned = False
         if self._writer is not None:
             with self._writing:
                 self._resign("shutting down" if self._stops.is_set() else why)
 
     def _lead_if_assigned(self) -> None:
+        """Try to become the leader if the group has assigned the partition to this registry."""
         now_s = time.monotonic()
         if self._writer is not None or not self._is_assigned or now_s < self._retry_at_s:
             return
         with self._writing:
-            if self._writer is not None:  # a request was faster
+            if self._writer is not None:  # a write request has already made this registry the leader
                 return
             try:
                 self._check_confluent()
@@ -231,6 +242,7 @@ class LeaderElection:
                 self._retry_at_s = time.monotonic() + self._backoff.failed()
 
     def _become_leader(self) -> SchemasWriter:
+        """Fence the previous leader, read the topic to its end, and publish this registry's address."""
         writer = SchemasWriter(self._connection, self._topic.name, f"{self.group}-{self._topic.name}")
         self._topic.read_to_end(READ_S)
         last = writer.write([leader_record(self._topic.view.state, self.address)])

@@ -23,7 +23,7 @@ _FAILED = "Forwarding to the leader failed"
 
 
 class LeaderForwarder:
-    """Thread-safe. `cas`: the CAs of registries that use https."""
+    """Forwards requests to the leader, from any thread. `cas` holds the CAs that are trusted for HTTPS."""
 
     def __init__(self, cas: TrustedCas | None = None) -> None:
         self._cas = cas or TrustedCas(ca_file=None, ca_pem=None)
@@ -32,25 +32,28 @@ class LeaderForwarder:
         self._lock = threading.Lock()
 
     def forward(self, address: str, request: RestRequest) -> tuple[RestResponse, int] | None:
-        """The leader's response, and the offset at which the write is visible. Raises RegistryError.
+        """Send a request to the leader, and return its response and the offset at which the write is visible.
 
-        None if nothing was executed: the connection failed, or that registry is no longer the leader.
+        Return None if nothing was executed, because that registry is not listening or no longer leads. Raise
+        RegistryError for other failures.
         """
         headers = {name: request.headers[name] for name in FORWARDED_HEADERS if name in request.headers}
         headers[FORWARDED] = "true"
         try:
-            answer = self._to(address).exchange(request.method, request.target, request.body, headers)
+            response = self._to(address).exchange(request.method, request.target, request.body, headers)
         except RegistryUntrusted as error:
             raise RegistryError(FORWARDING_FAILED, f"{_FAILED}: {error}") from None
         except RegistryNotListening:
             return None
         except RegistryUnreachable as error:
             raise RegistryError(FORWARDING_FAILED, f"{_FAILED}; retry the request: {error}") from None
-        if NOT_LEADING in answer.headers:
+        if NOT_LEADING in response.headers:
             return None
-        offset = answer.headers.get(OFFSET, "")
-        passed = {name: answer.headers[name] for name in ("WWW-Authenticate",) if name in answer.headers}
-        reply = RestResponse(answer.body, answer.status, answer.headers.get("Content-Type", "application/json"), passed)
+        offset = response.headers.get(OFFSET, "")
+        passed = {name: response.headers[name] for name in ("WWW-Authenticate",) if name in response.headers}
+        reply = RestResponse(
+            response.body, response.status, response.headers.get("Content-Type", "application/json"), passed
+        )
         return reply, int(offset) if offset.isdecimal() else 0
 
     def close(self) -> None:
@@ -59,6 +62,7 @@ class LeaderForwarder:
                 self._client.close()
 
     def _to(self, address: str) -> RegistryClient:
+        """Return a client for `address`, replacing the cached client if the leader has changed."""
         with self._lock:
             if self._client is None or self._address != address:
                 if self._client is not None:

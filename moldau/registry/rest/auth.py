@@ -1,28 +1,10 @@
-"""The subjects `T-key` and `T-value` use the ACLs of the topic T.
+"""Authenticates the registry's callers, and checks their permissions on subjects.
 
-Any other subject uses the ACLs of the topic with the same name, which does not have to exist.
+Subjects have no ACLs of their own. `T-key` and `T-value` use the ACLs of the topic T. Any other subject uses the ACLs
+of the topic with the same name, which need not exist. Imports and global settings need ALTER on the cluster, because
+they affect all subjects.
 
-| Operation | Required ACL |
-|---|---|
-| read schemas, check compatibility | READ on the topic |
-| register | WRITE on the topic |
-| delete; set a subject's level or mode | ALTER on the topic |
-| set a context's or the global level or mode | ALTER on the cluster |
-| set mode `IMPORT`; register with a chosen id | also ALTER on the cluster, because subjects share ids |
-| reference a subject; read a schema with `format=resolved` | also READ for all direct and indirect references |
-
-- A registration with `migration=true` is checked for compatibility only if a level was set. The parameter is ignored
-  unless the caller has ALTER on the topic.
-- Lists of subjects, aliases, contexts and referencing schemas contain only what the caller may read.
-- The reasons for an incompatibility are omitted if an earlier version references a subject that the caller may not
-  read.
-- The broker verifies each login, and its decisions are cached for 15 seconds. A password is tried with the registry's
-  own SASL mechanism first, and then with the listener's other mechanisms.
-- `moldau schema` takes its login from the registry's URL, or from `sasl.username` and `sasl.password` in the profile,
-  `--command-config` or `-X`.
-
-Implementation:
-`moldau.worker.authentication` checks the callers' logins at the broker.
+`moldau.worker.authentication` verifies the logins at the broker.
 """
 
 from __future__ import annotations
@@ -57,11 +39,11 @@ class Caller:
         self.tenant_id = foreign_cluster_id(permissions)
 
     def with_topics(self, topic_of: Callable[[str], str]) -> Caller:
-        """The same caller, with another rule for the topic whose ACLs apply to a subject."""
+        """Return a copy of this caller that uses `topic_of` to find the topic whose ACLs apply to a subject."""
         return Caller(self._permissions, topic_of)
 
     def allowed(self, operation: AclOperation, names: Collection[str]) -> Collection[str]:
-        """The subjects among `names` on which the operation is allowed."""
+        """Return the subjects among `names` on which the operation is allowed."""
         if self._permissions is ALL_PERMISSIONS:
             return names
         topics = {name: self._topic_of(name) for name in names}
@@ -82,18 +64,19 @@ class Caller:
 
 
 def authenticate(log_in: LogIn, authorization: str | None) -> Caller:
-    """Raises RegistryError."""
+    """Return the caller that an `Authorization` header identifies. Raise RegistryError if the login fails."""
     with _registry_errors():
         return Caller(log_in(authorization))
 
 
 def allow_all(_authorization: str | None) -> Permissions:
-    """Allows everything, like a broker without SASL."""
+    """Grant all permissions without a login, like a broker without SASL."""
     return ALL_PERMISSIONS
 
 
 @contextmanager
 def _registry_errors() -> Iterator[None]:
+    """Convert a RestError from the block to a RegistryError."""
     try:
         yield
     except RestError as error:

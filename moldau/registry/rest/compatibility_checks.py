@@ -15,10 +15,12 @@ from moldau.security.acl import AclOperation
 
 
 def against_all(asked: RegistryRequest) -> Any:
+    """Handle a request to check a schema's compatibility with the versions of a subject."""
     return _checked(asked, asked.state.versions(asked.subject))
 
 
 def against_one(asked: RegistryRequest) -> Any:
+    """Handle a request to check a schema's compatibility with one version of a subject."""
     subject, text = asked.subject, asked.request.path["version"]
     asked.caller.require(AclOperation.READ, subject)  # first, or the error would tell which versions exist
     if text.lower() in ("latest", "-1"):
@@ -31,12 +33,13 @@ def against_one(asked: RegistryRequest) -> Any:
 
 
 def _checked(asked: RegistryRequest, others: Sequence[SchemaVersion]) -> Any:
-    subject, given, verbose = asked.subject, submitted_schema(asked), asked.flag("verbose")
+    """Check the submitted schema against the versions `others`, and return the response body."""
+    subject, submitted, verbose = asked.subject, submitted_schema(asked), asked.flag("verbose")
     asked.caller.require(AclOperation.READ, subject)
-    asked.require_references(subject, given.references)
+    asked.require_references(subject, submitted.references)
     try:
-        wanted = schema_changes.canonical(*asked.view, subject, given)
-        reasons = compatibility.incompatibilities(*asked.view, subject, wanted.schema, others, given.metadata)
+        wanted = schema_changes.canonical(*asked.view, subject, submitted)
+        reasons = compatibility.incompatibilities(*asked.view, subject, wanted.schema, others, submitted.metadata)
         if reasons and not asked.may_read_references(others):
             reasons = [errors.HIDDEN_REASONS]
     except RegistryError as refusal:

@@ -13,24 +13,26 @@ from moldau.security.acl import AclOperation
 
 
 def level(asked: RegistryRequest) -> Any:
+    """Handle `GET /config`: return the config of a subject, a context or the whole registry."""
     scope = asked.scope
     _require_read(asked, scope)
-    found = asked.state.setting(KeyType.CONFIG, scope)
+    config = asked.state.setting(KeyType.CONFIG, scope)
     if asked.flag("defaultToGlobal"):
-        found = asked.state.effective_setting(KeyType.CONFIG, scope)
-    elif found is None and scope is not None:
+        config = asked.state.effective_setting(KeyType.CONFIG, scope)
+    elif config is None and scope is not None:
         raise RegistryError(LEVEL_NOT_SET, f"Subject '{scope}' does not have subject-level compatibility configured")
-    return {"compatibilityLevel": asked.state.level(scope), **config_changes.config_of(found or {})}
+    return {"compatibilityLevel": asked.state.level(scope), **config_changes.config_of(config or {})}
 
 
 def mode(asked: RegistryRequest) -> Any:
+    """Handle `GET /mode`: return the mode of a subject, a context or the whole registry."""
     scope = asked.scope
     _require_read(asked, scope)
-    found = asked.state.mode(scope)
-    is_set = scope is None or asked.state.setting(KeyType.MODE, scope) is not None or found == "READONLY_OVERRIDE"
+    effective = asked.state.mode(scope)
+    is_set = scope is None or asked.state.setting(KeyType.MODE, scope) is not None or effective == "READONLY_OVERRIDE"
     if not is_set and not asked.flag("defaultToGlobal"):
         raise RegistryError(MODE_NOT_SET, f"Subject '{scope}' does not have subject-level mode configured")
-    return {"mode": found}
+    return {"mode": effective}
 
 
 def contexts(asked: RegistryRequest) -> Any:
@@ -39,7 +41,10 @@ def contexts(asked: RegistryRequest) -> Any:
 
 
 def _visible_contexts(asked: RegistryRequest) -> list[str]:
-    """All for an administrator; for others the default context and those with a subject that they may read."""
+    """Return the contexts that the caller may list.
+
+    Administrators see all of them. Other callers see the default context and each context with a readable subject.
+    """
     try:
         asked.caller.require_cluster(AclOperation.ALTER)
     except RegistryError:
@@ -54,6 +59,7 @@ def _require_read(asked: RegistryRequest, scope: str | None) -> None:
 
 
 def require_alter(asked: RegistryRequest, scope: str | None) -> None:
+    """Require ALTER on the subject `scope`, or on the cluster for a context or the whole registry."""
     if scope is None or not subjects.parse(scope).name:
         asked.caller.require_cluster(AclOperation.ALTER)
     else:

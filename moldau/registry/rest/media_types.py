@@ -14,7 +14,7 @@ REQUEST_TYPES = ("", *RESPONSE_TYPES, "application/octet-stream", "application/x
 
 
 def check(request: RestRequest) -> None:
-    """Raises RegistryError if the client does not accept JSON, or sends something else."""
+    """Raise RegistryError if the client does not accept JSON, or sends an unsupported media type."""
     if not _accepted(request.headers.get("Accept", "")):
         raise RegistryError(406, "HTTP 406 Not Acceptable: responses are JSON")
     if request.body and _name(request.headers.get("Content-Type", "")) not in REQUEST_TYPES:
@@ -27,26 +27,28 @@ def content_type(request: RestRequest) -> str:
 
 @lru_cache(100)
 def _accepted(accept: str) -> str:
-    """The best media type for an `Accept` header; empty if none is acceptable."""
+    """Return the best media type for an `Accept` header, or "" if none is acceptable."""
     if not accept.strip():
         return V1
-    weights = {_name(each): _weight(each) for each in accept.split(",")}
+    weights = {_name(entry): _weight(entry) for entry in accept.split(",")}
 
     def liked(name: str) -> float:
         kind = name.partition("/")[0]
-        return next((weights[each] for each in (name, f"{kind}/*", "*/*", "*") if each in weights), 0.0)
+        return next((weights[pattern] for pattern in (name, f"{kind}/*", "*/*", "*") if pattern in weights), 0.0)
 
     best = max(RESPONSE_TYPES, key=liked)
     return best if liked(best) else ""
 
 
 def _name(text: str) -> str:
+    """Return a media type in lower case, without its parameters."""
     return text.partition(";")[0].strip().lower()
 
 
 def _weight(text: str) -> float:
-    for each in text.split(";")[1:]:
-        name, _, value = each.partition("=")
+    """Return the `q` value of an entry in an `Accept` header, or 1 if it has none."""
+    for parameter in text.split(";")[1:]:
+        name, _, value = parameter.partition("=")
         if name.strip().lower() == "q":
             try:
                 return float(value)

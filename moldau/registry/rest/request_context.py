@@ -25,8 +25,9 @@ _SUBJECT_RIGHTS = (AclOperation.READ, AclOperation.WRITE, AclOperation.ALTER)
 class RegistryRequest(NamedTuple):
     """A request, its caller and the current state.
 
-    `tenant`: the one whose schemas `view` has. `is_shared`: `view` has only those of another tenant's topic.
-    `shared_views` returns this request as such a one, for each shared topic that the caller may read.
+    `tenant` is the tenant whose schemas the request works on. `is_shared` means that `view` holds only the schemas of a
+    topic that another tenant shares. `shared_views` returns a copy of the request for each shared topic that the caller
+    may read.
     """
 
     request: RestRequest
@@ -35,7 +36,7 @@ class RegistryRequest(NamedTuple):
     tenant: TenantKey | None = None
     is_shared: bool = False
     shared_views: Callable[[], list[RegistryRequest]] = list
-    warning: str = ""  # why the schema with the id in the path may not be the record's
+    warning: str = ""  # tells the client that the returned schema may be the wrong one for its record
 
     @property
     def state(self) -> RegistryState:
@@ -45,29 +46,30 @@ class RegistryRequest(NamedTuple):
     def context(self) -> str:
         """The schema context in the path, or the default one. `/contexts/abc` means `.abc`.
 
-        Earlier releases stored that path's subjects as `:abc:NAME`, which is a name in the default context. While any
-        of these is stored, the result has no dot, so that they are still found.
+        Earlier releases stored that path's subjects as `:abc:NAME`. While such names exist, the result is `abc` without
+        the dot, so that they are still found.
         """
-        given = self.request.path.get("context", "").strip(":") or DEFAULT_CONTEXT
-        return given if given.startswith(".") or self.state.has_name_with_prefix(f":{given}:") else f".{given}"
+        name = self.request.path.get("context", "").strip(":") or DEFAULT_CONTEXT
+        return name if name.startswith(".") or self.state.has_name_with_prefix(f":{name}:") else f".{name}"
 
     @property
     def subject(self) -> str:
         """The subject in the path, with an alias resolved."""
         name = self.qualified(self.request.path["subject"])
         target = self.state.resolve_alias(name)
-        if target != name and not any(self.caller.allowed(each, [target]) for each in _SUBJECT_RIGHTS):
+        if target != name and not any(self.caller.allowed(right, [target]) for right in _SUBJECT_RIGHTS):
             # The usual denial would name the alias's target.
             raise RegistryError(40301, f"You may not use subject '{name}'")
         return target
 
     def require_references(self, subject: str, references: Sequence[SchemaReference]) -> None:
-        """A reference reveals a schema and those that it refers to, so it needs READ on all. Raises RegistryError.
+        """Raise RegistryError unless the caller may read all directly and indirectly referenced schemas.
 
-        It goes level by level: a denial only names a subject that the request or a readable schema names.
+        The references are checked level by level, so a denial never reveals a subject that the caller could not already
+        see.
         """
         seen: set[tuple[str, int]] = set()
-        level = {(subjects.qualify(each.subject, subject), each.version) for each in references}
+        level = {(subjects.qualify(reference.subject, subject), reference.version) for reference in references}
         while level:
             names = sorted({name for name, _ in level})
             allowed = self.caller.allowed(AclOperation.READ, names)
@@ -78,14 +80,17 @@ class RegistryRequest(NamedTuple):
             state = self.state
             versions = (state.latest(name) if number == -1 else state.version(name, number) for name, number in level)
             level = {
-                (subjects.qualify(each.subject, version.subject), each.version)
+                (subjects.qualify(reference.subject, version.subject), reference.version)
                 for version in versions
                 if version is not None
-                for each in version.references
+                for reference in version.references
             } - seen
 
     def may_read_references(self, versions: Sequence[SchemaVersion]) -> bool:
-        """Whether the caller may know why a schema is incompatible with these: the reasons quote referenced schemas."""
+        """Return whether the caller may read every schema that these versions refer to.
+
+        Incompatibility messages quote those schemas, so they are hidden otherwise.
+        """
         try:
             for version in versions:
                 self.require_references(version.subject, version.references)
@@ -94,13 +99,13 @@ class RegistryRequest(NamedTuple):
         return True
 
     def readable_ids(self, versions: Sequence[SchemaVersion]) -> list[int]:
-        """The ids of those that the caller may read."""
-        allowed = self.caller.allowed(AclOperation.READ, {each.subject for each in versions})
-        return sorted({each.id for each in versions if each.subject in allowed})
+        """Return the sorted schema ids of the versions that the caller may read."""
+        allowed = self.caller.allowed(AclOperation.READ, {version.subject for version in versions})
+        return sorted({version.id for version in versions if version.subject in allowed})
 
     @property
     def subjects(self) -> Iterator[str]:
-        """Where to look for `subject`: a name without a context may be that of a subject in another one."""
+        """The subject names to try, in order. A name without a context is also looked up in every other context."""
         subject = self.subject
         yield subject
         if "context" not in self.request.path and subjects.context_of(subject) == DEFAULT_CONTEXT:
@@ -112,11 +117,11 @@ class RegistryRequest(NamedTuple):
 
     @property
     def scope(self) -> str | None:
-        """The subject or context of a level or mode; None for the global one."""
+        """The subject or context whose config or mode the request addresses, or None for the global setting."""
         return self.qualified(self.request.path.get("subject", "")) or None
 
     def qualified(self, name: str) -> str:
-        """Return the name in the path's context, unless it has one of its own."""
+        """Prefix a subject name with the path's context, unless the name already has a context."""
         subject = subjects.parse(name)
         if subject.context != DEFAULT_CONTEXT:
             return str(subject)
@@ -124,15 +129,15 @@ class RegistryRequest(NamedTuple):
         in_context = str(subject._replace(context=context))
         if context.startswith(".") or self.state.has_name(in_context):
             return in_context
-        # A name without the dot must not hide what the real context has.
+        # This is an old context name without a dot. It must not hide the subjects of the context with the dot.
         dotted = str(subject._replace(context=f".{context}"))
         return dotted if self.state.has_name(dotted) else in_context
 
     def text(self, name: str) -> str | None:
-        """A parameter of the query. Confluent's Python client writes some of the names with underscores."""
+        """Return a query parameter. Its snake_case name works too, because Confluent's Python client sends that."""
         query = self.request.query
-        found = query.get(name)
-        return query.get(re.sub("([A-Z])", r"_\1", name).lower()) if found is None else found
+        value = query.get(name)
+        return query.get(re.sub("([A-Z])", r"_\1", name).lower()) if value is None else value
 
     def flag(self, name: str) -> bool:
         return (self.text(name) or "").lower() == "true"
@@ -151,7 +156,7 @@ class RegistryRequest(NamedTuple):
         return self.request.headers.get(ACCEPT_UNKNOWN_HEADER, "").lower() == "true"
 
     def page(self, items: Sequence[Any]) -> list[Any]:
-        """The slice that `offset` and `limit` select."""
+        """Return the items that the query parameters `offset` and `limit` select."""
         start, limit = max(0, self.number("offset", 0)), self.number("limit", -1)
         return list(items[start : start + limit] if limit > 0 else items[start:])
 
@@ -167,13 +172,13 @@ def json_body(request: RestRequest) -> dict[str, Any]:
 
 
 def submitted_schema(asked: RegistryRequest) -> SubmittedSchema:
-    """The schema in a request's body. Raises RegistryError."""
+    """Read the schema from a request's body. Raise RegistryError if a field has the wrong type."""
     body = json_body(asked.request)
     text, kind = body.get("schema") or "", body.get("schemaType") or "AVRO"
     numbers = {name: body.get(name) for name in ("id", "version")}
     if not isinstance(text, str) or not isinstance(kind, str):
         raise errors.invalid_schema("`schema` and `schemaType` must be strings")
-    if any(each is not None and type(each) is not int for each in numbers.values()):
+    if any(number is not None and type(number) is not int for number in numbers.values()):
         raise errors.invalid_schema("`id` and `version` must be integers")
     return SubmittedSchema(
         text=text,
@@ -188,19 +193,21 @@ def submitted_schema(asked: RegistryRequest) -> SubmittedSchema:
 
 
 def _or_none(body: Mapping[str, Any], name: str) -> Any:
-    found = body.get(name)
-    if found is not None and not isinstance(found, dict):
+    """Return an optional JSON object from the body. Raise RegistryError if the field has another type."""
+    value = body.get(name)
+    if value is not None and not isinstance(value, dict):
         raise errors.invalid_schema(f"`{name}` must be an object")
-    return found
+    return value
 
 
-def _references(given: Any) -> tuple[SchemaReference, ...]:
-    if given is None:
+def _references(entries: Any) -> tuple[SchemaReference, ...]:
+    """Parse the `references` field of a request. Raise RegistryError if it is malformed."""
+    if entries is None:
         return ()
     try:
-        found = tuple(SchemaReference(each["name"], each["subject"], each["version"]) for each in given)
+        references = tuple(SchemaReference(entry["name"], entry["subject"], entry["version"]) for entry in entries)
     except (KeyError, TypeError):
         raise errors.invalid_schema("`references` must be a list of objects with name, subject and version") from None
-    if any((type(each.name), type(each.subject), type(each.version)) != (str, str, int) for each in found):
+    if any((type(ref.name), type(ref.subject), type(ref.version)) != (str, str, int) for ref in references):
         raise errors.invalid_schema("a reference needs a name, a subject and a version number")
-    return found
+    return references

@@ -1,33 +1,7 @@
-"""The registry has the REST API of Confluent's schema registry, with the same error codes and media types.
+"""Maps the paths of Confluent's schema registry API to their handlers, and authenticates each request.
 
-`S` is a subject, and `V` is a version. Query parameters are in parentheses.
-
-- `/subjects`: GET (`subjectPrefix`, `deleted`, `deletedOnly`, `offset`, `limit`) lists all contexts by default.
-- `/subjects/S`: POST (`normalize`, `deleted`, `format`) looks up a schema. DELETE (`permanent`).
-- `/subjects/S/versions`: GET. POST (`normalize`, `migration`) registers a schema.
-- `/subjects/S/versions/V`: GET (`deleted`, `format`, `referenceFormat`). DELETE (`permanent`). `V` may be `latest`.
-- `/subjects/S/versions/V/schema`: GET returns only the schema's text.
-- `/subjects/S/versions/V/referencedby`: GET.
-- `/subjects/S/metadata`: GET (`key`, `value`, both repeatable) returns the latest version with these properties.
-- `/schemas`: GET (`subjectPrefix`, `latestOnly`, `deleted`, `aliases`, `ruleType`, `offset`, `limit`).
-- `/schemas/ids/ID[/schema|/subjects|/versions]`: GET (`subject`, `format`, `fetchMaxId`, `deleted`).
-- `/schemas/guids/GUID[/ids]`, `/schemas/types`, `/v1/metadata/id`, `/v1/metadata/version`: GET.
-- `/compatibility/subjects/S/versions[/V]`: POST (`verbose`, `normalize`).
-- `/config[/S]`, `/mode[/S]`: GET (`defaultToGlobal`). PUT (`force` for modes). DELETE (`recursive` for modes).
-- `/contexts`: GET (`contextPrefix`).
-- `/contexts/CONTEXT`: DELETE removes an empty context. The paths below it apply to the subjects of that context.
-- `/tenants[/TENANT]` shows what tenants store. The paths below it apply to the subjects of that tenant.
-- `/health`: GET needs no login. The status is 503 while there is no leader.
-- `/metrics`: GET needs no login, and returns metrics for Prometheus.
-
-A request body without a JSON media type, as `curl -d` sends it, is accepted too. Incompatibilities are reported in
-Confluent's form, `{errorType:'...', description:'...'}`.
-
-Associations, exporters, schema linking, the mode `FORWARD` and changing tags are not supported. Metadata and rule sets
-are stored and returned, but executing the rules is left to the serializers.
-
-Implementation:
-This module has the route table, authentication, `/health` and `/metrics`.
+Most routes also exist below `/contexts/CONTEXT`. On a cluster with logins, they exist below `/tenants/TENANT` and
+`/topics/TOPIC` too. `/health` and `/metrics` are implemented here, and need no login.
 """
 
 from __future__ import annotations
@@ -64,13 +38,13 @@ CHALLENGE_HEADERS = {401: {"WWW-Authenticate": 'Basic realm="schema registry"'}}
 
 @dataclass
 class RegistryRestApi:
-    """`routes` are for a RestServer."""
+    """The registry's REST API. Pass the result of `routes` to a RestServer."""
 
     topic: SchemasTopic
     leadership: LeaderElection
     log_in: LogIn
     cluster_id: str = ""
-    cas: TrustedCas | None = None  # of other registries that use https
+    cas: TrustedCas | None = None  # the CAs that are trusted when forwarding over HTTPS
     tenants: TenantDirectory | None = None  # None on a cluster without logins
     tenant_limits: TenantSchemaLimits = field(default_factory=TenantSchemaLimits)
 
@@ -78,6 +52,7 @@ class RegistryRestApi:
         self._changes = WriteHandlers(self.topic, self.leadership, self.cas, self.tenant_limits)
 
     def routes(self) -> list[RestRoute]:
+        """Return all routes, including their variants with a context, tenant or topic prefix."""
         subject, version = "/subjects/{subject}", "/subjects/{subject}/versions/{version}"
         in_context: list[tuple[str, str, RegistryHandler]] = [
             ("GET", "/schemas/ids/{id}", schema_ids.schema),
@@ -108,26 +83,26 @@ class RegistryRestApi:
         ):
             for scope in (path, path + "/{subject}"):
                 in_context += [("GET", scope, read), ("PUT", scope, put), ("DELETE", scope, delete)]
-        every: list[tuple[str, str, RegistryHandler]] = [
+        table: list[tuple[str, str, RegistryHandler]] = [
             *in_context,
             ("GET", "/", lambda _: {}),
             ("GET", "/v1/metadata/id", self._id),
             ("GET", "/v1/metadata/version", lambda _: {"version": __version__, "commitId": ""}),
         ]
         in_context.append(("DELETE", "", self._changes.delete_context))
-        every += [(method, "/contexts/{context}" + path, answer) for method, path, answer in in_context]
+        table += [(method, "/contexts/{context}" + path, answer) for method, path, answer in in_context]
         if self.tenants is not None:
             prefixes = ("/tenants/{tenant}", "/topics/{topic}")
-            prefixable = [(method, path, answer) for method, path, answer in every if path != "/"]
-            every += [(method, prefix + path, answer) for prefix in prefixes for method, path, answer in prefixable]
-            every += [
+            prefixable = [(method, path, answer) for method, path, answer in table if path != "/"]
+            table += [(method, prefix + path, answer) for prefix in prefixes for method, path, answer in prefixable]
+            table += [
                 ("GET", "/tenants", partial(administration.usage, self.tenants)),
                 ("DELETE", "/tenants/{name}", partial(administration.purge_deleted, self.tenants, self._changes)),
             ]
         return [
             route("GET", "/health", self._health),
             route("GET", "/metrics", self._metrics),
-            *(route(method, path, self._handler(answer)) for method, path, answer in every),
+            *(route(method, path, self._handler(answer)) for method, path, answer in table),
         ]
 
     def close(self) -> None:
@@ -135,26 +110,28 @@ class RegistryRestApi:
         if self.tenants is not None:
             self.tenants.close()
 
-    def _handler(self, answer: RegistryHandler) -> RestHandler:
+    def _handler(self, handler: RegistryHandler) -> RestHandler:
+        """Wrap a handler with content negotiation, authentication, tenant routing and error responses."""
+
         def handle(request: RestRequest) -> RestResponse:
             try:
                 media_types.check(request)
                 caller = authenticate(self.log_in, request.headers.get("Authorization"))
                 asked = RegistryRequest(request, caller, self.topic.view)
-                found = answer(asked if self.tenants is None else routed(self.tenants, asked))
+                result = handler(asked if self.tenants is None else routed(self.tenants, asked))
             except RegistryError as refusal:
                 body = {"error_code": refusal.code, "message": str(refusal)}
                 return RestResponse(
                     body, refusal.status, media_types.content_type(request), CHALLENGE_HEADERS.get(refusal.status, {})
                 )
-            if isinstance(found, RestResponse):
-                return found
-            return RestResponse(found, content_type=media_types.content_type(request))
+            if isinstance(result, RestResponse):
+                return result
+            return RestResponse(result, content_type=media_types.content_type(request))
 
         return handle
 
     def _health(self, _request: RestRequest) -> RestResponse:
-        """For load balancers and probes. It needs no login, so it shows no subject names."""
+        """Report the registry's health to load balancers and probes. No login is needed, so no subjects are named."""
         state = self.topic.view.state
         leader = self.leadership.leads or bool(state.leader)
         ok = leader and not self.topic.problem
@@ -167,7 +144,7 @@ class RegistryRestApi:
         return RestResponse(body, 200 if ok else 503)
 
     def _metrics(self, _request: RestRequest) -> RestResponse:
-        """Served without a login, so they have no labels."""
+        """Return the Prometheus metrics. They have no labels, because no login is needed to read them."""
         lines = [
             _LEADS.alone(int(self.leadership.leads)),
             _READ_ONLY.alone(int(bool(self.leadership.read_only))),
@@ -177,6 +154,7 @@ class RegistryRestApi:
         return RestResponse("".join(lines).encode(), content_type=PROMETHEUS)
 
     def _id(self, asked: RegistryRequest) -> Any:
+        """Handle `GET /v1/metadata/id`: return the ids of the Kafka cluster and of the registry."""
         cluster_id = self.cluster_id if asked.tenant is None else asked.tenant.id
         clusters = {"kafka-cluster": cluster_id, "schema-registry-cluster": self.leadership.group}
         return {"id": "", "scope": {"path": [], "clusters": clusters}}

@@ -15,64 +15,72 @@ from moldau.security.acl import AclOperation
 
 
 def schema(asked: RegistryRequest) -> Any:
+    """Handle `GET /schemas/ids/ID`: return the schema with this id."""
     version = _with_id(asked)[0]
-    found = schema_fields(version, asked)
+    body = schema_fields(version, asked)
     if asked.accepts_unknown_fields:
-        found |= {"subject": version.subject, "version": version.version}
+        body |= {"subject": version.subject, "version": version.version}
     if asked.flag("fetchMaxId"):
-        found["maxId"] = asked.state.largest_id(context_of(version.subject))
+        body["maxId"] = asked.state.largest_id(context_of(version.subject))
     if asked.warning:
-        found["warning"] = asked.warning
-    return found
+        body["warning"] = asked.warning
+    return body
 
 
 def text(asked: RegistryRequest) -> Any:
+    """Handle `GET /schemas/ids/ID/schema`: return only the schema's text."""
     return raw_response(_with_id(asked)[0], asked)
 
 
 def subjects(asked: RegistryRequest) -> Any:
-    return asked.page(list(dict.fromkeys(each.subject for each in _matching_versions(asked))))
+    """Handle `GET /schemas/ids/ID/subjects`: list the subjects that use the schema."""
+    return asked.page(list(dict.fromkeys(version.subject for version in _matching_versions(asked))))
 
 
 def versions(asked: RegistryRequest) -> Any:
-    return asked.page([{"subject": each.subject, "version": each.version} for each in _matching_versions(asked)])
+    """Handle `GET /schemas/ids/ID/versions`: list the versions that use the schema."""
+    return asked.page([{"subject": match.subject, "version": match.version} for match in _matching_versions(asked)])
 
 
 def versions_in_path(asked: RegistryRequest) -> list[SchemaVersion]:
-    """The readable versions with the id or GUID in the path. Raises RegistryError."""
+    """Return the readable versions with the id or GUID in the path. Raise RegistryError if there are none."""
     return _with_guid(asked) if "guid" in asked.request.path else _with_id(asked)
 
 
 def _matching_versions(asked: RegistryRequest) -> list[SchemaVersion]:
+    """Return the versions with the id in the path, filtered by the `subject` and `deleted` parameters."""
     wanted = _subject_parameter(asked).name
     return [
-        each
-        for each in _with_id(asked)
-        if (asked.flag("deleted") or not each.is_deleted) and wanted in ("", parse(each.subject).name)
+        version
+        for version in _with_id(asked)
+        if (asked.flag("deleted") or not version.is_deleted) and wanted in ("", parse(version.subject).name)
     ]
 
 
 def _subject_parameter(asked: RegistryRequest) -> QualifiedSubject:
-    """The `subject` parameter, whose context determines what an id means."""
-    given = asked.text("subject")
-    return parse(asked.state.resolve_alias(asked.qualified(given))) if given else QualifiedSubject(asked.context, "")
+    """Parse the `subject` query parameter, which selects the context in which a schema id is looked up."""
+    name = asked.text("subject")
+    return parse(asked.state.resolve_alias(asked.qualified(name))) if name else QualifiedSubject(asked.context, "")
 
 
 def _with_id(asked: RegistryRequest) -> list[SchemaVersion]:
-    """The versions with an id that the caller may read. Raises RegistryError."""
+    """Return the readable versions with the id in the path, preferring the subject that the query names.
+
+    Raise RegistryError if there are none.
+    """
     text = asked.request.path["id"]
     if not text.isdecimal() or not text.isascii() or int(text[:11]) > schema_changes.INT32_MAX:
         raise RegistryError(404, f"{text!r} is not the id of a schema")
     wanted = _subject_parameter(asked)
-    found = asked.state.with_id(int(text), wanted.context)
+    matches = asked.state.with_id(int(text), wanted.context)
     if wanted.name:
-        same = [each for each in found if parse(each.subject).name == wanted.name]
+        same = [match for match in matches if parse(match.subject).name == wanted.name]
         if not same:
-            # A client of the default context may have read a record of another one.
-            others = (each for name in asked.state.contexts() for each in asked.state.with_id(int(text), name))
-            same = [each for each in others if parse(each.subject).name == wanted.name]
-        found = same or found
-    return _readable(asked, found, text)
+            # A client of the default context may have read a record whose schema is in another context.
+            others = (match for name in asked.state.contexts() for match in asked.state.with_id(int(text), name))
+            same = [match for match in others if parse(match.subject).name == wanted.name]
+        matches = same or matches
+    return _readable(asked, matches, text)
 
 
 def schema_by_guid(asked: RegistryRequest) -> Any:
@@ -81,12 +89,12 @@ def schema_by_guid(asked: RegistryRequest) -> Any:
 
 
 def ids_of_guid(asked: RegistryRequest) -> Any:
-    places = dict.fromkeys((context_of(each.subject), each.id) for each in _with_guid(asked))
+    places = dict.fromkeys((context_of(version.subject), version.id) for version in _with_guid(asked))
     return [{"context": context, "id": schema_id} for context, schema_id in places]
 
 
 def parse_guid(text: str) -> bytes:
-    """Empty if it is not one."""
+    """Return the bytes of a GUID, or empty bytes if `text` is not hexadecimal."""
     try:
         return bytes.fromhex(text.replace("-", ""))
     except ValueError:
@@ -99,7 +107,10 @@ def _with_guid(asked: RegistryRequest) -> list[SchemaVersion]:
 
 
 def _readable(asked: RegistryRequest, matches: list[SchemaVersion], schema_id: str) -> list[SchemaVersion]:
-    """Raises RegistryError if the caller may read none. It names no subject, because anybody can guess ids."""
+    """Return the versions that the caller may read, or raise RegistryError if there are none.
+
+    The error names no subject, because anybody can guess ids.
+    """
     if not matches:
         raise errors.schema_not_found(schema_id)
     allowed = asked.caller.allowed(AclOperation.READ, {version.subject for version in matches})

@@ -16,12 +16,12 @@ from moldau.worker.rest import RestResponse
 
 
 def raw_response(version: SchemaVersion, asked: RegistryRequest) -> RestResponse:
-    """The schema text alone, not wrapped in JSON."""
+    """Return a response with only the schema's text, not wrapped in JSON."""
     return RestResponse(text_of(version, asked).encode(), content_type=content_type(asked.request))
 
 
 def text_of(version: SchemaVersion, asked: RegistryRequest) -> str:
-    """The schema in the form that `format` names."""
+    """Return the schema's text in the form that the `format` query parameter asks for."""
     form = asked.request.query.get("format", "")
     if not form:
         return version.text
@@ -34,25 +34,26 @@ def text_of(version: SchemaVersion, asked: RegistryRequest) -> str:
 
 
 def schema_fields(version: SchemaVersion, asked: RegistryRequest) -> dict[str, Any]:
-    """The response fields that belong to a schema id."""
-    found: dict[str, Any] = {}
+    """Return the JSON fields that describe a version's schema in a response."""
+    fields: dict[str, Any] = {}
     if version.kind != "AVRO":
-        found["schemaType"] = version.kind
+        fields["schemaType"] = version.kind
     if version.references:
-        found["references"] = [each.fields() for each in _references(version, asked)]
+        fields["references"] = [reference.fields() for reference in _references(version, asked)]
     if version.metadata:
-        found["metadata"] = version.metadata
+        fields["metadata"] = version.metadata
     if version.rule_set:
-        found["ruleSet"] = version.rule_set
+        fields["ruleSet"] = version.rule_set
     if asked.accepts_unknown_fields:
-        found |= {"guid": version.guid, "ts": version.stored_at_ms, "deleted": version.is_deleted}
-    return {"schema": text_of(version, asked), **found}
+        fields |= {"guid": version.guid, "ts": version.stored_at_ms, "deleted": version.is_deleted}
+    return {"schema": text_of(version, asked), **fields}
 
 
 def _references(version: SchemaVersion, asked: RegistryRequest) -> Iterable[SchemaReference]:
+    """Return a version's references, with context-qualified subjects if the query asks for that."""
     if (asked.text("referenceFormat") or "").lower() != "qualified":
         return version.references
-    return [each._replace(subject=qualify(each.subject, version.subject)) for each in version.references]
+    return [ref._replace(subject=qualify(ref.subject, version.subject)) for ref in version.references]
 
 
 def version_json(version: SchemaVersion, asked: RegistryRequest) -> dict[str, Any]:

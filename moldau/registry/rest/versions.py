@@ -15,18 +15,22 @@ from moldau.security.acl import AclOperation
 
 
 def subjects(asked: RegistryRequest) -> Any:
+    """Handle `GET /subjects`: list the subjects that the caller may read."""
     only_deleted = asked.flag("deletedOnly")
     prefix = _prefix(asked, ANY_CONTEXT)
-    found = asked.state.subjects(prefix, deleted=asked.flag("deleted") or only_deleted)
+    names = asked.state.subjects(prefix, deleted=asked.flag("deleted") or only_deleted)
     if only_deleted:
-        found = [each for each in found if asked.state.latest(each) is None]
+        names = [name for name in names if asked.state.latest(name) is None]
     elif shared := _shared_subjects(asked, prefix):
-        found = sorted({*found, *shared})
-    return asked.page(_readable(asked, found))
+        names = sorted({*names, *shared})
+    return asked.page(_readable(asked, names))
 
 
 def _shared_subjects(asked: RegistryRequest, prefix: str) -> dict[str, RegistryRequest]:
-    """The subjects of shared topics, each with its view. The caller's own subject of the same name hides one."""
+    """Map the subjects that other tenants share with the caller to requests that can read them.
+
+    A shared subject is left out if the caller has its own subject with that name.
+    """
     return {
         name: view
         for view in asked.shared_views()
@@ -36,11 +40,11 @@ def _shared_subjects(asked: RegistryRequest, prefix: str) -> dict[str, RegistryR
 
 
 def _prefix(asked: RegistryRequest, default: str) -> str:
-    """The `subjectPrefix` parameter; without a context it refers to the default one."""
-    given = asked.text("subjectPrefix")
+    """Return the `subjectPrefix` query parameter, qualified with the path's context if there is one."""
+    prefix = asked.text("subjectPrefix")
     if "context" in asked.request.path:
-        return asked.qualified(given or "")
-    return default if given is None else given
+        return asked.qualified(prefix or "")
+    return default if prefix is None else prefix
 
 
 def _readable(asked: RegistryRequest, names: Iterable[str]) -> list[str]:
@@ -50,28 +54,32 @@ def _readable(asked: RegistryRequest, names: Iterable[str]) -> list[str]:
 
 
 def schemas(asked: RegistryRequest) -> Any:
+    """Handle `GET /schemas`: list the readable versions that match the query's filters."""
     deleted, only_latest, rule_type = asked.flag("deleted"), asked.flag("latestOnly"), asked.text("ruleType")
     prefix = _prefix(asked, "")
     aliases = asked.state.aliases() if asked.flag("aliases") else {}
     aliases = {name: visible for name, others in aliases.items() if (visible := _readable(asked, others))}
-    meant = [name for name, others in aliases.items() if any(matches(each, prefix) for each in others)]
+    aliased = [name for name, others in aliases.items() if any(matches(alias, prefix) for alias in others)]
     shared = _shared_subjects(asked, prefix)
-    names = sorted({*asked.state.subjects(prefix, deleted=deleted), *meant, *shared})
-    found: list[SchemaVersion] = []
+    names = sorted({*asked.state.subjects(prefix, deleted=deleted), *aliased, *shared})
+    selected: list[SchemaVersion] = []
     for name in _readable(asked, names):
         versions = shared.get(name, asked).state.versions(name, deleted=deleted)
-        found += versions[-1:] if only_latest else versions
+        selected += versions[-1:] if only_latest else versions
     if rule_type:
-        found = [each for each in found if data_contracts.has_rule(each.rule_set, rule_type)]
+        selected = [version for version in selected if data_contracts.has_rule(version.rule_set, rule_type)]
     return [
-        version_json(each, shared.get(each.subject, asked))
-        | ({"aliases": aliases[each.subject]} if each.subject in aliases else {})
-        for each in asked.page(found)
+        version_json(version, shared.get(version.subject, asked))
+        | ({"aliases": aliases[version.subject]} if version.subject in aliases else {})
+        for version in asked.page(selected)
     ]
 
 
 def parse_version(state: RegistryState, subject: str, text: str) -> int:
-    """Parse `latest` or a version number, which need not exist. Raises RegistryError."""
+    """Convert `latest` or a number to a version number, without checking that a numbered version exists.
+
+    Raise RegistryError for invalid text, or if there is no latest version.
+    """
     if text.lower() in ("latest", "-1"):
         latest = state.latest(subject)
         if latest is None:
@@ -83,7 +91,10 @@ def parse_version(state: RegistryState, subject: str, text: str) -> int:
 
 
 def requested_version(asked: RegistryRequest, *, deleted: bool = False) -> SchemaVersion:
-    """The version that the path names. `deleted` includes soft-deleted ones, whatever the query says."""
+    """Return the version that the path names, or raise RegistryError.
+
+    `deleted` includes soft-deleted versions even if the query does not ask for them.
+    """
     asked.caller.require(AclOperation.READ, asked.subject)
     deleted = deleted or asked.flag("deleted")
     subject = next((name for name in asked.subjects if asked.state.versions(name, deleted=deleted)), asked.subject)
@@ -120,9 +131,10 @@ def version_numbers(asked: RegistryRequest) -> Any:
 
 
 def by_metadata(asked: RegistryRequest) -> Any:
-    given = asked.request.query_pairs
-    names = [value for name, value in given if name == "key"]
-    wanted = dict(zip(names, [value for name, value in given if name == "value"], strict=False))
+    """Return the subject's latest version whose metadata has the properties that the query lists."""
+    pairs = asked.request.query_pairs
+    names = [value for name, value in pairs if name == "key"]
+    wanted = dict(zip(names, [value for name, value in pairs if name == "value"], strict=False))
     for version in reversed(_subject_versions(asked, deleted=asked.flag("deleted"))):
         if all(data_contracts.property_of(version.metadata, name) == value for name, value in wanted.items()):
             return version_json(version, asked)
@@ -130,19 +142,21 @@ def by_metadata(asked: RegistryRequest) -> Any:
 
 
 def referenced_by(asked: RegistryRequest) -> Any:
+    """List the ids of the readable schemas that refer to the version in the path."""
     version = requested_version(asked, deleted=True)
     return asked.page(asked.readable_ids(list(asked.state.referring(*version.place))))
 
 
 def find(asked: RegistryRequest) -> Any:
+    """Handle `POST /subjects/SUBJECT`: look up the version that has the submitted schema."""
     asked.caller.require(AclOperation.READ, asked.subject)
     deleted = asked.flag("deleted")
-    wanted, is_there = submitted_schema(asked), False
+    wanted, subject_exists = submitted_schema(asked), False
     asked.require_references(asked.subject, wanted.references)
     for subject in asked.subjects:
         if asked.state.versions(subject, deleted=deleted):
-            is_there = True
+            subject_exists = True
             version = schema_changes.find(*asked.view, subject, wanted, deleted=deleted)
             if version is not None:
                 return version_json(version, asked)
-    raise errors.schema_not_found() if is_there else errors.subject_not_found(asked.subject)
+    raise errors.schema_not_found() if subject_exists else errors.subject_not_found(asked.subject)

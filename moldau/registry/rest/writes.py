@@ -30,14 +30,14 @@ from moldau.security.acl import AclOperation
 from moldau.worker.rest import NO_CONTENT, REQUESTS_MAX, RestResponse
 
 OK = 200
-LEADER_WAIT_S = 15.0  # for another registry to lead after a crash
+LEADER_WAIT_S = 15.0  # how long a write waits for a new leader
 LEADER_POLL_S = 0.1
 WAITING_MAX = REQUESTS_MAX // 2
-CATCH_UP_S = 5.0  # for a follower to read what the leader wrote
+CATCH_UP_S = 5.0  # how long a follower waits to read what the leader wrote
 
 
 class WriteHandlers:
-    """Thread-safe. `cas`: the CAs of other registries that use https."""
+    """Handles the registry's write requests, on any thread. `cas` holds the CAs for forwarding over HTTPS."""
 
     def __init__(
         self, topic: SchemasTopic, leadership: LeaderElection, cas: TrustedCas | None, limits: TenantSchemaLimits
@@ -52,32 +52,34 @@ class WriteHandlers:
         self._forwarder.close()
 
     def register(self, asked: RegistryRequest) -> Any:
-        subject, given = asked.subject, submitted_schema(asked)
+        """Handle `POST /subjects/SUBJECT/versions`: register a schema and return its id."""
+        subject, submitted = asked.subject, submitted_schema(asked)
         asked.caller.require(AclOperation.WRITE, subject)
-        asked.require_references(subject, given.references)
-        # A caller with ALTER could also change the subject's level.
+        asked.require_references(subject, submitted.references)
+        # Skipping the check needs ALTER, which would also allow the caller to change the compatibility level.
         if asked.flag("migration") and asked.caller.allowed(AclOperation.ALTER, [subject]):
-            given = replace(given, is_migration=True)
+            submitted = replace(submitted, is_migration=True)
 
         def show(version: SchemaVersion) -> Any:
+            """Return the response body for a registered version."""
             if not asked.accepts_unknown_fields:
                 return {"id": version.id}
-            found = {"id": version.id, "version": version.version, "guid": version.guid}
+            body = {"id": version.id, "version": version.version, "guid": version.guid}
             # Clients keep using the schema that they sent, so return it if metadata or rules may have been added.
-            return {**found, **version_json(version, asked)} if version.metadata or version.rule_set else found
+            return {**body, **version_json(version, asked)} if version.metadata or version.rule_set else body
 
-        # An existing schema needs no leader, and most requests of serializers are for one.
+        # Serializers mostly register schemas that already exist, and those requests need no leader.
         try:
-            known = schema_changes.register(*asked.view, subject, given)
+            known = schema_changes.register(*asked.view, subject, submitted)
         except RegistryError:
-            known = None  # the leader may know more
+            known = None  # the leader's state may be newer
         if known is not None and not known.records:
             return show(known.answer)
-        if given.id is not None:
+        if submitted.id is not None:
             # All subjects of a context share its ids: one large id would use them up for everybody.
             asked.caller.require_cluster(AclOperation.ALTER)
         try:
-            return self._write(asked, lambda view: schema_changes.register(*view, subject, given), show)
+            return self._write(asked, lambda view: schema_changes.register(*view, subject, submitted), show)
         except RegistryError as refusal:
             if refusal.code == errors.INCOMPATIBLE and not asked.may_read_references(asked.state.versions(subject)):
                 raise errors.incompatible(subject, [errors.HIDDEN_REASONS]) from None
@@ -127,7 +129,7 @@ class WriteHandlers:
         return reply._replace(status=NO_CONTENT) if reply.status == OK else reply
 
     def _write(self, asked: RegistryRequest, decide: Decide, show: Callable[[Any], Any] | None = None) -> RestResponse:
-        """`decide` gets the schemas of the request's tenant."""
+        """Perform a write within the request's tenant, so that `decide` sees only that tenant's schemas."""
         if asked.is_shared:
             raise RegistryError(
                 40301, "This subject belongs to a topic of another tenant. Operators change it at /tenants/NAME/..."
@@ -137,7 +139,10 @@ class WriteHandlers:
         return self.write(asked, partial(inside_tenant, asked.tenant, self._limits, decide), show)
 
     def write(self, asked: RegistryRequest, decide: Decide, show: Callable[[Any], Any] | None = None) -> RestResponse:
-        """Decide on the leader, against the whole topic."""
+        """Perform a write if this registry leads, and otherwise forward the request to the leader.
+
+        `decide` sees the schemas of all tenants. `show` converts its result to the response body.
+        """
         request = asked.request
         deadline = time.monotonic() + LEADER_WAIT_S
         while True:
@@ -162,7 +167,10 @@ class WriteHandlers:
         return RestResponse(body, OK, content_type(request), headers)
 
     def _wait_for_leader(self, deadline: float) -> None:
-        """Sleep briefly. Raises RegistryError after the deadline, or if so many wait that reads would be starved."""
+        """Sleep briefly before the next attempt to reach a leader.
+
+        Raise RegistryError after the deadline, or if more waiting writes would leave no threads for reads.
+        """
         if time.monotonic() > deadline or not self._waiting.acquire(blocking=False):
             raise RegistryError(errors.NO_LEADER, "There is currently no leader; retry the request")
         try:

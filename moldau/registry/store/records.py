@@ -12,8 +12,8 @@
 Global settings have no subject; some versions write it as null. The topic is compacted by key bytes, so a change must
 reuse the exact key that is in the topic. Unknown records are ignored.
 
-Confluent's registry ignores the value of NOOP. Ours stores there the leader's address and the largest id ever assigned
-in each context, since the record with that id may have been deleted.
+Confluent's registry ignores the value of a NOOP record. Moldau uses it for the leader's address and for the largest id
+ever assigned in each context, since the record with that id may have been deleted.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class KeyType(StrEnum):
 
 
 class SchemasKey(NamedTuple):
-    """A parsed record key. `name`: a subject or a context; None for a global setting."""
+    """A parsed record key. `name` is a subject or a context, or None for a global setting."""
 
     kind: KeyType
     name: str | None = None
@@ -66,12 +66,12 @@ class SchemasRecord(NamedTuple):
 
 
 def encode(fields: Mapping[str, Any]) -> bytes:
-    """JSON with the same bytes as Confluent's registry writes for the same fields."""
+    """Encode fields as JSON, with exactly the bytes that Confluent's registry writes."""
     return json.dumps(fields, ensure_ascii=False, separators=(",", ":")).encode()
 
 
 def parse_key(data: bytes | None) -> SchemasKey | None:
-    """None for an unknown key."""
+    """Parse the key of a `_schemas` record. Return None if it is malformed or of an unknown type."""
     fields = parse_value(data)
     try:
         kind = KeyType(fields["keytype"])
@@ -91,9 +91,9 @@ def parse_key(data: bytes | None) -> SchemasKey | None:
 
 
 def parse_value(data: bytes | None) -> dict[str, Any]:
-    """The fields of a value; empty if it is not a JSON object."""
+    """Decode a JSON object. Return an empty dict for any other data."""
     try:
-        found = msgspec.json.decode(data or b"")
+        value = msgspec.json.decode(data or b"")
     except (msgspec.DecodeError, RecursionError):
         return {}
-    return found if isinstance(found, dict) else {}
+    return value if isinstance(value, dict) else {}

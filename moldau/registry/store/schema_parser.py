@@ -18,14 +18,17 @@ REFERENCES_MAX = 1000
 
 
 class SchemaParser:
-    """Thread-safe."""
+    """Parses and caches schemas, resolving their references in a registry state. It is thread-safe."""
 
     def __init__(self, state: RegistryState) -> None:
         self._state = state
         self._parse = lru_cache(CACHE_MAX)(parse)
 
     def for_state(self, state: RegistryState) -> SchemaParser:
-        """A parser for another state. It shares the cache, whose keys are whole texts: one bound for all tenants."""
+        """Return a parser for another state that shares this parser's cache.
+
+        Sharing gives all tenants one memory limit. It is safe because the cache is keyed by complete schema texts.
+        """
         parser = SchemaParser(state)
         parser._parse = self._parse
         return parser
@@ -33,7 +36,10 @@ class SchemaParser:
     def parse(
         self, subject: str, kind: str, text: str, references: Sequence[SchemaReference] = (), *, strict: bool = True
     ) -> ParsedSchema:
-        """References are resolved in the context of `subject`. `strict` is that of `parse`. Raises RegistryError."""
+        """Parse a schema, resolving its references in the context of `subject`.
+
+        Raise RegistryError if it is invalid. `strict` adds the checks for new schemas.
+        """
         if kind not in SCHEMA_TYPES:
             raise invalid_schema(f"{kind!r} is not a schema type; use AVRO, JSON or PROTOBUF")
         resolved = tuple(self._resolved(subject, references))
@@ -45,38 +51,39 @@ class SchemaParser:
             raise invalid_schema("it is nested too deeply") from None
 
     def of(self, version: SchemaVersion) -> ParsedSchema:
+        """Parse the schema of a stored version."""
         return self.parse(version.subject, version.kind, version.text, version.references, strict=False)
 
     def referred(self, subject: str, reference: SchemaReference, *, deleted: bool = True) -> SchemaVersion:
-        """The version that a reference points to; -1 means the latest. Raises RegistryError.
+        """Return the version that a reference points to, or raise RegistryError. Version -1 means the latest.
 
         `deleted` includes soft-deleted versions, which stored schemas may still need.
         """
         name = subjects.qualify(reference.subject, subject)
         state = self._state
-        found = state.latest(name) if reference.version == -1 else state.version(name, reference.version)
-        if found is None or (found.is_deleted and not deleted):
+        version = state.latest(name) if reference.version == -1 else state.version(name, reference.version)
+        if version is None or (version.is_deleted and not deleted):
             number = "latest" if reference.version == -1 else reference.version
             raise invalid_schema(f"it refers to version {number} of subject '{name}', which does not exist")
-        return found
+        return version
 
     def _resolved(self, subject: str, references: Sequence[SchemaReference]) -> list[ReferencedText]:
-        """All referenced schemas, dependencies first."""
-        found: dict[str, ReferencedText] = {}
+        """Return the texts of all directly and indirectly referenced schemas, dependencies first."""
+        texts: dict[str, ReferencedText] = {}
         seen: set[tuple[str, str, int]] = set()
 
         def follow(parent: str, wanted: Sequence[SchemaReference], depth: int) -> None:
             if depth > DEPTH_MAX or len(seen) > REFERENCES_MAX:
                 raise invalid_schema("it needs too many other schemas")
-            for each in wanted:
-                version = self.referred(parent, each)
-                if (place := (each.name, *version.place)) in seen:
+            for reference in wanted:
+                version = self.referred(parent, reference)
+                if (place := (reference.name, *version.place)) in seen:
                     continue
                 seen.add(place)
                 follow(version.subject, version.references, depth + 1)
-                known = found.setdefault(each.name, ReferencedText(each.name, version.text))
+                known = texts.setdefault(reference.name, ReferencedText(reference.name, version.text))
                 if known.text != version.text:
-                    raise invalid_schema(f"it refers to two different schemas by the name '{each.name}'")
+                    raise invalid_schema(f"it refers to two different schemas by the name '{reference.name}'")
 
         follow(subject, references, 0)
-        return list(found.values())
+        return list(texts.values())

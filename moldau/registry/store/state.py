@@ -30,7 +30,7 @@ DIGEST_BYTES = 16
 
 @dataclass(frozen=True)
 class SchemaVersion:
-    """A version of a subject. `fields` are its record's, including unknown ones."""
+    """A version of a subject. `fields` holds all fields of its record, including unknown ones."""
 
     subject: str
     version: int
@@ -56,7 +56,7 @@ class SchemaVersion:
 
     @cached_property
     def digest(self) -> bytes:
-        """Equal for equal contents; the GUID of the schema."""
+        """The hash of the schema's content, which also serves as its GUID."""
         try:
             stored = base64.b64decode(self.fields.get("md5") or "", validate=True)
         except (binascii.Error, TypeError, ValueError):
@@ -71,10 +71,13 @@ class SchemaVersion:
 
 
 def digest_of(text: str, references: tuple[SchemaReference, ...], metadata: Any, rule_set: Any) -> bytes:
-    """As Confluent's registry computes it; with metadata or rules it has a form of its own."""
+    """Return the MD5 hash of a schema's content.
+
+    It matches the hash of Confluent's registry, except for schemas with metadata or rules.
+    """
     hashed = hashlib.md5(text.encode(), usedforsecurity=False)
-    for each in references:
-        hashed.update(each.name.encode() + each.subject.encode() + each.version.to_bytes(4, "big", signed=True))
+    for ref in references:
+        hashed.update(ref.name.encode() + ref.subject.encode() + ref.version.to_bytes(4, "big", signed=True))
     for extra in (metadata, rule_set):
         if extra:
             hashed.update(encode(extra))
@@ -82,7 +85,10 @@ def digest_of(text: str, references: tuple[SchemaReference, ...], metadata: Any,
 
 
 class RegistryState:
-    """The schemas outside tenants. Each tenant has a state of its own in `tenants`, under its own names."""
+    """The subjects, schemas and settings that were replayed from the topic.
+
+    The top-level state holds the schemas that belong to no tenant. Each tenant has a separate state in `tenants`.
+    """
 
     def __init__(self, id_base: int = 0) -> None:
         self.tenants: dict[TenantKey, RegistryState] = {}
@@ -91,24 +97,26 @@ class RegistryState:
         self._id_base = id_base
         self.leader = ""  # the address in the latest leader record
         self._subjects: dict[str, dict[int, SchemaVersion]] = {}
-        # By context and id. Changed in place: thousands of subjects may have the schema "string". Readers take a copy.
+        # By context and id. The inner dicts change in place, because thousands of subjects may share a schema such as
+        # "string". Readers must copy them.
         self._by_id: dict[tuple[str, int], dict[tuple[str, int], SchemaVersion]] = {}
         self._by_digest: dict[tuple[str, str, bytes], int] = {}  # context, kind, digest
         self._settings: dict[SchemasKey, dict[str, Any]] = {}
-        self._keys: dict[SchemasKey, tuple[bytes, ...]] = {}  # see `keys`; versions with the usual bytes are left out
+        # See `keys`; schema keys in the usual encoding are left out.
+        self._keys: dict[SchemasKey, tuple[bytes, ...]] = {}
         self._contexts: dict[str, None] = {}
         self._largest: dict[str, int] = {}
 
     @classmethod
     def of(cls, versions: Iterable[SchemaVersion]) -> RegistryState:
-        """A state with only these versions."""
+        """Build a state that contains only these versions."""
         state = cls()
         for version in versions:
             state._put(version)
         return state
 
     def of_tenant(self, tenant: TenantKey) -> RegistryState:
-        """Empty if the tenant has stored nothing."""
+        """Return a tenant's state, or a new empty state if the tenant has stored nothing."""
         return self.tenants.get(tenant) or RegistryState(tenant.id_base)
 
     def replay(self, key: bytes | None, value: bytes | None, stored_at_ms: int = 0) -> None:
@@ -127,41 +135,44 @@ class RegistryState:
             self.tenants.pop(tenant, None)
 
     def _count(self, record: SchemasRecord) -> None:
+        """Update the tenant's stored size for a new record or tombstone."""
         self.stored_bytes += size_of(record) - self.sizes.pop(record.key, 0)
         if record.value is not None:
             self.sizes[record.key] = size_of(record)
 
     def _apply(self, key: bytes | None, value: bytes | None, stored_at_ms: int) -> None:
-        found = parse_key(key)
-        if found is None or key is None:
+        """Apply a record to this state according to its key type. Unknown records are ignored."""
+        parsed = parse_key(key)
+        if parsed is None or key is None:
             return
         fields = parse_value(value)
-        match found.kind:
+        match parsed.kind:
             case KeyType.SCHEMA:
-                if found in self._keys or key != found.encode():
-                    self._remember(found, key)
-                self._replay_schema(found, value, fields, stored_at_ms)
+                if parsed in self._keys or key != parsed.encode():
+                    self._remember(parsed, key)
+                self._replay_schema(parsed, value, fields, stored_at_ms)
             case KeyType.CONFIG | KeyType.MODE:
-                self._remember(found, key)
+                self._remember(parsed, key)
                 if value is None:
-                    self._settings.pop(found, None)
-                    if self._keys[found] == (found.encode(),):
-                        del self._keys[found]
+                    self._settings.pop(parsed, None)
+                    if self._keys[parsed] == (parsed.encode(),):
+                        del self._keys[parsed]
                 else:
-                    self._settings[found] = fields
+                    self._settings[parsed] = fields
             case KeyType.DELETE_SUBJECT:
-                self._soft_delete(found.name or "", fields.get("version"))
+                self._soft_delete(parsed.name or "", fields.get("version"))
             case KeyType.CLEAR_SUBJECT if value is not None:
-                self._clear(found.name)
+                self._clear(parsed.name)
             case KeyType.CONTEXT:
-                self._contexts.pop(found.name or "", None)
+                self._contexts.pop(parsed.name or "", None)
                 if value is not None:
-                    self._contexts[found.name or ""] = None
+                    self._contexts[parsed.name or ""] = None
             case KeyType.NOOP:
                 self._replay_leader_record(fields)
 
     def _remember(self, key: SchemasKey, data: bytes) -> None:
-        self._keys[key] = (*(each for each in self._keys.get(key, ()) if each != data), data)
+        """Record `data` as the current encoding of `key`, keeping its earlier encodings."""
+        self._keys[key] = (*(old for old in self._keys.get(key, ()) if old != data), data)
 
     def _replay_schema(self, key: SchemasKey, value: bytes | None, fields: dict[str, Any], stored_at_ms: int) -> None:
         if value is None:
@@ -184,6 +195,7 @@ class RegistryState:
                 self._largest[context] = max(number, self._largest.get(context, 0))
 
     def _put(self, version: SchemaVersion) -> None:
+        """Add a version to the indexes by subject, id and digest."""
         context = context_of(version.subject)
         self._subjects[version.subject] = {**self._subjects.get(version.subject, {}), version.version: version}
         place = context, version.id
@@ -192,6 +204,7 @@ class RegistryState:
         self._largest[context] = max(version.id, self._largest.get(context, 0))
 
     def _remove(self, subject: str, number: int) -> None:
+        """Remove a version from all indexes, if it exists."""
         versions = dict(self._subjects.get(subject, {}))
         old = versions.pop(number, None)
         if old is None:
@@ -214,6 +227,7 @@ class RegistryState:
                 self._put(replace(version, is_deleted=True, fields={**version.fields, "deleted": True}))
 
     def _clear(self, scope: str | None) -> None:
+        """Permanently remove the soft-deleted versions of a subject, a context or the whole registry."""
         for name, versions in list(self._subjects.items()):
             if _in_scope(name, scope):
                 for version in list(versions.values()):
@@ -223,59 +237,59 @@ class RegistryState:
     # Queries
 
     def subjects(self, prefix: str = ANY_CONTEXT, *, deleted: bool = False) -> list[str]:
-        """Sorted. `deleted` includes subjects whose versions are all soft-deleted."""
+        """Return the sorted subjects that match `prefix`. `deleted` includes fully soft-deleted subjects."""
         return sorted(
             name
             for name, versions in list(self._subjects.items())
-            if subjects.matches(name, prefix) and (deleted or any(not each.is_deleted for each in versions.values()))
+            if subjects.matches(name, prefix) and (deleted or any(not entry.is_deleted for entry in versions.values()))
         )
 
     def has_name(self, name: str) -> bool:
-        """Whether a version, even a soft-deleted one, or a setting is stored under this name."""
+        """Return whether a version or a setting is stored under this name. Soft-deleted versions count."""
         return name in self._subjects or any(self.setting(kind, name) for kind in (KeyType.CONFIG, KeyType.MODE))
 
     def has_name_with_prefix(self, prefix: str) -> bool:
-        """Whether `has_name` holds for any name that begins with this text."""
+        """Return whether a version or a setting is stored under any name that starts with `prefix`."""
         names = [*list(self._subjects), *(key.name or "" for key in list(self._settings))]
         return any(name.startswith(prefix) for name in names)
 
     def has_subjects(self, scope: str | None) -> bool:
-        """Whether a subject, a context, or (None) the registry has a version that is not deleted."""
+        """Return whether a subject or context has a version that is not deleted. None means the whole registry."""
         return any(_in_scope(name, scope) for name in self.subjects())
 
     def versions(self, subject: str, *, deleted: bool = False) -> list[SchemaVersion]:
-        """Oldest first."""
-        found = self._subjects.get(subject, {})
-        return [found[number] for number in sorted(found) if deleted or not found[number].is_deleted]
+        """Return a subject's versions, oldest first. `deleted` includes soft-deleted versions."""
+        versions = self._subjects.get(subject, {})
+        return [versions[number] for number in sorted(versions) if deleted or not versions[number].is_deleted]
 
     def version(self, subject: str, number: int) -> SchemaVersion | None:
-        """Includes soft-deleted versions."""
+        """Return one version of a subject, even if it is soft-deleted, or None."""
         return self._subjects.get(subject, {}).get(number)
 
     def latest(self, subject: str) -> SchemaVersion | None:
-        found = self.versions(subject)
-        return found[-1] if found else None
+        versions = self.versions(subject)
+        return versions[-1] if versions else None
 
     def with_id(self, schema_id: int, context: str = DEFAULT_CONTEXT) -> list[SchemaVersion]:
-        """All versions that have the schema of an id, also deleted ones."""
-        return sorted(self._by_id.get((context, schema_id), {}).values(), key=lambda each: each.place)
+        """Return all versions that use this schema id in the context, including soft-deleted versions."""
+        return sorted(self._by_id.get((context, schema_id), {}).values(), key=lambda version: version.place)
 
     def id_of(self, kind: str, digest: bytes, context: str) -> int | None:
-        """The id that a context gave to these contents."""
+        """Return the id of the schema with this digest in the context, or None."""
         return self._by_digest.get((context, kind, digest))
 
     def with_guid(self, digest: bytes) -> list[SchemaVersion]:
-        """All versions that have these contents, in all contexts."""
+        """Return the versions whose schema has this digest, from all contexts."""
         known = list(self._by_digest.items())
-        places = [(context, schema_id) for (context, _, each), schema_id in known if each == digest]
+        places = [(context, schema_id) for (context, _, guid), schema_id in known if guid == digest]
         return [version for context, schema_id in places for version in self.with_id(schema_id, context)]
 
     def referring(self, subject: str, number: int, *, deleted: bool = False) -> Iterator[SchemaVersion]:
-        """The versions whose schemas use this one."""
+        """Yield the versions that refer directly to version `number` of `subject`."""
         for name, versions in list(self._subjects.items()):
             for version in versions.values():
                 if version.references and (deleted or not version.is_deleted):
-                    used = {(subjects.qualify(each.subject, name), each.version) for each in version.references}
+                    used = {(subjects.qualify(ref.subject, name), ref.version) for ref in version.references}
                     if (subject, number) in used:
                         yield version
 
@@ -286,7 +300,7 @@ class RegistryState:
         return context == DEFAULT_CONTEXT or context in self._contexts
 
     def largest_id(self, context: str) -> int:
-        """The largest id ever assigned; a tenant's new ids follow its base."""
+        """Return the largest id ever assigned in the context. For a tenant, it is at least the base of its id range."""
         return max(self._largest.get(context, 0), self._id_base)
 
     def largest_ids(self) -> dict[str, int]:
@@ -295,57 +309,60 @@ class RegistryState:
     # Settings
 
     def setting(self, kind: KeyType, scope: str | None) -> dict[str, Any] | None:
-        """The explicit setting of a subject or a context, or (None) the global one."""
+        """Return the config or mode that is set directly on a subject or context. A `scope` of None is global."""
         return self._settings.get(SchemasKey(kind, scope))
 
     def effective_setting(self, kind: KeyType, subject: str | None) -> dict[str, Any]:
-        """The effective setting: a subject inherits each field from its context, then from the global setting."""
+        """Return a subject's config or mode, with the fields that it inherits from its context and the global
+        setting.
+        """
         context = DEFAULT_CONTEXT if subject is None else context_of(subject)
         above = None if context == DEFAULT_CONTEXT else str(QualifiedSubject(context, ""))
-        found: dict[str, Any] = {}
+        fields: dict[str, Any] = {}
         for scope in dict.fromkeys((str(QualifiedSubject(GLOBAL_CONTEXT, "")), above, subject)):
-            found |= self.setting(kind, scope) or {}
-        return found
+            fields |= self.setting(kind, scope) or {}
+        return fields
 
     def resolve_alias(self, subject: str) -> str:
-        """The target of an alias; any other name is returned unchanged."""
+        """Return the target of an alias. Any other name is returned unchanged."""
         alias = (self.setting(KeyType.CONFIG, subject) or {}).get("alias")
         return subjects.qualify(alias, subject) if isinstance(alias, str) and alias else subject
 
     def aliases(self) -> dict[str, list[str]]:
-        """The aliases of each subject that has any."""
-        found: dict[str, list[str]] = {}
+        """Return the aliases, grouped by the subject that they point to."""
+        aliases: dict[str, list[str]] = {}
         for key in sorted(key for key in list(self._settings) if key.kind is KeyType.CONFIG and key.name):
             name = key.name or ""
             if (subject := self.resolve_alias(name)) != name:
-                found.setdefault(subject, []).append(name)
-        return found
+                aliases.setdefault(subject, []).append(name)
+        return aliases
 
     def subjects_with_setting(self, kind: KeyType, context: str) -> list[str]:
-        """The subjects of a context that have a setting of their own."""
+        """Return the subjects of a context that have their own config or mode."""
         names = [key.name for key in list(self._settings) if key.kind is kind and key.name]
         return sorted(name for name in names if subjects.parse(name).name and context_of(name) == context)
 
     def level(self, subject: str | None) -> str:
-        """The effective compatibility level."""
+        """Return the effective compatibility level."""
         return str(self.effective_setting(KeyType.CONFIG, subject).get("compatibilityLevel") or DEFAULT_LEVEL)
 
     def mode(self, subject: str | None) -> str:
-        """The effective mode. A global READONLY_OVERRIDE overrides the subject's own."""
+        """Return the effective mode. A global READONLY_OVERRIDE overrides the subject's mode."""
         for_all = str((self.setting(KeyType.MODE, None) or {}).get("mode") or DEFAULT_MODE)
         if for_all == "READONLY_OVERRIDE":
             return for_all
         return str(self.effective_setting(KeyType.MODE, subject).get("mode") or DEFAULT_MODE)
 
     def keys(self, key: SchemasKey) -> tuple[bytes, ...]:
-        """All encodings of a key that occur in the topic; the last one is current."""
+        """Return all encodings of a key that occur in the topic. The last encoding is the current one."""
         return self._keys.get(key) or (key.encode(),)
 
 
 def _version(key: SchemasKey, fields: dict[str, Any], stored_at_ms: int) -> SchemaVersion:
+    """Build a SchemaVersion from the key and the fields of a SCHEMA record."""
     references = tuple(
-        SchemaReference(str(each["name"]), str(each["subject"]), int(each["version"]))
-        for each in fields.get("references") or ()
+        SchemaReference(str(entry["name"]), str(entry["subject"]), int(entry["version"]))
+        for entry in fields.get("references") or ()
     )
     number, text = fields["id"], fields["schema"]
     if not isinstance(number, int) or not isinstance(text, str):
@@ -364,6 +381,7 @@ def _version(key: SchemasKey, fields: dict[str, Any], stored_at_ms: int) -> Sche
 
 
 def _in_scope(subject: str, scope: str | None) -> bool:
+    """Return whether `scope` is this subject, its context, or None for the whole registry."""
     if scope is None or subject == scope:
         return True
     wanted = subjects.parse(scope)

@@ -1,4 +1,6 @@
-"""A tenant's records in `_schemas`: the usual ones, in contexts below the tenant's own. Pure.
+"""Translates a tenant's records to and from their stored form in `_schemas`.
+
+Stored names are in contexts that start with the tenant's prefix:
 
     orders-value           :.__tenant.red.ID:orders-value
     :.lab:orders-value     :.__tenant.red.ID.lab:orders-value
@@ -21,7 +23,7 @@ from moldau.registry.subjects import DEFAULT_CONTEXT, QualifiedSubject
 from moldau.serialization.wire_format import UNIQUE_IDS_FROM
 
 MARK = ".__tenant."
-RECORD_OVERHEAD = 512  # bytes that a record counts beyond its key and value
+RECORD_OVERHEAD = 512  # bytes that each record adds to a tenant's usage, besides its key and value
 IDS_FROM, IDS_UNTIL = UNIQUE_IDS_FROM, 2_000_000_000
 
 _MARK = MARK.encode()
@@ -38,35 +40,38 @@ class TenantKey(NamedTuple):
 
     @property
     def id_base(self) -> int:
-        """Its schema ids follow this number.
+        """The number after which this tenant's schema ids begin.
 
-        Records carry only an id, and not every deserializer says which topic it read. With ranges that lie far apart,
-        the id in a shared topic's record is not also one of the reader's own.
+        Records carry only a schema id, and not every deserializer says which topic it read. Ranges that lie far apart
+        keep the ids in a shared topic from colliding with the reader's own ids.
         """
         number = int.from_bytes(hashlib.sha256(self.id.encode()).digest()[:8], "big")
         return IDS_FROM + number % (IDS_UNTIL - IDS_FROM)
 
 
 def size_of(record: SchemasRecord) -> int:
-    """What a record counts against its tenant's limit."""
+    """Return how many bytes a record counts against its tenant's limit."""
     return 0 if record.value is None else len(record.key) + len(record.value) + RECORD_OVERHEAD
 
 
 def to_stored(tenant: TenantKey, record: SchemasRecord) -> SchemasRecord:
-    """A record with the tenant's own names, as it is written."""
+    """Convert a tenant's record to its stored form, by moving its names into the tenant's contexts."""
 
     def context(own: str) -> str:
         return tenant.context if own == DEFAULT_CONTEXT else tenant.context + own
 
     def subject(own: str | None) -> str:
-        found = subjects.parse(own or "")
-        return str(QualifiedSubject(context(found.context), found.name))
+        parsed = subjects.parse(own or "")
+        return str(QualifiedSubject(context(parsed.context), parsed.name))
 
     return _renamed(record, context, subject)
 
 
 def from_stored(key: bytes, value: bytes | None) -> tuple[TenantKey, SchemasRecord] | None:
-    """The reverse of `to_stored`; None for a record that is not a tenant's."""
+    """Return the tenant that owns a stored record, and the record without the tenant's prefix in its names.
+
+    Return None if the record belongs to no tenant.
+    """
     if _MARK not in key:
         return None
     fields = parse_value(key)
@@ -82,8 +87,8 @@ def from_stored(key: bytes, value: bytes | None) -> tuple[TenantKey, SchemasReco
         return stored.removeprefix(tenant.context) or DEFAULT_CONTEXT
 
     def subject(stored: str | None) -> str | None:
-        found = subjects.parse(stored or "")
-        return str(QualifiedSubject(context(found.context), found.name)) or None
+        parsed = subjects.parse(stored or "")
+        return str(QualifiedSubject(context(parsed.context), parsed.name)) or None
 
     return tenant, _renamed(SchemasRecord(key, value), context, subject)
 
@@ -91,13 +96,16 @@ def from_stored(key: bytes, value: bytes | None) -> tuple[TenantKey, SchemasReco
 def _renamed(
     record: SchemasRecord, context: Callable[[str], str], subject: Callable[[str | None], str | None]
 ) -> SchemasRecord:
+    """Return the record with every context and subject name in it mapped through the two functions."""
+
     def target(name: Any) -> Any:
-        """Of a reference or an alias. Without a context it is relative, and stays as it is."""
-        if not isinstance(name, str) or (found := subjects.parse(name)).name == name:
+        """Rename the target of a reference or alias. A name without a context is relative, and stays unchanged."""
+        if not isinstance(name, str) or (parsed := subjects.parse(name)).name == name:
             return name
-        return f":{context(found.context)}:{found.name}"
+        return f":{context(parsed.context)}:{parsed.name}"
 
     def named(fields: dict[str, Any]) -> dict[str, Any]:
+        """Rename the context or subject in the fields of a key or value."""
         if isinstance(fields.get("context"), str):
             return {**fields, "context": context(fields["context"])}
         old = fields.pop("subject", None)
@@ -111,7 +119,8 @@ def _renamed(
     value = named(parse_value(record.value))
     if isinstance(references := value.get("references"), list):
         value["references"] = [
-            {**each, "subject": target(each.get("subject"))} if isinstance(each, dict) else each for each in references
+            {**entry, "subject": target(entry.get("subject"))} if isinstance(entry, dict) else entry
+            for entry in references
         ]
     if "alias" in value:
         value["alias"] = target(value["alias"])

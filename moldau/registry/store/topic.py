@@ -18,7 +18,7 @@ from moldau.registry.store.state import RegistryState
 logger = logging.getLogger("moldau.registry")
 
 RETRY_S = 1.0
-MAX_WAIT_MS = 1000  # of a fetch; also how long a stop may take
+MAX_WAIT_MS = 1000  # the longest wait of a fetch, and therefore of `close`
 
 
 class RegistryView(NamedTuple):
@@ -29,7 +29,10 @@ class RegistryView(NamedTuple):
 
 
 def ensure_topic(connection: Connection, name: str) -> None:
-    """Ensure that the topic exists, compacted, with one partition. Raises ConfigError, KafkaException, Unreachable."""
+    """Create the schemas topic if it is missing.
+
+    Raise ConfigError if an existing topic is not compacted or has several partitions.
+    """
     from moldau.client.admin.admin_client import Admin
 
     cluster = Admin(connection)
@@ -45,7 +48,7 @@ def ensure_topic(connection: Connection, name: str) -> None:
 
 
 class SchemasTopic:
-    """`start` begins to read. `view` is empty until `wait_until` has seen the end."""
+    """Replays the schemas topic on a background thread. `view` stays empty until the reader first reaches the end."""
 
     def __init__(self, connection: Connection, name: str) -> None:
         self.name = name
@@ -66,12 +69,12 @@ class SchemasTopic:
             self._thread.join()
 
     def wait_until(self, position: int, timeout_s: float) -> bool:
-        """Whether everything below an offset has been replayed in time."""
+        """Wait until all records below `position` have been replayed. Return False if the timeout expires first."""
         with self._moved:
             return self._moved.wait_for(lambda: self.position >= position, timeout_s)
 
     def read_to_end(self, timeout_s: float) -> None:
-        """Wait until the topic is replayed up to its current end. Raises Unreachable, KafkaError."""
+        """Wait until the topic is replayed up to its current end. Raise Unreachable if that takes too long."""
         key, deadline = (self.name, 0), time.monotonic() + timeout_s
         with BulkReader(self._connection) as reader:
             end = reader.offsets([key], LATEST, with_open=True)[key]
@@ -84,6 +87,7 @@ class SchemasTopic:
         return RegistryView(state, SchemaParser(state))
 
     def _run(self) -> None:
+        """Read the topic until `close`, starting again from the beginning after each error."""
         while not self._stops.is_set():
             try:
                 self._read()
@@ -102,7 +106,7 @@ class SchemasTopic:
         self.problem = problem
 
     def _read(self) -> None:
-        """Runs until an error or `close`."""
+        """Replay the topic into a new view until an error or `close`. Publish the view once it has caught up."""
         key = self.name, 0
         view = self._new_view()
         with BulkReader(self._connection, max_wait_ms=MAX_WAIT_MS) as reader:

@@ -28,7 +28,7 @@ class WriteOutcomeUnknown(MoldauError):
 
 
 class SchemasWriter:
-    """Creating one fences the previous writer. Raises KafkaException. Not thread-safe."""
+    """Writes records in transactions. Creating a writer fences the previous one. It is not thread-safe."""
 
     def __init__(self, connection: Connection, topic: str, transactional_id: str) -> None:
         self._topic = topic
@@ -44,7 +44,10 @@ class SchemasWriter:
         self._producer.init_transactions(self._timeout_s)
 
     def write(self, records: Sequence[SchemasRecord]) -> int:
-        """Returns the last offset. Raises NotWritten, WriteOutcomeUnknown, RegistryError for an oversized record."""
+        """Write the records in one transaction, and return the offset of the last record.
+
+        Raise NotWritten or WriteOutcomeUnknown on failure, or RegistryError if a record is too large.
+        """
         offsets: list[int] = []
         failures: list[KafkaError] = []
 
@@ -56,15 +59,15 @@ class SchemasWriter:
 
         try:
             self._producer.begin_transaction()
-            for each in records:
-                self._producer.produce(self._topic, each.value, each.key, partition=0, on_delivery=delivered)
+            for record in records:
+                self._producer.produce(self._topic, record.value, record.key, partition=0, on_delivery=delivered)
             self._commit()
         except KafkaException as error:
             self._abort(failures[0] if failures else error.args[0])
         return max(offsets)
 
     def _commit(self) -> None:
-        """A commit that only timed out may be retried."""
+        """Commit the transaction, with two retries for retriable errors such as a timeout."""
         for _ in range(2):
             try:
                 self._producer.commit_transaction(self._timeout_s)
@@ -75,12 +78,13 @@ class SchemasWriter:
         self._producer.commit_transaction(self._timeout_s)
 
     def _abort(self, error: KafkaError) -> None:
+        """Abort the transaction after `error`, and raise an exception that says whether anything may be written."""
         try:
             self._producer.abort_transaction(self._timeout_s)
         except KafkaException as other:
             why = other.args[0].str() if other.args[0].fatal() else error.str()
             if error.code() == KafkaError.OUT_OF_ORDER_SEQUENCE_NUMBER:
-                # The log went back, as after a restore. A transaction with a rejected record is never committed.
+                # The log has lost records, as after a restore. A transaction with a rejected record is never committed.
                 raise NotWritten("the topic no longer has this writer's earlier records") from None
             raise WriteOutcomeUnknown(why) from None
         if error.code() == KafkaError.MSG_SIZE_TOO_LARGE:

@@ -1,15 +1,7 @@
-"""Operators can read a tenant's schemas by id, or as `red.orders-value`, if they may read the topic.
+"""Handles the `/tenants` routes, with which operators list what tenants store and purge deleted tenants.
 
-These routes need `describe-configs` on the cluster, and the last one needs `alter`:
-
-| Route | Purpose |
-|---|---|
-| `GET /tenants` | the subjects and bytes of each tenant, and whether it was deleted |
-| `/tenants/NAME/...` | the whole API for one tenant, with the ACLs of the full names; works as a registry URL |
-| `DELETE /tenants/NAME` | removes what deleted tenants of that name have left; repeat it until `remaining` is 0 |
-
-Until that request, a deleted tenant's schemas stay in `_schemas`. Nobody can read them through the registry, not even a
-new tenant with the same name.
+A deleted tenant's schemas stay in `_schemas` until they are purged. Nobody can read them through the registry, not even
+a new tenant with the same name.
 """
 
 from __future__ import annotations
@@ -30,6 +22,7 @@ from moldau.security.acl import AclOperation
 
 
 def usage(directory: TenantDirectory, asked: RegistryRequest) -> Any:
+    """Handle `GET /tenants`: list each tenant's subject count and stored bytes, and whether it was deleted."""
     require_operator(asked)
     asked.caller.require_cluster(AclOperation.DESCRIBE_CONFIGS, "the list of tenants needs")
     stored = dict(asked.state.tenants)
@@ -47,7 +40,10 @@ def usage(directory: TenantDirectory, asked: RegistryRequest) -> Any:
 
 
 def purge_deleted(directory: TenantDirectory, writes: WriteHandlers, asked: RegistryRequest) -> Any:
-    """Delete records of the deleted tenants with a name. `remaining` says whether the request must be repeated."""
+    """Handle `DELETE /tenants/NAME`: delete a batch of the records that deleted tenants of this name left behind.
+
+    The client repeats the request until `remaining` in the response is 0.
+    """
     require_operator(asked)
     asked.caller.require_cluster(AclOperation.ALTER, "deleting a tenant's schemas needs")
     name = asked.request.path["name"]
@@ -60,6 +56,7 @@ def purge_deleted(directory: TenantDirectory, writes: WriteHandlers, asked: Regi
 
 
 def _purge(tenants: list[TenantKey], view: RegistryView) -> RegistryDecision:
+    """Return a batch of tombstones for the tenant with the most records, and the counts for the response."""
     sizes = {key: len(view.state.of_tenant(key).sizes) for key in tenants}
     records, count = purge(max(sizes, key=sizes.__getitem__), view)
     return RegistryDecision(records, {"deleted": count, "remaining": sum(sizes.values()) - count})

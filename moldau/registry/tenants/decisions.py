@@ -1,14 +1,7 @@
-"""Each tenant has its own subjects, contexts, schema ids, global compatibility level and mode.
+"""Turns a decision about a tenant's schemas into records for `_schemas`, and enforces the tenant's limits.
 
-- The tenant's own ACLs apply. Its administrators may change its global settings and import schemas.
-- Its schema ids begin at a number between one million and two billion, which follows from the tenant's id.
-- The registry's option `--tenant-max-bytes` (16 MiB) limits the tenant's records in `_schemas`, counting 512 more bytes
-  for each. A tenant at the limit can still delete.
-- `--tenant-max-contexts` (100) limits its contexts, including deleted ones.
-- The registry's global mode `READONLY_OVERRIDE` stops the writes of all tenants.
-
-Implementation:
-Turns a decision about a tenant's schemas into the records of `_schemas`, within the tenant's limits. Pure.
+Each tenant has its own subjects, contexts, schema ids and global settings. A tenant at its limit can still delete. The
+registry's global mode `READONLY_OVERRIDE` stops the writes of all tenants. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -42,9 +35,9 @@ def tenant_view(view: RegistryView, tenant: TenantKey) -> RegistryView:
 
 
 def outside_tenants(decide: Decide, view: RegistryView) -> RegistryDecision:
-    """Decide for a caller without a tenant, who must not write into a tenant's context."""
+    """Run `decide` for a caller without a tenant. Raise RegistryError if it would write into a tenant's context."""
     decision = decide(view)
-    if any(from_stored(each.key, None) for each in decision.records):
+    if any(from_stored(record.key, None) for record in decision.records):
         raise errors.not_permitted(
             f"Contexts that begin with {MARK} belong to tenants; use the paths /tenants/NAME/..."
         )
@@ -54,12 +47,13 @@ def outside_tenants(decide: Decide, view: RegistryView) -> RegistryDecision:
 def inside_tenant(
     tenant: TenantKey, limits: TenantSchemaLimits, decide: Decide, view: RegistryView
 ) -> RegistryDecision:
-    own = tenant_view(view, tenant)
-    records, answer = decide(own)
+    """Run `decide` on a tenant's schemas, check the tenant's limits, and convert the records to their stored form."""
+    scoped = tenant_view(view, tenant)
+    records, answer = decide(scoped)
     if records and view.state.mode(None) == "READONLY_OVERRIDE":
         raise errors.not_permitted("The registry is in read-only mode for all tenants")
-    _check_limits(tenant, limits, own.state, records)
-    stored = [to_stored(tenant, each) for each in [*records, *_after_deletion(own.state, records)]]
+    _check_limits(tenant, limits, scoped.state, records)
+    stored = [to_stored(tenant, record) for record in [*records, *_after_deletion(scoped.state, records)]]
     for wanted, written in zip(records, stored, strict=False):
         if from_stored(written.key, None) != (tenant, SchemasRecord(wanted.key, None)):
             raise errors.invalid_subject(_key(wanted).name or "")  # such as a context inside a context
@@ -67,7 +61,7 @@ def inside_tenant(
 
 
 def purge(tenant: TenantKey, view: RegistryView) -> RegistryDecision:
-    """Delete some of a tenant's records. The response is their number."""
+    """Return tombstones for one batch of a tenant's records, with their count as the response."""
     keys = list(view.state.of_tenant(tenant).sizes)[:PURGED_AT_ONCE]
     return RegistryDecision([to_stored(tenant, SchemasRecord(key, None)) for key in keys], len(keys))
 
@@ -81,9 +75,9 @@ def _key(record: SchemasRecord) -> SchemasKey:
 def _check_limits(
     tenant: TenantKey, limits: TenantSchemaLimits, state: RegistryState, records: list[SchemasRecord]
 ) -> None:
-    """A tenant over its limits can still delete."""
-    added = [each for each in records if _key(each).kind is not KeyType.DELETE_SUBJECT]
-    growth = sum(size_of(each) - state.sizes.get(each.key, 0) for each in added)
+    """Raise RegistryError if the records would exceed the tenant's limit on bytes or contexts. Deletions pass."""
+    added = [record for record in records if _key(record).kind is not KeyType.DELETE_SUBJECT]
+    growth = sum(size_of(record) - state.sizes.get(record.key, 0) for record in added)
     if growth > 0 and state.stored_bytes + growth > limits.bytes_max:
         raise errors.not_permitted(
             f"Tenant {tenant.name} is limited by the registry's --tenant-max-bytes={limits.bytes_max}: it stores "
@@ -100,14 +94,18 @@ def _check_limits(
 
 
 def _after_deletion(state: RegistryState, records: list[SchemasRecord]) -> list[SchemasRecord]:
-    """Keep the largest ids, which must not be reused, and release the last record of a subject that is gone."""
-    removed = {key for each in records if each.value is None and (key := _key(each)).kind is KeyType.SCHEMA}
+    """Return the extra records to write when a tenant permanently deletes versions.
+
+    One record stores the largest ids, so that they are never reused. If a subject has no versions left, a tombstone
+    removes its soft-delete marker.
+    """
+    removed = {key for record in records if record.value is None and (key := _key(record)).kind is KeyType.SCHEMA}
     if not removed:
         return []
     more = [SchemasRecord(SchemasKey(KeyType.NOOP).encode(), encode({"largestIds": state.largest_ids()}))]
     for subject in {key.name or "" for key in removed}:
         marker = SchemasKey(KeyType.DELETE_SUBJECT, subject).encode()
-        versions = {SchemasKey(KeyType.SCHEMA, *each.place) for each in state.versions(subject, deleted=True)}
+        versions = {SchemasKey(KeyType.SCHEMA, *version.place) for version in state.versions(subject, deleted=True)}
         if marker in state.sizes and versions <= removed:
             more.append(SchemasRecord(marker, None))
     return more

@@ -31,7 +31,10 @@ NOT_SERVED = (
 
 
 class TenantDirectory:
-    """Thread-safe. It connects on first use. All methods raise RegistryError."""
+    """Looks up tenants and their topics in the cluster.
+
+    It is thread-safe and connects on first use. A failed lookup raises RegistryError.
+    """
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
@@ -40,7 +43,7 @@ class TenantDirectory:
         self._lock = threading.Lock()
 
     def with_id(self, tenant_id: str) -> Tenant:
-        """The tenant of a caller whose cluster has this id."""
+        """Return the tenant with this id. Raise RegistryError if it is unknown or suspended."""
         if tenant_id not in self._names:
             self.all()
         name = self._names.get(tenant_id)
@@ -55,27 +58,29 @@ class TenantDirectory:
         return self._reconnecting(lambda: self._describe(name))
 
     def lacks_topic(self, stored_name: str) -> bool:
-        """False also if the registry may not describe the topic."""
+        """Return whether the topic is known not to exist. If the registry may not describe it, return False."""
         (topic,) = self._reconnecting(lambda: topic_metadata(self._brokers, [stored_name])).topics
         return topic.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
     def topic_with_id(self, topic_id: bytes) -> str | None:
-        """Its stored name: empty if it was deleted, and None if the registry may not describe it."""
+        """Return a topic's stored name, "" if it was deleted, or None if the registry may not describe it."""
         request = MetadataRequest([MetadataRequestTopic(topic_id=topic_id, name=None)], allow_auto_topic_creation=False)
         (topic,) = self._reconnecting(lambda: self._brokers.any.ask(request, MetadataResponse)).topics
         return "" if topic.error_code == ErrorCode.UNKNOWN_TOPIC_ID else topic.name or None
 
     def all(self) -> list[Tenant]:
+        """Fetch all tenants, and refresh the cache of their names."""
         with self._asking():
-            found = [each.tenant for each in list_tenants(self._connection)]
-        self._names = {each.id: each.name for each in found}
-        return found
+            tenants = [entry.tenant for entry in list_tenants(self._connection)]
+        self._names = {tenant.id: tenant.name for tenant in tenants}
+        return tenants
 
     def close(self) -> None:
         with self._lock:
             self._disconnect()
 
     def _reconnecting(self, ask: Callable[[], T]) -> T:
+        """Call `ask`, and retry once on a new connection if the broker is unreachable."""
         with self._asking():
             with suppress(Unreachable):  # the broker may have closed the idle connection
                 return ask()
@@ -87,7 +92,7 @@ class TenantDirectory:
         if result.error_code == ErrorCode.RESOURCE_NOT_FOUND:
             return None
         raise_for_error(result.error_code, result.error_message)
-        return tenant_from(name, {each.name: each.value or "" for each in result.configs})
+        return tenant_from(name, {config.name: config.value or "" for config in result.configs})
 
     def _disconnect(self) -> None:
         self._brokers.close()
@@ -95,6 +100,7 @@ class TenantDirectory:
 
     @contextmanager
     def _asking(self) -> Iterator[None]:
+        """Lock the connection for a request to the cluster, and convert its failures to RegistryError."""
         if not self._lock.acquire(timeout=self._connection.timeout_s):
             raise store_error("The cluster is slow to describe its tenants; retry the request")
         try:

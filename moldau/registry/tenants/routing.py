@@ -1,32 +1,20 @@
-"""Imports can give the same id to different schemas of two tenants, so the record's topic decides what an id means.
+"""Chooses which tenant's schemas a request works on. A handler gets that one state, and cannot reach any other.
 
-The registry responds with the schema of the topic's owner, or with 404. GUIDs, and ids of one million or more, are also
-found in the other topics that the user may read, so that records can be copied to a dead letter queue.
+    a tenant's user          its tenant's schemas, or the schemas of a topic that is shared with the tenant
+    any other user           the schemas outside tenants, or the schemas of a tenant's topic under its full name
+    /tenants/NAME/...        that tenant's schemas; only for users without a tenant
+    /topics/NAME/...         the same choice as without the prefix, but ids are looked up for that topic
 
-| Client | Names the topic by |
-|---|---|
-| Moldau's programs, which cache schemas by topic and id | the parameter `topic` |
-| Confluent's deserializers, with subjects named after topics | the parameter `subject` |
-| any other | a registry URL that ends in `/topics/NAME` |
+Imports can give the same id to different schemas of two tenants. So the owner of the record's topic decides what an id
+means. A client names the topic with the `topic` parameter, the `subject` parameter or the path prefix. Without a topic,
+an id with several readable meanings fails with HTTP 409.
 
-- A request without a topic fails with HTTP 409 (error code 40990) if the id has different schemas among the topics that
-  the user may read.
-- A client that caches schemas by id alone needs one instance for its own topics, and one for each shared topic. Give
-  each instance its own URL.
-- A record can outlast its share. So for a topic that does not exist, an imported id gets 404 if another tenant uses it
-  for another schema. A writer avoids this with `topic=NAME*`.
-- The registry needs `describe` on the tenants' topics to tell whether a topic exists, and to find a copy's origin by
-  topic id. Without that right it relies on the origin's name.
-- When a share's name moves to another topic, a running reader drops its schemas and reads the new topic from the start.
-  If it finds the topic missing in between, it may stop instead.
+GUIDs, and ids of one million or more, are treated as unique across tenants. They are also looked up in the caller's
+other readable topics, so that records can be copied to a dead letter queue. For a copied record, the client can also
+name its origins, the topics that it was copied from.
 
-Implementation:
-Chooses the schemas that a request is answered from. Handlers get one tenant's state, and cannot reach another.
-
-a tenant's caller        its own schemas, or those of a topic that is shared with it
-any other caller         the schemas outside tenants, or those of a tenant's topic under its full name
-/tenants/NAME/...        that tenant's schemas, for a caller without a tenant and with rights on the full names
-/topics/NAME/...         as without this prefix, but every id is one in the records of that topic
+A client may still hold a record after its topic is no longer shared. So if the topic does not exist, an imported id
+gets 404 when tenants disagree on its schema. A writer avoids this check with `topic=NAME*`.
 """
 
 from __future__ import annotations
@@ -63,23 +51,25 @@ def key_of(tenant: Tenant) -> TenantKey:
 
 
 def require_operator(asked: RegistryRequest) -> None:
+    """Raise RegistryError if the caller belongs to a tenant."""
     if asked.caller.tenant_id:
         raise RegistryError(40301, "The paths /tenants/... are for users without a tenant; leave out that prefix")
 
 
 def routed(directory: TenantDirectory, asked: RegistryRequest) -> RegistryRequest:
-    """`asked` has the view of the whole topic. Raises RegistryError."""
+    """Return the request with its view narrowed to the tenant or shared topic that it addresses."""
     if "tenant" in asked.request.path:
         return _for_operator(directory, asked)
     if asked.caller.tenant_id:
         tenant = directory.with_id(asked.caller.tenant_id)
         own = asked._replace(view=tenant_view(asked.view, key_of(tenant)), tenant=key_of(tenant))
-        may_be_foreign = tenant.shares or "id" in asked.request.path  # a record outlasts its share
+        may_be_foreign = tenant.shares or "id" in asked.request.path  # the record may come from a share that has ended
         return _Reader(directory, asked.view, own, tenant).choose() if may_be_foreign else own
     return _Reader(directory, asked.view, asked, None).choose() if asked.state.tenants else asked
 
 
 def _for_operator(directory: TenantDirectory, asked: RegistryRequest) -> RegistryRequest:
+    """Authorize a request below `/tenants/NAME`, and return it with a view of that tenant's schemas."""
     require_operator(asked)
     asked.caller.require_cluster(AclOperation.DESCRIBE_CONFIGS, "access to a tenant's schemas needs")
     name = asked.request.path["tenant"]
@@ -92,7 +82,11 @@ def _for_operator(directory: TenantDirectory, asked: RegistryRequest) -> Registr
 
 @dataclass
 class _Reader:
-    """A caller who may read topics of tenants other than its own. `tenant` is None for a caller without one."""
+    """Chooses the schemas for a caller who may read the topics of other tenants.
+
+    `whole` holds the schemas of all tenants, and `own` is the request with only the caller's own schemas. `tenant` is
+    None for a caller without a tenant.
+    """
 
     directory: TenantDirectory
     whole: RegistryView
@@ -100,6 +94,7 @@ class _Reader:
     tenant: Tenant | None
 
     def choose(self) -> RegistryRequest:
+        """Return the request with a view of either the caller's own schemas or the schemas of a shared topic."""
         own = self.own
         path = own.request.path
         subject = own.qualified(path.get("subject") or own.text("subject") or "")
@@ -113,7 +108,10 @@ class _Reader:
         return named or own._replace(shared_views=self._shared_views)
 
     def _by_id(self, topic: str) -> RegistryRequest:
-        """An id or a GUID may mean different schemas in different tenants: the owner of the record's topic decides."""
+        """Return the request with the view in which to look up the schema id for `topic`.
+
+        An id may mean different schemas in different tenants, so the topic's owner decides.
+        """
         own, owner = self.own, self._owner(topic)
         if owner is not None:
             return self._in_foreign_topic(topic, owner)
@@ -125,7 +123,11 @@ class _Reader:
         return self._only_meaning()
 
     def _of_record(self, topic: str) -> RegistryRequest:
-        """Raises RegistryError if the topic may be a share that has ended, whose owner means another schema."""
+        """Return the request with the view in which to look up the schema id of a record read from `topic`.
+
+        Raise RegistryError if the topic does not exist and tenants disagree on the id. The record may then come from a
+        topic that is no longer shared.
+        """
         tenant, chosen = self.tenant, self._by_id(topic)
         if tenant is None or not topic or topic in tenant.shares or self._is_unique():
             return chosen
@@ -138,7 +140,11 @@ class _Reader:
         return chosen
 
     def _of_unmarked(self, topic: str) -> RegistryRequest:
-        """Warn where a copy of a shared record looks like one of the tenant's own, which must stay readable."""
+        """Choose the schemas for a record that is not marked as a copy from another topic.
+
+        The record could still be a copy. So if a shared topic uses the same id for a different schema, add a warning.
+        An error would make the tenant's own records unreadable.
+        """
         chosen = self._of_record(topic)
         is_own_topic = self.tenant is not None and topic not in self.tenant.shares
         if not (is_own_topic and self.own.text("topic")) or self._is_unique() or self._has_subject_with_id(topic):
@@ -153,7 +159,10 @@ class _Reader:
         return chosen
 
     def _explain_unmarked_copy(self, topic: str) -> None:
-        """Raises RegistryError if a share has the id. It is not used: the tenant may have yet to import its own."""
+        """Raise a RegistryError with advice if a shared topic has the schema id that the tenant lacks.
+
+        The shared schema is not used, because the tenant may later import a different schema with this id.
+        """
         shared = (version.subject for asked in self._having_wanted() for version in _resolved(asked))
         if (subject := next(shared, None)) is not None:
             raise RegistryError(
@@ -163,16 +172,18 @@ class _Reader:
             )
 
     def _is_disputed(self, chosen: RegistryRequest) -> bool:
-        """Whether any tenant means another schema by the id than this response would."""
+        """Return whether any tenant uses the requested id for a different schema than the one in `chosen`."""
         content, states = _content(chosen), list(self.whole.state.tenants.values())
         return content is not None and any(
             content_of(state, version) != content for state in states for version in self._wanted(state)
         )
 
     def _of_copy(self, topic: str, origins: list[str]) -> RegistryRequest:
-        """The origin decides, unless the record was serialized again on its way, which keeps its headers too.
+        """Choose the schemas for a record that was copied into `topic` through the topics `origins`.
 
-        For an origin with an id, the reader has ruled that out.
+        Normally the original topic decides what the schema id means. But a record that was serialized again keeps its
+        origin headers, so the search stops at a topic whose own subject has the id. An origin with a topic id is always
+        followed, because the client has ruled out a new serialization.
         """
         own, source = self.own, topic
         for origin in origins:
@@ -180,21 +191,23 @@ class _Reader:
                 break
             source = self._callers_name(origin, topic)
         chosen = self._of_record(source)
-        # A subject that is named after a record may be in use in any of the caller's topics.
+        # A subject that is named after a record type may be in use in any of the caller's topics.
         may_be_own = self._owner(topic) is None and any(not topic_named_by(mine.subject) for mine in _resolved(own))
         if may_be_own and source != topic and _content(chosen) != _content(own):
             raise self._ambiguous([topic, source], "Its record is a copy: decode the original instead")
         return chosen
 
     def _has_subject_with_id(self, topic: str) -> bool:
+        """Return whether a subject of `topic` has the requested schema id."""
         if (shared := self._shared(topic)) is not None:
             return bool(self._wanted(shared.state))
         return any(topic_named_by(version.subject) == topic for version in self._wanted(self.own.state))
 
     def _callers_name(self, origin: str, topic: str) -> str:
-        """The caller's name for the origin of a record of `topic`. Raises RegistryError if it has none that is safe.
+        """Translate the origin of a record in `topic` to the name by which the caller knows that origin.
 
-        The origin's id decides. Without one, its name counts, which is one in the tenant that owns `topic`.
+        The origin is identified by its topic id if possible, and otherwise by its name in the tenant that owns `topic`.
+        If the caller has no name for it, return `topic`, or raise RegistryError if that could select a wrong schema.
         """
         origin, _, topic_id = origin.partition(TOPIC_ID_SEPARATOR)
         name, local_name = self._stored(topic)
@@ -220,12 +233,15 @@ class _Reader:
         return alias or topic
 
     def _outlasts(self, origin: str, topic: str) -> bool:
-        """Whether the id means in `topic` what it meant in its deleted origin, whose owner's schemas may be gone."""
+        """Return whether a copied record's schema id can safely be looked up for `topic` after `origin` was deleted.
+
+        The schemas of the origin's owner may have been deleted too.
+        """
         if self._is_disputed(self._by_id(topic)):
             return False
         keeper = self._owner(topic) or self.own.state
         if any(topic_named_by(version.subject) in (origin, None) for version in self._wanted(keeper)):
-            return True  # it was one of the keeper's own topics
+            return True  # the origin belonged to the same tenant as `topic`
         return any(self._wanted(state) for state in list(self.whole.state.tenants.values()) if state is not keeper)
 
     def _topic_with_id(self, text: str) -> str | None:
@@ -236,7 +252,11 @@ class _Reader:
         return self.directory.topic_with_id(topic_id)
 
     def _in_foreign_topic(self, topic: str, owner: RegistryState) -> RegistryRequest:
-        """A request with the owner's schema, or one that does not find it."""
+        """Choose the schemas for a record in another tenant's topic.
+
+        `owner` holds that tenant's schemas. If the caller may not read the right schema, the returned view does not
+        contain the id.
+        """
         own, named = self.own, self._as_shared(topic, owner)
         mine = _resolved(own)
         meant = {content_of(owner, version) for version in self._wanted(owner)}
@@ -254,13 +274,18 @@ class _Reader:
         return next((other for other in others if _content(other) in meant), named)
 
     def _is_unique(self) -> bool:
-        """Whether it is a GUID, or an id from the random ranges of tenants. Records with those can be copied between
-        tenants' topics, as into a dead letter queue. Lower ids are imported, and begin at 1 in every tenant.
+        """Return whether the requested id or GUID is unique across tenants.
+
+        GUIDs are unique, as are the ids from the tenants' random ranges. Lower ids come from imports, and begin at 1 in
+        every tenant.
         """
         return "guid" in self.own.request.path or self._id() >= IDS_FROM
 
     def _only_meaning(self) -> RegistryRequest:
-        """For a record of any topic that the caller may read. Raises RegistryError if that leaves different schemas."""
+        """Choose the schemas for an id by searching all topics that the caller may read.
+
+        Raise RegistryError if the id means different schemas in these topics.
+        """
         readable = [
             (asked, versions[0]) for asked in (self.own, *self._having_wanted()) if (versions := _resolved(asked))
         ]
@@ -274,7 +299,11 @@ class _Reader:
         return readable[0][0]
 
     def _named_after_records(self) -> Iterator[tuple[str, SchemaContent]]:
-        """Other tenants' schemas with the id that are not shared, but that a readable topic's records may use."""
+        """Yield a topic and the schema for each use of the requested id in another tenant's record-named subjects.
+
+        Subjects that are named after a record type are not shared, but the records of a readable topic may still use
+        them.
+        """
         for name, version in self._wanted_of_others():
             if topic_named_by(version.subject) is not None or subjects.context_of(version.subject) != self.own.context:
                 continue
@@ -284,7 +313,7 @@ class _Reader:
                 topics = self._aliases({name})
             for topic in islice(self.own.caller.with_topics(str).allowed(AclOperation.READ, topics), 1):
                 owner = self._owner(topic)
-                if owner is not None and owner.version(*version.place) is version:  # not a deleted tenant's
+                if owner is not None and owner.version(*version.place) is version:  # skip deleted tenants
                     yield topic, content_of(owner, version)
 
     def _ambiguous(self, places: list[str], hint: str = _NAME_THE_TOPIC) -> RegistryError:
@@ -296,19 +325,22 @@ class _Reader:
         )
 
     def _id(self) -> int:
-        """The id in the path; -1 if it is not one."""
+        """Return the schema id in the path, or -1 if it is not a valid number."""
         text = self.own.request.path["id"]
         return int(text) if text.isascii() and text.isdecimal() and len(text) <= ID_DIGITS_MAX else -1
 
     def _wanted(self, state: RegistryState) -> list[SchemaVersion]:
-        """The versions with the id or GUID in the path."""
+        """Return the versions in `state` that have the id or GUID in the path."""
         path = self.own.request.path
         if "guid" in path:
             return state.with_guid(parse_guid(path["guid"]))
         return [version for context in state.contexts() for version in state.with_id(self._id(), context)]
 
     def _wanted_of_others(self) -> list[tuple[str, SchemaVersion]]:
-        """The versions with the id in the tenants whose topics the caller may have, each with its tenant's name."""
+        """Return (tenant name, version) for each use of the requested id in tenants that share topics with the caller.
+
+        For a caller without a tenant, all tenants are searched.
+        """
         shares = {} if self.tenant is None else self.tenant.shares
         owners = {stored.partition(NAME_SEPARATOR)[0] for stored in shares.values()}
         return [
@@ -319,12 +351,15 @@ class _Reader:
         ]
 
     def _aliases(self, owners: set[str]) -> list[str]:
-        """The caller's names for the topics that these tenants share with it."""
+        """Return the caller's names for the topics that these tenants share with it."""
         shares = {} if self.tenant is None else self.tenant.shares
         return sorted(alias for alias, stored in shares.items() if stored.partition(NAME_SEPARATOR)[0] in owners)
 
     def _having_wanted(self) -> Iterator[RegistryRequest]:
-        """The other tenants' topics that may have the id. Only these cost a request to the cluster."""
+        """Return a request for each readable topic of another tenant that may have the requested id.
+
+        Candidates are selected from memory first, because each one costs a request to the cluster.
+        """
         having = self._wanted_of_others()
         if self.tenant is not None:
             return self._readable(self._aliases({name for name, _ in having}))
@@ -334,20 +369,25 @@ class _Reader:
         return self._readable(sorted(names))
 
     def _shared_views(self) -> list[RegistryRequest]:
+        """Return a request for each shared topic that the caller may read, with a view of that topic's schemas."""
         return list(self._readable(sorted(self.tenant.shares) if self.tenant else []))
 
     def _readable(self, topics: list[str]) -> Iterator[RegistryRequest]:
+        """Return a request for each of these shared topics that the caller may read, with a view of its schemas."""
         allowed = self.own.caller.with_topics(str).allowed(AclOperation.READ, topics)
-        return (found for name in allowed if (found := self._shared(name)) is not None)
+        return (shared for name in allowed if (shared := self._shared(name)) is not None)
 
     def _stored(self, alias: str) -> tuple[str, str]:
-        """The owner, and its name for the topic that the caller names `alias`."""
+        """Return the owning tenant and the original name of the topic that the caller knows as `alias`."""
         stored = alias if self.tenant is None else self.tenant.shares.get(alias, "")
         name, _, topic = stored.partition(NAME_SEPARATOR)
         return name, topic
 
     def _owner(self, alias: str) -> RegistryState | None:
-        """All schemas of that topic's tenant: none if it was deleted. None if it is not another tenant's topic."""
+        """Return the schemas of the tenant that owns the topic `alias`, or None if no other tenant owns it.
+
+        A deleted tenant has an empty state.
+        """
         name, topic = self._stored(alias)
         if not topic:
             return None
@@ -357,23 +397,28 @@ class _Reader:
         return _NO_SCHEMAS if owner is None else self.whole.state.of_tenant(key_of(owner))
 
     def _shared(self, alias: str) -> RegistryRequest | None:
-        """The request with only the schemas of the other tenant's topic that the caller names `alias`."""
+        """Return the request with only the schemas of the shared topic `alias`.
+
+        Return None if the topic has no owner with schemas in another tenant.
+        """
         owner = self._owner(alias)
         return None if owner is None or owner is _NO_SCHEMAS else self._as_shared(alias, owner)
 
     def _as_shared(self, alias: str, owner: RegistryState) -> RegistryRequest:
+        """Return the request with a read-only view of the owner's schemas for the topic `alias`."""
         state = shared_state(owner, self._stored(alias)[1], alias)
         view = RegistryView(state, self.whole.parser.for_state(state))
         return self.own._replace(view=view, caller=self.own.caller.with_topics(lambda _: alias), is_shared=True)
 
 
 def _content(asked: RegistryRequest) -> SchemaContent | None:
+    """Return the content of the schema that this request would get, or None."""
     versions = _resolved(asked)
     return content_of(asked.state, versions[0]) if versions else None
 
 
 def _resolved(asked: RegistryRequest) -> list[SchemaVersion]:
-    """The versions that the handler would respond with; none if it would not find them or deny them."""
+    """Return the versions that this request would get, or [] if they are missing or not readable."""
     try:
         return versions_in_path(asked)
     except RegistryError as error:

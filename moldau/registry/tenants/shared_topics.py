@@ -1,11 +1,8 @@
-"""If a topic is shared as `red-orders`, its readers get the read-only subjects `red-orders-key` and `red-orders-value`.
+"""Builds the read-only view of a topic's schemas for the tenants that the topic is shared with.
 
-They can also fetch those schemas by id or GUID. The versions that the schemas refer to appear in the context
-`.shared.red-orders`, where they cannot collide with the reader's own subjects. Aliases, subjects that are named after
-records, and subjects in a named context are not shared. The end of a share takes effect with the next request.
-
-Implementation:
-This module does no I/O.
+A topic that is shared as `red-orders` has the subjects `red-orders-key` and `red-orders-value`. Referenced schemas
+appear in the context `.shared.red-orders`, where they cannot collide with the reader's own subjects. No other subjects
+are shared. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -24,49 +21,55 @@ SchemaContent = frozenset[tuple[str, str]]
 
 
 def topic_named_by(subject: str) -> str | None:
-    """The shared topic that a subject would belong to."""
-    found = subjects.parse(subject)
-    if found.context.startswith(SHARED_CONTEXT):
-        return found.context.removeprefix(SHARED_CONTEXT)
-    return found.topic if found.context == DEFAULT_CONTEXT and found.name.endswith(PARTS) else None
+    """Return the topic that a subject belongs to according to its name, or None if the name implies no topic."""
+    parsed = subjects.parse(subject)
+    if parsed.context.startswith(SHARED_CONTEXT):
+        return parsed.context.removeprefix(SHARED_CONTEXT)
+    return parsed.topic if parsed.context == DEFAULT_CONTEXT and parsed.name.endswith(PARTS) else None
 
 
 def content_of(state: RegistryState, version: SchemaVersion) -> SchemaContent:
-    """Its text and all texts that it refers to. Equal ids, GUIDs and references say nothing across tenants."""
-    found = {("", version.text)}
+    """Return the texts of a schema and of everything it refers to, for comparing schemas across tenants.
+
+    Equal ids or GUIDs do not prove that two tenants have the same schema.
+    """
+    texts = {("", version.text)}
     seen: set[tuple[str, int]] = set()
     waiting = [version]
     while waiting:
         user = waiting.pop()
-        for each in user.references:
-            used = state.version(subjects.qualify(each.subject, user.subject), each.version)
+        for reference in user.references:
+            used = state.version(subjects.qualify(reference.subject, user.subject), reference.version)
             if used is not None:
-                found.add((each.name, used.text))
+                texts.add((reference.name, used.text))
                 if used.place not in seen:
                     seen.add(used.place)
                     waiting.append(used)
-    return frozenset(found)
+    return frozenset(texts)
 
 
 def shared_state(owner: RegistryState, topic: str, alias: str) -> RegistryState:
-    """The schemas of the owner's `topic` for a reader that calls it `alias`. Old records need deleted versions too."""
+    """Build a state with the schemas of the owner's `topic`, renamed for a reader that calls it `alias`.
+
+    Soft-deleted versions are included, because old records need them.
+    """
 
     def referenced(subject: str) -> str:
         return str(QualifiedSubject(SHARED_CONTEXT + alias, subject))
 
-    found: dict[tuple[str, int], SchemaVersion] = {}
-    waiting = [(alias + part, each) for part in PARTS for each in owner.versions(topic + part, deleted=True)]
+    shared: dict[tuple[str, int], SchemaVersion] = {}
+    waiting = [(alias + part, version) for part in PARTS for version in owner.versions(topic + part, deleted=True)]
     while waiting:
         name, version = waiting.pop()
-        if (name, version.version) in found:
+        if (name, version.version) in shared:
             continue
         references = []
-        for each in version.references:
-            target = subjects.qualify(each.subject, version.subject)
-            references.append(each._replace(subject=referenced(target)))
-            if (used := owner.version(target, each.version)) is not None:
+        for reference in version.references:
+            target = subjects.qualify(reference.subject, version.subject)
+            references.append(reference._replace(subject=referenced(target)))
+            if (used := owner.version(target, reference.version)) is not None:
                 waiting.append((referenced(target), used))
         # Records may carry the GUID, which must not change with the references' names.
         fields = {**version.fields, "md5": base64.b64encode(version.digest).decode()}
-        found[name, version.version] = replace(version, subject=name, references=tuple(references), fields=fields)
-    return RegistryState.of(found.values())
+        shared[name, version.version] = replace(version, subject=name, references=tuple(references), fields=fields)
+    return RegistryState.of(shared.values())

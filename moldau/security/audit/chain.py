@@ -1,14 +1,11 @@
-"""Each line ends with a SHA-256 hash of itself and of the previous line's hash, across files and restarts.
+"""Links the lines of the audit log into a hash chain, which continues across files and restarts.
 
-Changing, removing, adding or moving a line breaks this chain, unless all later lines are rewritten.
-`moldau audit verify --expect` detects even that, given a recent hash from elsewhere. The broker logs the last hash when
-it stops, and the audit topic has all hashes. Without such a hash, a truncated log looks like the log of a killed
-broker.
-
-Implementation:
     {"specversion":"1.0", ... ,"sequence":"00000000000000000042","chain":"SHA-256 in hex"}
 
-    chain = SHA-256(chain of the line before + this line up to the comma before "chain")
+    chain = SHA-256(chain of the previous line + this line up to the comma before "chain")
+
+Changing, removing, adding or moving a line breaks the chain. If all later lines are rewritten too, or the log is
+truncated, only a recent hash that was kept elsewhere reveals it.
 """
 
 from __future__ import annotations
@@ -31,22 +28,22 @@ class AuditLine(NamedTuple):
     chain: str
 
     def holds(self, previous: str) -> bool:
-        """Whether this line is intact and follows the line with the hash `previous`."""
+        """Return whether this line is intact and follows the line with the hash `previous`."""
         return _hash(previous, self.said) == self.chain
 
 
 def chain_event(event: bytes, sequence: int, previous: str) -> tuple[bytes, str]:
-    """The line of an event (a JSON object without these two fields), and its hash."""
-    said = b'%b,"sequence":"%0*d"' % (event[:-1], DIGITS, sequence)
-    chain = _hash(previous, said)
-    return b'%b,"chain":"%b"}\n' % (said, chain.encode()), chain
+    """Add the sequence number and the chain hash to a JSON event. Return the resulting line and its hash."""
+    covered = b'%b,"sequence":"%0*d"' % (event[:-1], DIGITS, sequence)
+    chain = _hash(previous, covered)
+    return b'%b,"chain":"%b"}\n' % (covered, chain.encode()), chain
 
 
 def read(line: bytes) -> AuditLine | None:
-    """Parse a line without its newline; None if it is not an audit line."""
+    """Parse a line without its newline. Return None if it is not an audit line."""
     match = _LINE.fullmatch(line)
     return None if match is None else AuditLine(int(match["sequence"]), match["said"], match["chain"].decode())
 
 
-def _hash(previous: str, said: bytes) -> str:
-    return hashlib.sha256(previous.encode() + said).hexdigest()
+def _hash(previous: str, covered: bytes) -> str:
+    return hashlib.sha256(previous.encode() + covered).hexdigest()

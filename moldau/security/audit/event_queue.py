@@ -1,14 +1,10 @@
-"""Produce and Fetch requests never wait for the audit log.
+"""Queues audit events until they are written. The queue is bounded and never blocks.
 
-- Events reach the disk after about 50 ms, so a crash can lose the last ones.
-- Events that arrive faster than they can be written are dropped and counted. With `moldau.audit.when.full=refuse`,
-  logins and administrative requests fail with `KAFKA_STORAGE_ERROR` instead.
-- A repeated denial is logged once a minute. `moldau.audit.refusals.per.minute.max` limits the denials and failed logins
-  that are logged for each address.
+Events that do not fit are dropped and counted. With `moldau.audit.when.full=refuse`, the broker rejects logins and
+administrative requests before that happens.
 
-Implementation:
-The bounded queue of events that wait to be written. It never blocks. Denials and failed logins may use at most half of
-it, so a flood of them neither displaces other events nor fills the disk.
+Denials and failed logins may use at most half of the queue, and are rate-limited for each address. A repeated denial is
+logged once a minute. So a flood of them neither displaces other events nor fills the disk.
 """
 
 from __future__ import annotations
@@ -28,7 +24,7 @@ OTHERS = "others"
 
 
 class AuditEventQueue:
-    """`wake` is called when there is something to write."""
+    """Filters and buffers audit events. It calls `wake` when there is something to write."""
 
     def __init__(self, config: AuditConfig, maker: AuditEventFactory, clock: Clock, wake: Callable[[], None]) -> None:
         self._config = config
@@ -37,8 +33,8 @@ class AuditEventQueue:
         self._wake = wake
         self._waiting: deque[bytes] = deque()
         self._refusals: dict[str, int] = {}  # in this minute, by address
-        self._suppressed: dict[str, int] = {}  # those of them that were suppressed
-        self._denials: set[int] = set()  # what was denied in this minute, by its hash
+        self._suppressed: dict[str, int] = {}  # refusals that were not logged, by address
+        self._denials: set[int] = set()  # hashes of this minute's denials
         self._minute_ends_ms = 0
         self._lost = 0  # not yet reported in an event
         self.failing = False  # the last attempt to write failed
@@ -66,27 +62,31 @@ class AuditEventQueue:
             self._add(AuditEventType.AUTHENTICATION, data)
 
     def denied(self, host: str, data: Mapping[str, Any]) -> None:
-        said = hash(as_json(data))
-        if said in self._denials:
+        """Log a denied request. A repetition within the same minute is only counted."""
+        fingerprint = hash(as_json(data))
+        if fingerprint in self._denials:
             self._suppress(host)
             return
         if len(self._denials) < DENIALS_MAX:
-            self._denials.add(said)
+            self._denials.add(fingerprint)
         self._refused(AuditEventType.AUTHORIZATION, host, data)
 
     def administered(self, data: Mapping[str, Any]) -> None:
         self._add(AuditEventType.ADMINISTRATION, data)
 
     def limit_reached(self, data: Mapping[str, Any]) -> None:
-        """The caller limits the rate. Like denials, these leave room for other events."""
+        """Log that a tenant has reached a limit.
+
+        The caller must limit the rate of these events. They may use only half of the queue.
+        """
         self._add(AuditEventType.LIMIT, data, self._config.queue_bytes_max // 2)
 
     def moved(self, data: Mapping[str, Any]) -> None:
-        """Log a move of the balancer. A large plan must leave room for other events."""
+        """Log a move of the balancer. Moves may use only half of the queue, because a plan can be large."""
         self._add(AuditEventType.MOVE, data, self._config.queue_bytes_max // 2)
 
     def closed(self) -> None:
-        """The last event of this run."""
+        """Log the outstanding counts of suppressed and lost events, and then the clean shutdown."""
         self._log_suppressed()
         self._log_lost()
         self._add(AuditEventType.CLOSED, {})
@@ -101,16 +101,17 @@ class AuditEventQueue:
         self._log_suppressed()
 
     def take(self, events_max: int) -> list[bytes]:
-        """Take the oldest events. They count against the limit until `written`."""
+        """Remove and return the oldest events. They count against the size limit until `written` is called."""
         self._log_lost()
         return [self._waiting.popleft() for _ in range(min(events_max, len(self._waiting)))]
 
     def written(self, events: list[bytes]) -> None:
-        """These events are durable now."""
+        """Record that these events are durable, which frees their space in the queue."""
         self.waiting_bytes -= sum(map(len, events))
         self.events += len(events)
 
     def _refused(self, kind: AuditEventType, host: str, data: Mapping[str, Any]) -> None:
+        """Log a denial or failed login, or only count it if the host is over its rate limit."""
         if host not in self._refusals and len(self._refusals) >= ADDRESSES_MAX:
             host = OTHERS
         count = self._refusals[host] = self._refusals.get(host, 0) + 1
@@ -125,11 +126,12 @@ class AuditEventQueue:
         self._suppressed[host] = self._suppressed.get(host, 0) + 1
 
     def _log_suppressed(self) -> None:
-        untold, self._suppressed = self._suppressed, {}
-        for host, count in untold.items():
+        counts, self._suppressed = self._suppressed, {}
+        for host, count in counts.items():
             self._add(AuditEventType.SUPPRESSED, {"host": host, "refusals": count})
 
     def _add(self, kind: AuditEventType, data: Mapping[str, Any], room: int = 0) -> None:
+        """Queue an event, or count it as lost if the queue would exceed `room` or its configured size."""
         event = self._maker.event(kind, self._clock.wall_ms(), data)
         if self.waiting_bytes + len(event) > (room or self._config.queue_bytes_max):
             self._lost += 1
@@ -140,8 +142,9 @@ class AuditEventQueue:
         self._wake()
 
     def _log_lost(self) -> None:
+        """Queue an event that reports how many events were dropped, if any were."""
         lost, self._lost = self._lost, 0
         if lost:
             event = self._maker.event(AuditEventType.LOST, self._clock.wall_ms(), {"events": lost})
-            self._waiting.append(event)  # small, and there is one at most
+            self._waiting.append(event)  # this single small event may exceed the limit
             self.waiting_bytes += len(event)

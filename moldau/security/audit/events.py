@@ -1,25 +1,9 @@
-"""Each line of the audit log is a CloudEvent in JSON. `moldau.audit.dir` and `moldau.audit.topic` get the same lines.
+"""Creates audit events as CloudEvents 1.0 in JSON (https://github.com/cloudevents/spec).
 
-| Type | Content |
-|---|---|
-| `moldau.audit.authentication` | a successful or failed login, with the user's groups |
-| `moldau.audit.authorization` | a denied request: user, address, operation and resource |
-| `moldau.audit.administration` | an administrative request, its content and its errors |
-| `moldau.audit.limit` | a rejection by a tenant's limit, and the number of rejections so far |
-| `moldau.audit.move` | a move of the balancer that is `started`, `done` or `cancelled`: partition, replicas, reason |
-| `moldau.audit.opened`, `moldau.audit.closed` | the beginning of a file, and an orderly shutdown |
-| `moldau.audit.lost` | the number of events that were dropped because the queue was full |
-| `moldau.audit.suppressed` | the number of an address's denials and failed logins that were not logged |
+`chain.py` later adds the extension fields `sequence` and `chain`.
 
-Broker settings with the same names select how much of the first three types is logged. The others are always logged.
-
-Events contain no passwords, tokens, keys, or settings that may hold secrets. An unknown user name is left out too,
-because it may be a password in the wrong field.
-
-Implementation:
-Events as CloudEvents 1.0 in JSON (https://github.com/cloudevents/spec), one object each.
-
-`sequence` and `chain` are extensions that are added when an event is sealed (`chain.py`).
+An event must never contain a password, token, key or secret setting. An unknown user name is left out too, because it
+may be a password that was typed into the wrong field.
 """
 
 from __future__ import annotations
@@ -36,7 +20,7 @@ as_json = msgspec.json.Encoder().encode
 
 
 class AuditEventType(Enum):
-    """What an event is about; its value is the type's last part."""
+    """The subject of an event. The value is the last part of the CloudEvents type."""
 
     AUTHENTICATION = "authentication"
     AUTHORIZATION = "authorization"
@@ -58,7 +42,7 @@ class AuditEventFactory:
         self._made = 0
 
     def event(self, kind: AuditEventType, now_ms: int, data: Mapping[str, Any]) -> bytes:
-        """One event; `now_ms` by the wall clock."""
+        """Return one event as JSON. `now_ms` is wall-clock time."""
         self._made += 1
         return as_json(
             {

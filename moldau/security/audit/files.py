@@ -9,7 +9,7 @@ from moldau.security.audit.journal import LINE_MAX, AuditFileEnd, AuditWrite, en
 
 
 class AuditFiles:
-    """One directory."""
+    """Appends to the audit files in one directory, and deletes the oldest files when they exceed `bytes_max`."""
 
     def __init__(self, files: Files, directory: str, bytes_max: int) -> None:
         self._files = files
@@ -19,7 +19,10 @@ class AuditFiles:
         self._handle = -1
 
     def end(self) -> AuditFileEnd:
-        """Create the directory, and return the end of the newest file. Raises OSError."""
+        """Return how the newest audit file ends, so that the log can continue.
+
+        Create the directory if it is missing.
+        """
         self._files.make_directory(self._directory)
         for name in reversed(self._names()):
             with reading(self._files, self._path(name)) as handle:
@@ -31,14 +34,14 @@ class AuditFiles:
         return AuditFileEnd()
 
     def write(self, writes: Sequence[AuditWrite]) -> None:
-        """Write and sync. Raises OSError; the same writes may then be tried again."""
-        for each in writes:
-            if each.name != self._name:
-                self._open(each.name)
-            if self._files.size(self._handle) > each.position:  # left over from a failed attempt
-                self._files.truncate(self._handle, each.position)
-            for start in range(0, len(each.lines), IOV_MAX):
-                self._append(b"".join(each.lines[start : start + IOV_MAX]))
+        """Write the lines and sync them. After an OSError, the same writes can safely be retried."""
+        for write in writes:
+            if write.name != self._name:
+                self._open(write.name)
+            if self._files.size(self._handle) > write.position:  # left over from a failed attempt
+                self._files.truncate(self._handle, write.position)
+            for start in range(0, len(write.lines), IOV_MAX):
+                self._append(b"".join(write.lines[start : start + IOV_MAX]))
             self._files.sync_data(self._handle)
 
     def close(self) -> None:
@@ -72,7 +75,7 @@ class AuditFiles:
             return self._files.size(handle)
 
     def _names(self) -> list[str]:
-        """Oldest first."""
+        """Return the names of the audit files, oldest first."""
         return [name for name in self._files.list(self._directory) if first_sequence(name) is not None]
 
     def _path(self, name: str) -> str:

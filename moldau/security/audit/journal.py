@@ -24,7 +24,10 @@ Opening = Callable[[Mapping[str, Any]], bytes]  # creates the first event of a f
 
 
 class AuditFileEnd(NamedTuple):
-    """The end of a file. `torn`: bytes after its last complete line; `closed`: the broker shut down cleanly."""
+    """How an audit file ends.
+
+    `torn` counts the bytes after its last complete line, and `closed` says whether the broker shut down cleanly.
+    """
 
     sequence: int = 0
     chain: str = GENESIS_HASH
@@ -41,18 +44,18 @@ class AuditWrite(NamedTuple):
 
 
 def file_name(sequence: int) -> str:
-    """The name of the file that begins with this line."""
+    """Return the name of the audit file whose first line has this sequence number."""
     return f"audit-{sequence:0{DIGITS}d}.jsonl"
 
 
 def first_sequence(name: str) -> int | None:
-    """The sequence in a file's name; None for other files."""
+    """Return the sequence number in an audit file's name, or None for other files."""
     match = _NAME.fullmatch(name)
     return None if match is None else int(match[1])
 
 
 def end_of(name: str, size: int, tail: bytes) -> AuditFileEnd:
-    """How a file ends, from its last bytes (`LINE_MAX` of them, or all)."""
+    """Determine an audit file's last sequence number and hash from `tail`, its last LINE_MAX bytes."""
     whole, _, torn = tail.rpartition(b"\n")
     link = read(whole.rpartition(b"\n")[2])
     if link is None:
@@ -62,7 +65,7 @@ def end_of(name: str, size: int, tail: bytes) -> AuditFileEnd:
 
 
 class AuditJournal:
-    """The lines of one run, after those of the runs before."""
+    """Numbers and hashes events and assigns them to files, continuing the log of the previous run."""
 
     def __init__(self, before: AuditFileEnd, file_bytes_max: int, opening: Opening) -> None:
         self._file_bytes_max = file_bytes_max
@@ -83,7 +86,7 @@ class AuditJournal:
         return writes
 
     def _begin(self, writes: list[AuditWrite]) -> None:
-        """A new file: its first line ties it to the last one."""
+        """Start a new file with an opening event that records how the previous file ended."""
         before = self._before if not self._name else AuditFileEnd(self.sequence, self.chain)
         self._name, self._position = file_name(self.sequence + 1), 0
         fields = {"previous": before.chain, "torn_bytes": before.torn, "closed": before.closed}
@@ -91,6 +94,7 @@ class AuditJournal:
         self._add(writes, self._opening(fields))
 
     def _add(self, writes: list[AuditWrite], event: bytes) -> None:
+        """Give an event the next sequence number and its hash, and append its line to the last write."""
         if not writes:
             writes.append(AuditWrite(self._name, self._position, []))
         self.sequence += 1

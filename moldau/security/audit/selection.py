@@ -1,8 +1,7 @@
-"""Audit events of a tenant's users have the field `tenant`, and contain full names such as `red.orders`.
+"""Finds the tenants that an audit event concerns, for `moldau audit show --tenant`.
 
-An operator's request has the field `tenants` if it manages a tenant, or names a tenant's topic, group, transactional
-id, user or principal. `moldau audit show --tenant` selects by both fields. Each node writes at most one
-`moldau.audit.limit` event in 10 seconds for each tenant and limit.
+An event of a tenant's user has the field `tenant`. An operator's request has the field `tenants` if it manages tenants
+or names their resources.
 """
 
 from __future__ import annotations
@@ -12,7 +11,7 @@ from typing import Any
 
 
 def tenants_of(data: Mapping[str, Any]) -> list[str]:
-    """From an event's `data`: the tenant that acted or reached a limit, and those that were administered."""
+    """Return the tenants in an audit event's `data`: the acting tenant, and any tenants that were administered."""
     administered = data.get("tenants")
     named = [data.get("tenant"), *(administered if isinstance(administered, list) else ())]
-    return list(dict.fromkeys(each for each in named if isinstance(each, str)))
+    return list(dict.fromkeys(name for name in named if isinstance(name, str)))

@@ -25,7 +25,7 @@ class KnownAuditLine(NamedTuple):
 
 @dataclass(slots=True)
 class AuditVerification:
-    """`problems` indicate tampering or damage; `remarks` do not."""
+    """The result of verifying an audit log. `problems` indicate tampering or damage; `remarks` do not."""
 
     lines: int = 0
     first: int = 0
@@ -35,7 +35,11 @@ class AuditVerification:
 
 
 def verify(files: Iterable[tuple[str, Iterable[bytes]]], known: KnownAuditLine | None = None) -> AuditVerification:
-    """Verify files, oldest first, each given as its name and its lines with their newlines."""
+    """Verify the hash chain of an audit log.
+
+    `files` yields each file's name and lines, oldest file first. The lines include their newlines. `known` is a line
+    that the log must contain.
+    """
     verdict = AuditVerification()
     found_known = known is None
     previous: AuditLine | None = None
@@ -70,7 +74,10 @@ def verify(files: Iterable[tuple[str, Iterable[bytes]]], known: KnownAuditLine |
 
 
 def _problems(link: AuditLine, previous: AuditLine | None, torn: int, first: bool) -> Iterator[str]:
-    """The problems of a line that follows `previous` and `torn` bytes of a partial line."""
+    """Yield a message for each way in which a line breaks the chain after `previous`.
+
+    `torn` is the size of a half-written line before it, and `first` says whether it is the first line of its file.
+    """
     opening = _opening(link) if first else None
     if first and opening is None:
         yield "is not the opening event of a file: lines before it are missing"
@@ -91,6 +98,7 @@ def _problems(link: AuditLine, previous: AuditLine | None, torn: int, first: boo
 
 
 def _remarks(link: AuditLine, previous: AuditLine | None) -> Iterator[str]:
+    """Yield remarks about a file's first line: that older files are absent, or that a shutdown was unclean."""
     opening = _opening(link)
     if opening is None:
         return
@@ -101,7 +109,7 @@ def _remarks(link: AuditLine, previous: AuditLine | None) -> Iterator[str]:
 
 
 def _opening(link: AuditLine) -> AuditFileEnd | None:
-    """The end of the previous file, as a file's first line records it; None for any other line."""
+    """Return what a file's opening event says about the end of the previous file, or None for any other line."""
     if OPENED not in link.said:
         return None
     data = json.loads(link.said + b"}")["data"]

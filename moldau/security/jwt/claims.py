@@ -1,22 +1,9 @@
-"""The broker accepts a JSON Web Token under these conditions:
+"""Parses JSON Web Tokens (RFC 7519) and validates their claims. `signatures.py` verifies their signatures.
 
-- It is signed with RS256, RS384, RS512, ES256, ES384 or ES512.
-- It contains a key id (`kid`), an expiry (`exp`), an issue time (`iat`) and a user. Its type (`typ`) may be `JWT`,
-  `at+jwt` or `JOSE`.
-- Its issuer is `sasl.oauthbearer.expected.issuer`, if that is set.
-- Its audience is in `sasl.oauthbearer.expected.audience`. Without that setting, the token must have no audience.
-- Its groups are one string, or a list of at most `moldau.oauthbearer.groups.max` strings. A token that refers to the
-  identity provider for its groups is rejected. The claim's name may select a nested claim, as in `realm_access.roles`.
+Anything ambiguous is rejected: non-canonical base64, duplicate names, and headers that change what is signed. Unsigned
+tokens are accepted only with `unsigned`, which is meant for tests because anyone can forge them.
 
-Only a listener whose `sasl.server.callback.handler.class` is Kafka's class with `Unsecured` in its name accepts
-unsigned tokens. They need no `iat`, and may have an audience if none is expected. Anyone can forge them, so use them
-only in tests.
-
-Implementation:
-Parses JSON Web Tokens (RFC 7519) and validates their claims. Signatures are verified elsewhere.
-
-Anything ambiguous is rejected: non-canonical base64, duplicate names, headers that change what is signed. Unsigned
-tokens are accepted only with `unsigned`. Pure. An error message never contains a token or a claim's value.
+An error message never contains a token or a claim's value. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -54,7 +41,10 @@ class UnverifiedJwt(NamedTuple):
 
 
 def parse(text: str, *, unsigned: bool = False) -> UnverifiedJwt:
-    """Parse a token. With `unsigned`, only unsigned tokens are accepted. Raises InvalidToken."""
+    """Parse a token without verifying its signature.
+
+    Raise InvalidToken if it is malformed or unsupported. With `unsigned`, only unsigned tokens are accepted.
+    """
     if len(text) > TOKEN_CHARACTERS_MAX:
         raise InvalidToken(f"it is longer than {TOKEN_CHARACTERS_MAX} characters")
     parts = text.split(".")
@@ -82,7 +72,7 @@ def parse(text: str, *, unsigned: bool = False) -> UnverifiedJwt:
 def validate_claims(
     claims: Mapping[str, Any], wanted: ExpectedClaims, now_ms: int, *, unsigned: bool = False
 ) -> ValidatedToken:
-    """Validate the claims, and return the subject and expiry time. Raises InvalidToken.
+    """Return a token's subject, expiry time, tenant and groups. Raise InvalidToken if a claim is unacceptable.
 
     As in Kafka, an `unsigned` token need not say when it was issued, and may name an audience where none is expected.
     """
@@ -108,64 +98,71 @@ def validate_claims(
 
 
 def _tenant(claims: Mapping[str, Any], wanted: ExpectedClaims) -> str | None:
+    """Return the tenant that the token names, "" if it names none, or None if no tenant claim is configured."""
     if not wanted.tenant_claim:
         return None
-    found = _claim(claims, wanted.tenant_claim)
-    if found is None and not wanted.tenant_required:
+    tenant = _claim(claims, wanted.tenant_claim)
+    if tenant is None and not wanted.tenant_required:
         return ""
-    if isinstance(found, list) and len(found) == 1:
-        found = found[0]
-    if not isinstance(found, str) or tenant_name_problem(found):
+    if isinstance(tenant, list) and len(tenant) == 1:
+        tenant = tenant[0]
+    if not isinstance(tenant, str) or tenant_name_problem(tenant):
         raise InvalidToken(f"its claim {wanted.tenant_claim} is not the name of one tenant")
-    return found
+    return tenant
 
 
 def _groups(claims: Mapping[str, Any], wanted: ExpectedClaims) -> frozenset[str]:
-    """Never a part of them: a group that is left out could be one that an ACL denies."""
+    """Return the groups in a token's claims.
+
+    Raise InvalidToken instead of returning only some groups, because an ACL might deny an omitted group.
+    """
     path = wanted.groups_claim
-    found = _claim(claims, path) if path else None
-    if found is None:
+    claim = _claim(claims, path) if path else None
+    if claim is None:
         elsewhere = claims.get("_claim_names")  # OpenID Connect's distributed claims
         if path and isinstance(elsewhere, dict) and path in elsewhere:
             raise InvalidToken(f"its claim {path} must be fetched from the issuer, which is not supported")
         return frozenset()
-    names = [found] if isinstance(found, str) else found
-    if not isinstance(names, list) or not all(isinstance(each, str) for each in names):
+    names = [claim] if isinstance(claim, str) else claim
+    if not isinstance(names, list) or not all(isinstance(name, str) for name in names):
         raise InvalidToken(f"its claim {path} is neither a string nor a list of strings")
     if len(names) > wanted.groups_max:
         raise InvalidToken(f"its claim {path} has more than {wanted.groups_max} groups (moldau.oauthbearer.groups.max)")
-    if not all(len(each) <= SUBJECT_CHARACTERS_MAX and each.isprintable() for each in names):
+    if not all(len(name) <= SUBJECT_CHARACTERS_MAX and name.isprintable() for name in names):
         raise InvalidToken(f"its claim {path} has a name that is too long or has unprintable characters")
     return frozenset(filter(None, names))
 
 
 def _claim(claims: Mapping[str, Any], path: str) -> Any:
-    """The claim at a path such as `realm_access.roles`; None if it is absent. Names may contain dots themselves."""
+    """Return the claim at a path such as `realm_access.roles`, or None. Claim names may themselves contain dots."""
     if path in claims:
         return claims[path]
     for dot in re.finditer(r"\.", path):
         inner = claims.get(path[: dot.start()])
         if isinstance(inner, dict):
-            found = _claim(inner, path[dot.end() :])
-            if found is not None:
-                return found
+            value = _claim(inner, path[dot.end() :])
+            if value is not None:
+                return value
         elif inner is not None:
             raise InvalidToken(f"its claim {path[: dot.start()]} is not an object")
     return None
 
 
 def _check_audience(claims: Mapping[str, Any], expected: tuple[str, ...]) -> None:
-    """As in Kafka, a token that names an audience is rejected unless that audience is expected."""
-    found = claims.get("aud", [])
-    audiences = [found] if isinstance(found, str) else found
-    if not isinstance(audiences, list) or not all(isinstance(each, str) for each in audiences):
+    """Raise InvalidToken unless the token names an expected audience.
+
+    If no audience is expected, the token must name none, as in Kafka.
+    """
+    claim = claims.get("aud", [])
+    audiences = [claim] if isinstance(claim, str) else claim
+    if not isinstance(audiences, list) or not all(isinstance(audience, str) for audience in audiences):
         raise InvalidToken("its audience (aud) is neither a string nor a list of strings")
     if ("aud" in claims or expected) and not set(audiences) & set(expected):
         raise InvalidToken("it is for another audience (sasl.oauthbearer.expected.audience), or for none")
 
 
 def _time(claims: Mapping[str, Any], name: str) -> int:
-    """A time of the claims in milliseconds."""
+    """Return a time claim in milliseconds. Raise InvalidToken if it is missing or out of range."""
     value = claims.get(name)
     if isinstance(value, bool) or not isinstance(value, (int, float)) or not math.isfinite(value):
         raise InvalidToken(f"its claim {name} is missing or not a number")
@@ -175,23 +172,25 @@ def _time(claims: Mapping[str, Any], name: str) -> int:
 
 
 def _object(part: str) -> dict[str, Any]:
+    """Decode a token's header or claims to a JSON object, or raise InvalidToken."""
     try:
-        found = json.loads(_decoded(part).decode(), object_pairs_hook=_reject_duplicate_keys, parse_constant=_no_number)
+        value = json.loads(_decoded(part).decode(), object_pairs_hook=_reject_duplicate_keys, parse_constant=_no_number)
     except (ValueError, RecursionError):
         raise InvalidToken("its header or its claims are not JSON") from None
-    if not isinstance(found, dict):
+    if not isinstance(value, dict):
         raise InvalidToken("its header or its claims are not a JSON object")
-    return found
+    return value
 
 
 def _reject_duplicate_keys(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    found = dict(pairs)
-    if len(found) < len(pairs):
+    fields = dict(pairs)
+    if len(fields) < len(pairs):
         raise ValueError("duplicate name")
-    return found
+    return fields
 
 
 def _no_number(name: str) -> None:
+    """Reject NaN and Infinity, which Python's JSON parser would accept."""
     raise ValueError(f"{name} is not JSON")
 
 

@@ -3,7 +3,7 @@
     fetched -----refresh_ms-----> due            failed --backoff_ms, twice as long each time--> due
     an unknown key: due at once, but not again within UNKNOWN_KEY_MS
 
-So tokens with made-up key ids cause at most one fetch in that time. Pure; times are monotonic.
+So tokens with made-up key ids cause at most one fetch in that time. Callers pass in monotonic times.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ class KeyRefreshSchedule:
         self.due_ms = 0
 
     def begin(self, now_ms: int) -> bool:
-        """Whether to fetch now; then `succeeded` or `failed` is to follow."""
+        """Return whether a fetch should start now. If so, the caller must later call `succeeded` or `failed`."""
         if self.fetching or now_ms < self.due_ms:
             return False
         self.fetching = True
@@ -34,13 +34,13 @@ class KeyRefreshSchedule:
         self.due_ms = now_ms + self._refresh_ms
 
     def failed(self, now_ms: int) -> None:
-        """The fetch failed; the old keys stay valid."""
+        """Record a failed fetch, and schedule a retry with a growing backoff."""
         self.fetching = False
         self.due_ms = now_ms + self._next_backoff_ms
         self._next_backoff_ms = min(2 * self._next_backoff_ms, self._backoff_max_ms)
 
     def unknown_key(self, now_ms: int) -> bool:
-        """A token names an unknown key: schedule a fetch if allowed, and return whether one is coming."""
+        """Request an early fetch because a token names an unknown key. Return whether a fetch is coming."""
         if self.fetching:
             return True
         if now_ms < self._unknown_again_ms:

@@ -22,7 +22,7 @@ from moldau.security.sasl.oauthbearer import ExpectedClaims, ValidatedToken
 
 KEYS_MAX = 100
 RSA_BITS_MIN = 2048
-RSA_BITS_MAX = 8192  # larger ones would take long to check with
+RSA_BITS_MAX = 8192  # larger keys would make verification slow
 _RSA = ("RS256", "RS384", "RS512")
 _CURVES = {"P-256": ("ES256",), "P-384": ("ES384",), "P-521": ("ES512",)}
 _PUBLIC = {"RSA": ("kty", "n", "e"), "EC": ("kty", "crv", "x", "y")}
@@ -32,12 +32,12 @@ Keys = Mapping[tuple[str, str], Any]
 
 
 def keys_from(text: bytes) -> Keys:
-    """The keys of a JSON Web Key Set (RFC 7517) that may verify tokens. Raises ValueError when there is none."""
+    """Return the signing keys of a JSON Web Key Set (RFC 7517). Raise ValueError if it has no usable key."""
     try:
-        found = json.loads(text)
+        document = json.loads(text)
     except (ValueError, RecursionError):
         raise ValueError("the key set is not JSON") from None
-    entries = found.get("keys") if isinstance(found, dict) else None
+    entries = document.get("keys") if isinstance(document, dict) else None
     if not isinstance(entries, list) or len(entries) > KEYS_MAX:
         raise ValueError(f"a key set has a list of at most {KEYS_MAX} keys")
     keys: dict[tuple[str, str], Any] = {}
@@ -47,10 +47,10 @@ def keys_from(text: bytes) -> Keys:
             place = (entry["kid"], algorithm)
             if place in keys:
                 twice.add(place)
-            made = _public_key(entry, algorithm)
-            if made is not None:
-                keys[place] = made
-    for place in twice:  # ambiguous
+            key = _public_key(entry, algorithm)
+            if key is not None:
+                keys[place] = key
+    for place in twice:  # a key id that occurs twice is ambiguous
         keys.pop(place, None)
     if not keys:
         raise ValueError("the key set has no key with an id (kid) for RSA or ECDSA signatures")
@@ -58,7 +58,7 @@ def keys_from(text: bytes) -> Keys:
 
 
 def verify(text: str, keys: Keys, wanted: ExpectedClaims, now_ms: int) -> ValidatedToken:
-    """Verify a signed token and its claims. Raises InvalidToken or UnknownSigningKey."""
+    """Verify a token's signature and claims. Raise InvalidToken or UnknownSigningKey if it is rejected."""
     token = parse(text)
     key = keys.get((token.key_id, token.algorithm))
     if key is None:
@@ -75,7 +75,7 @@ def _check_signature(token: UnverifiedJwt, key: Any) -> None:
 
 
 def _algorithms(entry: Any) -> tuple[str, ...]:
-    """The algorithms that a key may be used with; none if it is not for signing or has no id."""
+    """Return the algorithms that a JSON Web Key may verify. There are none if it is not for signing or has no id."""
     if not isinstance(entry, dict) or not isinstance(entry.get("kid"), str) or not entry["kid"]:
         return ()
     operations = entry.get("key_ops", ["verify"])
@@ -84,11 +84,11 @@ def _algorithms(entry: Any) -> tuple[str, ...]:
     kind = entry.get("kty")
     possible = _RSA if kind == "RSA" else _CURVES.get(str(entry.get("crv")), ()) if kind == "EC" else ()
     only = entry.get("alg")
-    return possible if only is None else tuple(each for each in possible if each == only)
+    return possible if only is None else tuple(name for name in possible if name == only)
 
 
 def _public_key(entry: Mapping[str, Any], algorithm: str) -> Any:
-    """The key, of its public parts alone; None for one that is broken or weak."""
+    """Build a key from the public parts of a JSON Web Key. Return None if it is broken or has an unacceptable size."""
     try:
         key = jwk.construct({name: entry[name] for name in _PUBLIC[entry["kty"]]}, algorithm)
         size = key.prepared_key.key_size

@@ -4,7 +4,7 @@
                   | ^
                 CHECKING, while credentials are verified asynchronously
 
-Pure: the caller sends the responses and closes the connection.
+This module does no I/O: the caller sends the responses and closes the connection.
 """
 
 from __future__ import annotations
@@ -24,18 +24,18 @@ SaslResult = bytes | AuthenticationFailed
 
 
 class SaslServer(ABC):
-    """One authentication by one mechanism."""
+    """The server side of one authentication exchange. Each mechanism has a subclass."""
 
     user: str | None = None  # set once authenticated
     claimed: str | None = None  # the claimed user, if it exists
     expires_ms: int | None = None  # when the credential expires (wall clock); None: never
     by_token = False  # authenticated by a delegation token, which may not create tokens
-    tenant: str | None = None  # the tenant that the credential names; empty: none; None: it cannot name one
+    tenant: str | None = None  # the credential's tenant; "" if it has none; None if the user name decides
     groups: frozenset[str] = frozenset()
 
     @abstractmethod
     def step(self, token: bytes) -> bytes | Pending[SaslResult]:
-        """The response to the client's next message. Raises AuthenticationFailed."""
+        """Return the response to the client's next message, or raise AuthenticationFailed."""
 
 
 class SaslState(Enum):
@@ -47,7 +47,10 @@ class SaslState(Enum):
 
 
 class SaslServerAuthenticator:
-    """`mechanisms`: a factory of `SaslServer` for each enabled mechanism, by name."""
+    """Tracks the SASL authentication of one connection.
+
+    `mechanisms` maps the name of each enabled mechanism to a factory of its `SaslServer`.
+    """
 
     def __init__(self, mechanisms: Mapping[str, Callable[[], SaslServer]], token_bytes_max: int) -> None:
         self._mechanisms = mechanisms
@@ -76,15 +79,16 @@ class SaslServerAuthenticator:
         self._mechanisms, self._exchange = {}, None
 
     def handshake(self, mechanism: str) -> bool:
-        """Choose a mechanism. Returns False and fails for good if it is not enabled.
+        """Start an exchange with the client's mechanism, and return whether the mechanism is accepted.
 
-        Raises IllegalSaslState during an exchange or after a failure.
+        The authentication fails permanently if the mechanism is not enabled, or changes in a re-authentication. Raise
+        IllegalSaslState during an exchange or after a failure.
         """
         if self.state not in (SaslState.HANDSHAKE, SaslState.DONE):
             raise IllegalSaslState("SaslHandshake was received during an authentication")
-        again = self.user is not None and mechanism != self.mechanism
+        is_changed = self.user is not None and mechanism != self.mechanism
         begin = self._mechanisms.get(mechanism)
-        if begin is None or again:
+        if begin is None or is_changed:
             self.state = SaslState.FAILED
             return False
         self.mechanism = mechanism
@@ -94,9 +98,9 @@ class SaslServerAuthenticator:
         return True
 
     def step(self, token: bytes) -> bytes | Pending[SaslResult]:
-        """The response to the client's next token. After the last one `state` is DONE and `user` is set.
+        """Process the client's next token and return the response. After the last token, `user` is set.
 
-        Raises AuthenticationFailed or IllegalSaslState.
+        Raise AuthenticationFailed for invalid credentials, and IllegalSaslState without a handshake.
         """
         exchange = self._exchange
         if self.state is not SaslState.TOKENS or exchange is None:
@@ -105,17 +109,18 @@ class SaslServerAuthenticator:
         try:
             if len(token) > self._token_bytes_max or self._tokens > TOKENS_MAX:
                 raise AuthenticationFailed("Authentication failed: the message is too large, or there are too many")
-            answer = exchange.step(token)
-            if not isinstance(answer, Pending):
+            response = exchange.step(token)
+            if not isinstance(response, Pending):
                 self._finish(exchange)
-                return answer
+                return response
         except AuthenticationFailed:
             self.state = SaslState.FAILED
             raise
         self.state = SaslState.CHECKING
-        return answer.map(lambda value: self._checked(exchange, value))
+        return response.map(lambda value: self._checked(exchange, value))
 
     def _checked(self, exchange: SaslServer, answer: SaslResult) -> SaslResult:
+        """Apply the result of an asynchronous credential check, and return the response or the failure."""
         self.state = SaslState.TOKENS
         try:
             if isinstance(answer, AuthenticationFailed):
@@ -127,6 +132,7 @@ class SaslServerAuthenticator:
         return answer
 
     def _finish(self, exchange: SaslServer) -> None:
+        """Adopt the exchange's identity if it has succeeded. A re-authentication must not change the user."""
         if exchange.user is None:
             return
         if self.user is not None and exchange.user != self.user:

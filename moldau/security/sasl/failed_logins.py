@@ -1,6 +1,7 @@
 """Limits failed logins per client address and minute, with a leaky bucket per address.
 
-IPv6 addresses are counted by their /64 prefix, since one client usually controls all of it. Pure; memory is bounded.
+IPv6 addresses are counted by their /64 prefix, since one client usually controls a whole prefix. The number of tracked
+addresses is bounded.
 """
 
 from __future__ import annotations
@@ -13,13 +14,14 @@ ADDRESSES_MAX = 10_000
 
 
 class FailedLoginLimiter:
-    """`per_minute`: 0 for no limit."""
+    """Counts failed logins by address, and allows `per_minute` of them. 0 disables the limit."""
 
     def __init__(self, per_minute: int) -> None:
         self._per_minute = per_minute
         self._levels: dict[str, tuple[float, int]] = {}  # bucket level and its time, oldest first
 
     def failed(self, address: str, now_ms: int) -> None:
+        """Count a failed login. If too many addresses are tracked, forget the one that failed longest ago."""
         if not self._per_minute:
             return
         place = network(address)
@@ -30,21 +32,22 @@ class FailedLoginLimiter:
         self._levels[place] = (level, now_ms)
 
     def too_many(self, address: str, now_ms: int) -> bool:
-        """Whether an address has to wait before it may try again."""
+        """Return whether an address has failed so often that it must wait before its next login."""
         return bool(self._levels) and self._level(network(address), now_ms) > self._per_minute - 1
 
     def _level(self, place: str, now_ms: int) -> float:
+        """Return the current level of an address's leaky bucket."""
         level, at_ms = self._levels.get(place, (0.0, now_ms))
         return max(0.0, level - (now_ms - at_ms) * self._per_minute / MINUTE_MS)
 
 
 @lru_cache(maxsize=1024)
 def network(address: str) -> str:
-    """The key that an address is counted under."""
+    """Return the key under which an address's failures are counted: an IPv4 address, or an IPv6 /64 prefix."""
     try:
-        found = ipaddress.ip_address(address.partition("%")[0])
+        ip = ipaddress.ip_address(address.partition("%")[0])
     except ValueError:
         return address
-    if found.version == 4:
+    if ip.version == 4:
         return address
-    return str(found.ipv4_mapped or ipaddress.ip_network((int(found) >> 64 << 64, 64)))
+    return str(ip.ipv4_mapped or ipaddress.ip_network((int(ip) >> 64 << 64, 64)))

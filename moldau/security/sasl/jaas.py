@@ -42,11 +42,11 @@ class LoginModule(NamedTuple):
 
 class _Token(NamedTuple):
     text: str
-    sign: str = ""  # "=" or ";" where it is one, and not a value that happens to be the same
+    sign: str = ""  # "=" or ";" for punctuation, as opposed to a quoted value with that text
 
 
 def parse_jaas(text: str) -> LoginModule:
-    """The one entry in `text`. Raises ConfigError."""
+    """Parse a JAAS configuration with exactly one login module. Raise ConfigError if it is malformed."""
     tokens = _tokens(text)
     signs = [token.sign for token in tokens]
     if len(tokens) < 3 or signs[-1] != ";" or signs.count(";") != 1:
@@ -60,13 +60,16 @@ def parse_jaas(text: str) -> LoginModule:
 
 
 def jaas_options(text: str) -> dict[str, str]:
-    """The options in `text`, without validating the rest: clients need no more. Raises ConfigError."""
+    """Return the options of a JAAS configuration, without validating its module and flag.
+
+    Raise ConfigError if a quote or comment is not closed.
+    """
     return _options(_tokens(text))
 
 
 def parse_sections(text: str) -> dict[str, list[str]]:
-    """The entries of a JAAS file by the name of their section, each as `parse_jaas` takes it. Raises ConfigError."""
-    text = _COMMENT.sub(lambda found: found[1] or " ", text).strip()
+    """Split a JAAS file into the texts of its login modules, by section. Raise ConfigError if it is malformed."""
+    text = _COMMENT.sub(lambda match: match[1] or " ", text).strip()
     sections: dict[str, list[str]] = {}
     at = 0
     while at < len(text):
@@ -82,7 +85,10 @@ def parse_sections(text: str) -> dict[str, list[str]]:
 
 
 def plain_users(text: str) -> dict[str, str]:
-    """Password by user name, from the `user_NAME="PASSWORD"` options of a PlainLoginModule. Raises ConfigError."""
+    """Return the passwords by user, from the `user_NAME="PASSWORD"` options of a PlainLoginModule.
+
+    Raise ConfigError for any other configuration.
+    """
     module = parse_jaas(text)
     if module.name != "PlainLoginModule":
         raise ConfigError(f"the JAAS configuration for PLAIN names {module.name}, not PlainLoginModule")
@@ -100,15 +106,16 @@ def _options(tokens: list[_Token]) -> dict[str, str]:
 
 
 def _tokens(text: str) -> list[_Token]:
-    found: list[_Token] = []
+    """Split a JAAS configuration into words, quoted values and punctuation, skipping comments."""
+    tokens: list[_Token] = []
     at, text = 0, text.strip()
     while at < len(text):
         match = _TOKEN.match(text, at)
         if match is None:
             raise ConfigError("a JAAS configuration has a quote or a comment that is not closed")
         if match["quoted"]:
-            found.append(_Token(_ESCAPE.sub(_character, match["quoted"][1:-1])))
+            tokens.append(_Token(_ESCAPE.sub(_character, match["quoted"][1:-1])))
         elif not match["remark"]:
-            found.append(_Token(match["sign"] or match["word"], match["sign"] or ""))
+            tokens.append(_Token(match["sign"] or match["word"], match["sign"] or ""))
         at = match.end()
-    return found
+    return tokens

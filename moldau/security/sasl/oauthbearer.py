@@ -32,7 +32,8 @@ _AUTH = re.compile(r"(?P<scheme>\w+) +(?P<token>[-_~+/.A-Za-z0-9]+=*)", re.ASCII
 class ValidatedToken(NamedTuple):
     """The subject of a valid token, and its expiry time (wall clock).
 
-    `tenant` is None if no tenant claim is configured, and empty if the token has none. `prefix` is for the subject.
+    `tenant` is None if no tenant claim is configured, and empty if the token has none. `prefix` is put before the
+    subject to form the user name.
     """
 
     subject: str
@@ -42,7 +43,7 @@ class ValidatedToken(NamedTuple):
     prefix: str = ""
 
     def in_tenant(self, name: str) -> str:
-        """The stored name of the token's user or of one of its groups."""
+        """Prefix a user or group name with the token's tenant, if it has one."""
         return f"{self.tenant}{USER_SEPARATOR}{name}" if self.tenant else name
 
 
@@ -56,7 +57,7 @@ class ExpectedClaims(NamedTuple):
     subject_prefix: str = ""
     tenant_claim: str = ""  # a name or a path with dots; empty: none
     tenant_required: bool = False
-    groups_claim: str = ""  # likewise
+    groups_claim: str = ""  # a name or a path with dots; empty: none
     groups_max: int = 200
 
 
@@ -65,7 +66,7 @@ TokenValidator = Callable[[str], Pending[ValidatedToken | InvalidToken]]
 
 
 class OAuthBearerSaslServer(SaslServer):
-    """One authentication. The client is not told why its token is rejected."""
+    """The server side of one OAUTHBEARER login. The client is not told why its token is rejected."""
 
     def __init__(self, check: TokenValidator) -> None:
         self._check = check
@@ -78,6 +79,7 @@ class OAuthBearerSaslServer(SaslServer):
         return self._check(bearer_token).map(lambda bearer: self._checked(authzid, bearer))
 
     def _checked(self, authzid: str, bearer: ValidatedToken | InvalidToken) -> SaslResult:
+        """Return the SASL response for a checked token, and adopt the token's identity if it is valid."""
         if isinstance(bearer, InvalidToken):
             self._refused = True
             return _REFUSAL.encode()
@@ -92,7 +94,7 @@ class OAuthBearerSaslServer(SaslServer):
 
 
 def parse_first(message: bytes) -> tuple[str, str]:
-    """The authorization id and the token of a client's first message. Raises AuthenticationFailed."""
+    """Return the authorization id and the token in a client's first message, or raise AuthenticationFailed."""
     try:
         match = _FIRST.fullmatch(message.decode())
     except UnicodeDecodeError:

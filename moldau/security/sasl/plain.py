@@ -1,4 +1,4 @@
-"""SASL PLAIN (RFC 4616): one message with a name and a password. The texts are Kafka's."""
+"""Implements the server side of SASL PLAIN (RFC 4616), with the same error messages as Kafka."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ _DUMMY_PASSWORD = secrets.token_urlsafe(32)  # compared for an unknown user
 
 
 class PlainSaslServer(SaslServer):
-    """One authentication by name and password. `users`: password by user name."""
+    """The server side of one PLAIN login. `users` maps user names to passwords."""
 
     def __init__(self, users: Mapping[str, str]) -> None:
         self._users = users
 
     def step(self, token: bytes) -> bytes:
-        """Check the credentials; the response is empty. Raises AuthenticationFailed."""
+        """Check the name and password. Return an empty response, or raise AuthenticationFailed."""
         parts = _text(token).split("\0")
         if len(parts) != PARTS:
             raise AuthenticationFailed(f"Invalid SASL/PLAIN response: expected 3 tokens, got {len(parts)}")
@@ -51,4 +51,5 @@ def _text(token: bytes) -> str:
 
 
 def _digest(password: str) -> bytes:
+    """Hash a password to a fixed length, so that a comparison's timing does not reveal its length."""
     return hmac.digest(_KEY, password.encode(), "sha256")

@@ -14,9 +14,9 @@ from moldau.security.errors import AuthenticationFailed
 from moldau.security.sasl.scram import ITERATIONS_MAX, ScramMechanism, salted_password
 
 PLAIN = "PLAIN"
-SCRAM = {each.sasl_name: each for each in ScramMechanism}
+SCRAM = {mechanism.sasl_name: mechanism for mechanism in ScramMechanism}
 OAUTHBEARER = "OAUTHBEARER"
-MECHANISMS = (PLAIN, *SCRAM)  # those that use a name and a password
+MECHANISMS = (PLAIN, *SCRAM)  # the mechanisms that use a name and a password
 SERVER_FIRST_FIELDS = 3  # r, s and i of the server's first message
 
 # Yields the client's messages; each response of the server is sent in.
@@ -24,7 +24,7 @@ SaslClientMessages = Generator[bytes, bytes, None]
 
 
 def client_messages(mechanism: str, user: str, password: str, nonce: str) -> SaslClientMessages:
-    """The client's messages in one of MECHANISMS, or in OAUTHBEARER: there the password is the token.
+    """Return a generator of the client's SASL messages. For OAUTHBEARER, `password` is the token.
 
     The generator raises AuthenticationFailed if a SCRAM server's message or signature is invalid.
     """
@@ -44,6 +44,7 @@ def _bearer(token: str) -> SaslClientMessages:
 
 
 def _scram(mechanism: ScramMechanism, user: str, password: str, nonce: str) -> SaslClientMessages:
+    """Yield the client's two SCRAM messages, and verify the server's signature."""
     name = user.replace("=", "=3D").replace(",", "=2C")
     client_first_bare = f"n={name},r={nonce}"
     server_first = (yield f"n,,{client_first_bare}".encode()).decode(errors="replace")

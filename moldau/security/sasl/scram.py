@@ -1,17 +1,13 @@
-"""SCRAM sends a salt to the client before the password is checked.
+"""Implements the server side of SCRAM-SHA-256 and SCRAM-SHA-512 (RFC 5802, 7677), and their stored credentials.
 
-For an unknown user, the broker sends a fake salt with the format and iteration count of an existing user's. Create all
-users with the same tool, so that real and fake salts look alike.
-
-Implementation:
-SCRAM-SHA-256 and SCRAM-SHA-512 (RFC 5802, 7677), server side, and the stored credentials.
-
-    client: n,,n=alice,r=CNONCE          server: r=CNONCE+SNONCE,s=SALT,i=ITERATIONS
+    client: n,,n=alice,r=CNONCE                 server: r=CNONCE+SNONCE,s=SALT,i=ITERATIONS
     client: c=biws,r=CNONCE+SNONCE,p=PROOF      server: v=SIGNATURE
 
 Delegation tokens authenticate like passwords: `tokenauth=true` after the first nonce marks the name as a token id
-(KIP-48). An unknown user goes through the whole exchange with a stable fake salt and fails like a wrong password, so
-that clients cannot find out which names exist. No channel binding, as in Kafka.
+(KIP-48). As in Kafka, there is no channel binding.
+
+Clients must not find out which users exist. So an unknown user gets a stable fake salt that looks like a real one, goes
+through the whole exchange, and fails like a wrong password.
 """
 
 from __future__ import annotations
@@ -47,7 +43,7 @@ _LETTERS = b"0123456789abcdefghijklmnopqrstuvwxyz"
 
 
 class ScramMechanism(IntEnum):
-    """Kafka's numbers."""
+    """The SCRAM mechanisms, numbered as in Kafka."""
 
     SCRAM_SHA_256 = 1
     SCRAM_SHA_512 = 2
@@ -58,7 +54,7 @@ class ScramMechanism(IntEnum):
 
     @property
     def digest(self) -> str:
-        """The hash's name."""
+        """The name of the hash function in `hashlib`."""
         return "sha256" if self is ScramMechanism.SCRAM_SHA_256 else "sha512"
 
 
@@ -77,7 +73,8 @@ class ScramCredential(NamedTuple):
 class ScramLookupResult(NamedTuple):
     """The result of looking up a name: its credential, the `user` it authenticates, and its expiry (wall clock).
 
-    `like`: for an unknown name, another user's credential, whose shape the fake one imitates.
+    For an unknown name, `like` is another user's credential. The fake credential imitates its salt format and iteration
+    count.
     """
 
     credential: ScramCredential | None
@@ -91,19 +88,22 @@ ScramLookup = Callable[[str, bool], ScramLookupResult | Pending[ScramLookupResul
 
 
 def salted_password(mechanism: ScramMechanism, password: str, salt: bytes, iterations: int) -> bytes:
-    """SaltedPassword of RFC 5802; slow on purpose."""
+    """Compute the SaltedPassword of RFC 5802. This is slow on purpose."""
     return hashlib.pbkdf2_hmac(mechanism.digest, password.encode(), salt, iterations)
 
 
 def credential(mechanism: ScramMechanism, salted: bytes, salt: bytes, iterations: int) -> ScramCredential:
-    """The credential to store for a salted password."""
+    """Derive the credential to store from a salted password."""
     client_key = hmac.digest(salted, b"Client Key", mechanism.digest)
     stored_key = hashlib.new(mechanism.digest, client_key).digest()
     return ScramCredential(salt, stored_key, hmac.digest(salted, b"Server Key", mechanism.digest), iterations)
 
 
 class ScramSaslServer(SaslServer):
-    """One authentication. `nonce`: the server's random part. `secret`: seeds the fake salts of unknown users."""
+    """The server side of one SCRAM login.
+
+    `nonce` is the server's random part, and `secret` seeds the fake salts of unknown users.
+    """
 
     def __init__(self, mechanism: ScramMechanism, lookup: ScramLookup, nonce: str, secret: bytes) -> None:
         self._mechanism = mechanism
@@ -124,6 +124,7 @@ class ScramSaslServer(SaslServer):
         return self._first(text) if self._used is None else self._final(text, self._used)
 
     def _first(self, text: str) -> bytes | Pending[SaslResult]:
+        """Parse the client's first SCRAM message, look up the user, and return the server's challenge."""
         match = _CLIENT_FIRST.fullmatch(text)
         if match is None or match["extensions"].startswith(",m="):
             raise _malformed()
@@ -137,62 +138,65 @@ class ScramSaslServer(SaslServer):
         self._nonce = match["nonce"] + self._nonce
         extensions = dict(pair.split("=", 1) for pair in match["extensions"].split(",") if pair)
         self.by_token = extensions.get(BY_TOKEN, "").lower() == "true"
-        found = self._lookup(self._name, self.by_token)
-        if isinstance(found, ScramLookupResult):
-            return self._challenge(match["bare"], found)
-        return found.map(lambda known: self._challenge(match["bare"], known))
+        result = self._lookup(self._name, self.by_token)
+        if isinstance(result, ScramLookupResult):
+            return self._challenge(match["bare"], result)
+        return result.map(lambda known: self._challenge(match["bare"], known))
 
-    def _challenge(self, said: str, known: ScramLookupResult) -> bytes:
+    def _challenge(self, client_first: str, known: ScramLookupResult) -> bytes:
+        """Return the server's first SCRAM message, with a fake salt if the user is unknown."""
         self._known = known
         self.claimed = None if known.credential is None else known.user
         self._used = known.credential or self._fake_credential()
         salt = base64.b64encode(self._used.salt).decode()
-        answer = f"r={self._nonce},s={salt},i={self._used.iterations}"
-        self._said = f"{said},{answer}"
-        return answer.encode()
+        challenge = f"r={self._nonce},s={salt},i={self._used.iterations}"
+        self._said = f"{client_first},{challenge}"
+        return challenge.encode()
 
     def _final(self, text: str, used: ScramCredential) -> bytes:
+        """Verify the proof in the client's final SCRAM message, and return the server's signature."""
         match = _CLIENT_FINAL.fullmatch(text)
         if match is None or self.user is not None:
             raise _malformed()
-        # librdkafka before 2.6.1 puts its own nonce before it once more; Kafka looks at the end only.
+        # librdkafka before 2.6.1 repeats its own nonce at the start. Kafka also compares only the end.
         if not match["nonce"].endswith(self._nonce) or _decoded(match["binding"]) != self._binding:
             raise AuthenticationFailed("Invalid client nonce or channel binding in the final client message.")
         digest = self._mechanism.digest
-        said = f"{self._said},{match['bare']}".encode()
-        signature = hmac.digest(used.stored_key, said, digest)
+        auth_message = f"{self._said},{match['bare']}".encode()
+        signature = hmac.digest(used.stored_key, auth_message, digest)
         proof = _decoded(match["proof"])
         client_key = bytes(one ^ other for one, other in zip(proof, signature, strict=False))
         stored = hashlib.new(digest, client_key).digest()
-        held = len(proof) == len(signature)
-        if not hmac.compare_digest(stored, used.stored_key) or not held or self._known.credential is None:
+        size_matches = len(proof) == len(signature)
+        if not hmac.compare_digest(stored, used.stored_key) or not size_matches or self._known.credential is None:
             raise AuthenticationFailed(
                 "Authentication failed during authentication due to invalid credentials with SASL mechanism "
                 + self._mechanism.sasl_name
             )
         self.user, self.expires_ms = self._known.user, self._known.expires_ms
-        return b"v=" + base64.b64encode(hmac.digest(used.server_key, said, digest))
+        return b"v=" + base64.b64encode(hmac.digest(used.server_key, auth_message, digest))
 
     def _fake_credential(self) -> ScramCredential:
+        """Invent a credential for an unknown user. It looks real, and is the same for each attempt."""
         seed = hmac.digest(self._secret, f"{self._mechanism.sasl_name} {self._name}".encode(), self._mechanism.digest)
         like = self._known.like
         if like is None:
             return ScramCredential(seed[:SALT_BYTES], seed, seed, ITERATIONS_MIN)
         salt = hashlib.shake_256(seed).digest(len(like.salt))
         if like.salt.isalnum():  # Kafka's tools write letters and digits
-            salt = bytes(_LETTERS[each % len(_LETTERS)] for each in salt)
+            salt = bytes(_LETTERS[byte % len(_LETTERS)] for byte in salt)
         return ScramCredential(salt, seed, seed, like.iterations)
 
 
 def saslname_decoded(text: str) -> str:
-    """`=2C` and `=3D` are a comma and an equals sign; any other `=` is invalid. Raises AuthenticationFailed."""
+    """Decode `=2C` and `=3D` in a SASL name to `,` and `=`. Raise AuthenticationFailed for any other `=`."""
 
-    def one(match: re.Match[str]) -> str:
+    def unescape(match: re.Match[str]) -> str:
         if match[0] == "=":
             raise _malformed()
         return "," if match[0] == "=2C" else "="
 
-    return _ESCAPE.sub(one, text)
+    return _ESCAPE.sub(unescape, text)
 
 
 def _decoded(text: str) -> bytes:

@@ -1,1 +1,1 @@
-"""Tenants: virtual clusters that share one cluster. Pure."""
+"""Tenants, the virtual clusters within one cluster: their names, settings, logins and ACLs. Nothing here does I/O."""

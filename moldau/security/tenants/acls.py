@@ -1,19 +1,14 @@
-"""An operator sees a tenant's ACLs in their stored form.
+"""Translates ACL resources between the names that a tenant uses and their stored form.
 
-| The tenant `red` writes | Stored as |
-|---|---|
-| the principal `User:alice`, `User:*` or `Group:devs` | `User:red/alice`, `User:red/*` or `Group:red/devs` |
-| the topic, group, transactional id or token `orders` | `red.orders`, with the same pattern type |
-| `*` for one of those resources | the prefix `red.` |
-| the user resource `User:alice` or `*` | `User:red/alice` or the prefix `User:red/`; other names are rejected |
-| the cluster | `kafka-cluster`, which means the tenant's virtual cluster |
+    resource                                  the tenant `red` writes    stored as
+    topic, group, transactional id or token   orders                     red.orders, with the same pattern type
+                                              *                          the prefix red.
+    user                                      User:alice                 User:red/alice
+                                              *                          the prefix User:red/
+    cluster                                   kafka-cluster              unchanged; it means the virtual cluster
 
-A tenant lists and deletes only ACLs of this form, whoever created them. It cannot see ACLs for outside principals, or
-on the literal `*`. So an operator's deny for `User:red/alice` on `*` stays in force. An ACL on a shared topic uses the
-reader's name for the topic.
-
-Implementation:
-This module does no I/O.
+A tenant can list and delete only ACLs that have this form and one of its own principals. So an operator's deny on the
+literal `*` stays in force. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -25,7 +20,7 @@ USER_TYPE = "User:"
 
 
 def _prefix(tenant: Tenant, resource: int) -> tuple[str, str]:
-    """How the names of a resource type begin: for the tenant, and stored."""
+    """Return the name prefix of a resource type as the tenant sees it, and as it is stored."""
     if resource == AclResourceType.CLUSTER:
         return "", ""
     if resource == AclResourceType.USER:
@@ -34,7 +29,10 @@ def _prefix(tenant: Tenant, resource: int) -> tuple[str, str]:
 
 
 def stored_resource(tenant: Tenant, resource: int, name: str, pattern: int) -> tuple[str, int] | None:
-    """The stored name and pattern type; None for a user resource that is neither `User:NAME` nor the wildcard."""
+    """Convert a tenant's resource name and pattern type to their stored form.
+
+    Return None for a user resource that is neither `User:NAME` nor the wildcard.
+    """
     own, stored = _prefix(tenant, resource)
     if not name or not stored:
         return name, pattern  # an empty name stays invalid
@@ -44,16 +42,22 @@ def stored_resource(tenant: Tenant, resource: int, name: str, pattern: int) -> t
 
 
 def own_resource(tenant: Tenant, resource: int, name: str, pattern: int) -> tuple[str, int] | None:
-    """The reverse of `stored_resource`; None for a pattern that the tenant could not have written."""
+    """Convert a stored resource name and pattern type to the form that the tenant sees.
+
+    Return None if the tenant could not have written that pattern.
+    """
     own, stored = _prefix(tenant, resource)
     if not name.startswith(stored):
         return None
-    found = (ANY_NAME, PatternType.LITERAL) if name == stored else (own + name[len(stored) :], pattern)
-    return found if stored_resource(tenant, resource, *found) == (name, pattern) else None
+    visible = (ANY_NAME, PatternType.LITERAL) if name == stored else (own + name[len(stored) :], pattern)
+    return visible if stored_resource(tenant, resource, *visible) == (name, pattern) else None
 
 
 def stored_filter_name(tenant: Tenant, resource: int, name: str) -> str:
-    """A filter for users or for all resource types keeps its name, which has no single stored form."""
+    """Add the tenant's prefix to the resource name of an ACL filter.
+
+    Filters for users, the cluster or any resource type keep their name.
+    """
     return _filter_prefix(tenant, resource) + name
 
 
@@ -68,11 +72,11 @@ class TenantAclFilter(AclFilter):
 
     @classmethod
     def of(cls, tenant: Tenant, wanted: AclFilter) -> TenantAclFilter:
-        """`wanted` has a stored principal, and a name from `stored_filter_name`."""
+        """Restrict a filter to the tenant's ACLs. The principal and name in `wanted` must be in their stored form."""
         name = wanted.name and wanted.name.removeprefix(_filter_prefix(tenant, wanted.resource))
-        made = cls(*wanted._replace(name=name))
-        made.tenant = tenant
-        return made
+        restricted = cls(*wanted._replace(name=name))
+        restricted.tenant = tenant
+        return restricted
 
     def matches(self, acl: AclBinding) -> bool:
         if self.tenant.own_principal(acl.principal) is None:

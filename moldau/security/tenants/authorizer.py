@@ -1,12 +1,11 @@
-"""An ACL belongs to the tenant of its principal, and has no effect on anyone else.
+"""Authorizes requests on a cluster with tenants, and keeps each tenant's principals inside their tenant.
 
-A tenant's principal is denied everything outside the tenant. `super.users`, the cluster's `User:*` and
-`allow.everyone.if.no.acl.found` do not apply to it. The last setting does not open a tenant's resources to others
-either.
+An ACL belongs to the tenant of its principal, and affects nobody else. `super.users`, the cluster's `User:*` and
+`allow.everyone.if.no.acl.found` do not apply to a tenant's principals. That last setting also never opens a tenant's
+resources to outsiders. For a tenant, the cluster resource means its virtual cluster.
 
-Implementation:
-Pure. Each tenant has its own index and cache, built on first use, so its ACLs do not slow down the decisions for anyone
-else. The cluster resource stands for its virtual cluster.
+Each tenant has its own index and cache, built on first use, so its ACLs do not slow down other decisions. This module
+does no I/O.
 """
 
 from __future__ import annotations
@@ -35,7 +34,7 @@ _PREFIXED_TYPES = frozenset({AclResourceType.TOPIC, AclResourceType.GROUP, AclRe
 
 
 def owns(tenant: Tenant, resource: int, name: str) -> bool:
-    """Whether a resource is inside the tenant. A topic that is shared with it is not."""
+    """Return whether a resource belongs to the tenant. A topic that is only shared with it does not."""
     if resource == AclResourceType.USER:
         return tenant.own_principal(name) is not None
     return resource == AclResourceType.CLUSTER or name.startswith(tenant.prefix)
@@ -58,7 +57,10 @@ class _TenantRules:
         )
 
     def name_to_check(self, operation: int, resource: int, name: str) -> str | None:
-        """The name whose ACLs decide; None if no ACL can allow it."""
+        """Return the resource name whose ACLs decide this request, or None if the tenant can never be allowed it.
+
+        A shared topic is checked under the tenant's alias for it.
+        """
         tenant = self.tenant
         if tenant.suspended or operation == AclOperation.CLUSTER_ACTION:
             return None
@@ -70,7 +72,10 @@ class _TenantRules:
 
 
 def _narrowed(tenant: Tenant, acl: AclBinding) -> AclBinding:
-    """An ACL for "some resource" questions too: one that lies outside the tenant matches nothing."""
+    """Return the ACL, or a copy that matches nothing if it covers only resources outside the tenant.
+
+    Otherwise such an ACL would count in `allows_any_resource`.
+    """
     if acl.resource not in _PREFIXED_TYPES or acl.name.startswith(tenant.prefix):
         return acl
     covers = acl.name == ANY_NAME if acl.pattern == PatternType.LITERAL else tenant.prefix.startswith(acl.name)
@@ -78,7 +83,7 @@ def _narrowed(tenant: Tenant, acl: AclBinding) -> AclBinding:
 
 
 class TenantAuthorizer(Authorizer):
-    """`previous` is the authorizer that this one replaces: what has not changed is taken from it."""
+    """An authorizer that decides for each tenant's principals by that tenant's ACLs alone."""
 
     __slots__ = ("_acls", "_by_owner", "_others", "_others_acls", "_rules", "_tenants")
 
@@ -91,6 +96,7 @@ class TenantAuthorizer(Authorizer):
         allow_without_acl: bool = False,
         previous: Authorizer | None = None,
     ) -> None:
+        """Group the ACLs by tenant, reusing the unchanged indexes and caches of the `previous` authorizer."""
         super().__init__(super_users=super_users, allow_without_acl=allow_without_acl)
         old = previous if isinstance(previous, TenantAuthorizer) else None
         self._acls: Mapping[bytes, AclBinding] = acls
@@ -115,7 +121,7 @@ class TenantAuthorizer(Authorizer):
             old._others
             if old is not None and unchanged
             else Authorizer(
-                chain.from_iterable(each.values() for each in self._others_acls),
+                chain.from_iterable(group.values() for group in self._others_acls),
                 super_users=super_users,
                 allow_without_acl=allow_without_acl,
             )
@@ -124,7 +130,7 @@ class TenantAuthorizer(Authorizer):
     def allows(
         self, principal: str, host: str, operation: int, resource: int, name: str, groups: frozenset[str] = NO_GROUPS
     ) -> bool:
-        # A shortcut that all share, for what is allowed. When it is cleared, each tenant still has its own cache.
+        # All tenants share this cache of allowed requests. When it is cleared, each tenant still has its own cache.
         key = (principal, host, operation, resource, name, groups)
         if key in self._cache:
             return True
@@ -136,6 +142,7 @@ class TenantAuthorizer(Authorizer):
     def _decide(
         self, principal: str, host: str, operation: int, resource: int, name: str, groups: frozenset[str]
     ) -> bool:
+        """Decide a request by the ACLs of the principal's tenant, or by the cluster's ACLs if it has no tenant."""
         rules = self._rules_of(principal)
         if rules is not None:
             checked = rules.name_to_check(operation, resource, name)
@@ -153,11 +160,11 @@ class TenantAuthorizer(Authorizer):
             if checked is None:
                 return AuthorizationResult(False, None, f"no entry can allow it to the tenant {rules.tenant.name}")
             return rules.index.explain(principal, host, operation, resource, checked, groups)
-        found = self._others.explain(principal, host, operation, resource, name, groups)
-        by_default = found.allowed and found.acl is None and not self._others.is_super_user(principal, groups)
+        result = self._others.explain(principal, host, operation, resource, name, groups)
+        by_default = result.allowed and result.acl is None and not self._others.is_super_user(principal, groups)
         if by_default and self._is_a_tenants(resource, name):
             return AuthorizationResult(False, None, "the resource belongs to a tenant, and no entry allows it")
-        return found
+        return result
 
     def allows_any_resource(
         self, principal: str, host: str, operation: int, resource: int, groups: frozenset[str] = NO_GROUPS
@@ -170,14 +177,16 @@ class TenantAuthorizer(Authorizer):
         return rules.index.allows_any_resource(principal, host, operation, resource, groups)
 
     def reaches(self, principal: str, operation: int, resource: int, name: str) -> bool:
+        """Return whether the principal's cluster-wide rights apply to this resource, given its tenant's boundaries."""
         rules = self._rules_of(principal)
         return rules is None or rules.name_to_check(operation, resource, name) is not None
 
     def confines(self, principal: str) -> bool:
-        """Whether it decides for this principal as a tenant's, whose rights on the cluster are virtual."""
+        """Return whether the principal belongs to a tenant, so that its cluster rights cover only that tenant."""
         return tenant_of_principal(self._tenants, principal) is not None
 
     def _rules_of(self, principal: str) -> _TenantRules | None:
+        """Return the rules of the principal's tenant, building them on first use, or None if it has no tenant."""
         tenant = tenant_of_principal(self._tenants, principal)
         if tenant is None:
             return None
@@ -187,6 +196,7 @@ class TenantAuthorizer(Authorizer):
         return rules
 
     def _is_a_tenants(self, resource: int, name: str) -> bool:
+        """Return whether the resource belongs to any tenant."""
         if resource == AclResourceType.USER:
             return tenant_of_principal(self._tenants, name) is not None
         return resource in _PREFIXED_TYPES and owner_of(self._tenants, name) is not None
@@ -195,7 +205,10 @@ class TenantAuthorizer(Authorizer):
 def _regrouped(
     by_owner: dict[str, dict[bytes, AclBinding]], before: Mapping[bytes, AclBinding], acls: Mapping[bytes, AclBinding]
 ) -> dict[str, dict[bytes, AclBinding]]:
-    """`acls` by the part of their principal before the slash. Groups that are the same as in `before` are reused."""
+    """Group `acls` by the tenant name in their principal.
+
+    `by_owner` is the grouping of the earlier ACLs `before`. Its unchanged groups are reused.
+    """
     if acls is before:
         return by_owner
     changed: dict[str, dict[bytes, AclBinding]] = {}

@@ -1,29 +1,10 @@
-"""A client's tenant follows from its login.
+"""Decides whether the rules for tenants allow a client with valid credentials to log in.
 
-| Login | The tenant comes from |
-|---|---|
-| SCRAM, PLAIN | the user name, such as `red/alice` |
-| delegation token | the token's owner |
-| OAUTHBEARER | the claim that `moldau.oauthbearer.tenant.claim.name` names |
-| client certificate | `moldau.ssl.tenant.mapping.rules` |
+A client's tenant comes from a token claim or a certificate mapping rule, if its listener has one configured. The user
+name then cannot select a different tenant. Otherwise the name alone decides: `red/alice` belongs to `red` if that
+tenant exists, and is an ordinary user if it does not.
 
-These rules turn the certificate `CN=alice,OU=red` into `User:red/alice`:
-
-    ssl.principal.mapping.rules=RULE:^CN=([^,]+),.*$/$1/
-    moldau.ssl.tenant.mapping.rules=RULE:^.*,OU=([^,]+).*$/$1/L
-
-A token without the claim, or a certificate that matches no rule, has no tenant. Such a login is rejected if its user
-name starts with a tenant's name and a slash. `moldau.oauthbearer.tenant.claim.required=true` rejects all tokens without
-the claim.
-
-A login is also rejected if its tenant is suspended, or if its claim or rule names a tenant that does not exist.
-SASL clients get the reason. Clients with a certificate are disconnected, and the reason is in the audit log.
-
-On a listener without a tenant claim or rule, the name alone decides. `red/alice` and her groups then belong to `red` if
-that tenant exists. Otherwise she is an ordinary user.
-
-Implementation:
-Whether a client with valid credentials may log in, as far as tenants decide. Pure.
+This module does no I/O.
 """
 
 from __future__ import annotations
@@ -35,10 +16,10 @@ from moldau.security.tenants.tenant import USER_SEPARATOR, Tenant, tenant_of_pri
 
 
 def login_problem(tenants: Mapping[str, Tenant], principal: str, named: str | None) -> str:
-    """Why the login is rejected; empty if it is not.
+    """Return why a login is rejected because of its tenant, or "" if it is accepted.
 
-    `named` is the tenant in the client's token or certificate: empty if that names none, and None if the listener does
-    not look for one, so that the user name alone decides.
+    `named` is the tenant in the client's token or certificate, or "" if there is none. It is None if the listener takes
+    the tenant from the user name alone.
     """
     tenant = tenant_of_principal(tenants, principal)
     if named and tenant is None:
@@ -51,9 +32,9 @@ def login_problem(tenants: Mapping[str, Tenant], principal: str, named: str | No
 
 
 def deleted_tenant_problem(tenants: Mapping[str, Tenant], deleted: Collection[str], principal: str) -> str:
-    """Why a principal that belonged to a deleted tenant is rejected; empty for any other principal.
+    """Return a rejection message if the principal belonged to a deleted tenant, and otherwise "".
 
-    Its clients may still be running, and would reconnect to the real cluster with the rights of `User:*`.
+    That tenant's clients may still be running, and would reconnect to the real cluster with the rights of `User:*`.
     """
     name, separator, _ = principal.partition(":")[2].partition(USER_SEPARATOR)
     if not separator or name in tenants or name not in deleted:
@@ -62,9 +43,9 @@ def deleted_tenant_problem(tenants: Mapping[str, Tenant], deleted: Collection[st
 
 
 def external_login_problem(tenants: Mapping[str, Tenant], principal: str) -> str:
-    """Why a PLAIN user, OAuth token or certificate of this principal is rejected; empty if it is not.
+    """Return a rejection message if the principal's tenant forbids PLAIN, OAuth and certificate logins, or "".
 
-    Nothing in such a credential tells its tenant from an earlier one of the same name.
+    Such credentials are kept outside the cluster, so they may belong to a deleted tenant of the same name.
     """
     tenant = tenant_of_principal(tenants, principal)
     if tenant is None or tenant.external_logins:
@@ -76,7 +57,10 @@ def external_login_problem(tenants: Mapping[str, Tenant], principal: str) -> str
 
 
 def group_principals(tenant: Tenant | None, groups: Collection[str]) -> frozenset[str]:
-    """A member's groups are its tenant's, or they would escape the tenant's ACLs. They may be stored names already."""
+    """Return the `Group:` principals for a user's groups.
+
+    The groups of a tenant's user get the tenant's prefix, so that they cannot escape its ACLs.
+    """
     if tenant is not None:
         groups = [name if tenant.own_user(name) is not None else tenant.stored_user(name) for name in groups]
     return frozenset(f"Group:{name}" for name in groups)

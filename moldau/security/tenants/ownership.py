@@ -1,4 +1,4 @@
-"""Which ACLs concern a tenant. The controller and `moldau tenant delete` must agree on this."""
+"""Determines which ACLs concern a tenant. The controller and `moldau tenant delete` must agree on this."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _NAMED = (AclResourceType.TOPIC, AclResourceType.GROUP, AclResourceType.TRANSACT
 
 
 def is_tenants_acl(tenant: Tenant, acl: AclBinding) -> bool:
-    """Whether an ACL is for a principal of the tenant, or on resources that are all the tenant's."""
+    """Return whether an ACL has one of the tenant's principals, or covers only the tenant's resources."""
     if tenant.own_principal(acl.principal) is not None:
         return True
     if acl.resource == AclResourceType.USER:
@@ -21,9 +21,9 @@ def is_tenants_acl(tenant: Tenant, acl: AclBinding) -> bool:
 
 
 def covers_tenant(tenant: Tenant, acl: AclBinding) -> bool:
-    """Whether a prefixed ACL, such as one on `re` for the tenant `red`, applies to the tenant's names among others."""
+    """Return whether a prefixed ACL covers all of the tenant's names and more, such as `re` for the tenant `red`."""
     return acl.resource in _NAMED and acl.pattern == PatternType.PREFIXED and tenant.name.startswith(acl.name)
 
 
-def overlap_text(name: str, found: Sequence[str]) -> str:
-    return f"The name {name} overlaps what exists: {some_of(found)}. Remove that, or choose another tenant name."
+def overlap_text(name: str, existing: Sequence[str]) -> str:
+    return f"The name {name} overlaps what exists: {some_of(existing)}. Remove that, or choose another tenant name."

@@ -1,4 +1,4 @@
-"""A tenant as the settings of a config resource, which is how it is stored and managed.
+"""Defines the settings by which a tenant is stored and managed as a config resource.
 
 id                    set by the controller
 suspended             true or false
@@ -49,7 +49,7 @@ LIMITS = {
 
 
 def tenant_from(name: str, settings: Mapping[str, str]) -> Tenant:
-    """For settings that the controller has accepted. Keys of later releases are ignored."""
+    """Build a Tenant from its stored settings, which the controller has validated. Unknown keys are ignored."""
     lowest, highest = _below(settings, TOPIC_MIN), _below(settings, TOPIC_MAX)
     bounds = {key: (_number(lowest.get(key)), _number(highest.get(key))) for key in lowest | highest}
     numbers: dict[str, Any] = {field: _number(settings.get(key)) for key, field in LIMITS.items()}
@@ -74,6 +74,7 @@ def unknown_tenant(name: str) -> Refusal:
 
 
 def _below(settings: Mapping[str, str], prefix: str) -> dict[str, str]:
+    """Return the settings whose keys start with `prefix`, with the prefix removed."""
     return {key[len(prefix) :]: value for key, value in settings.items() if key.startswith(prefix)}
 
 

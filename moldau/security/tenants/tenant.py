@@ -1,17 +1,10 @@
-"""A tenant's name has up to 32 lower-case letters, digits and `-`.
-
-The prefix counts towards the 249 characters of a topic name, so a topic of `red` may have 245.
-
-Inside a tenant, and in `--admin`, write `alice`. There, `red/alice` would mean `red/red/alice`, so commands reject it.
-
-Implementation:
-A tenant, and the names under which its things are stored.
+"""Defines a tenant, and translates between the names that it uses and the names that the cluster stores.
 
     topic, group, transactional id     orders       ->  red.orders
     user, principal                    User:alice   ->  User:red/alice
     a topic that `red` shares          red-orders   ->  red.orders     (for the tenant that it is shared with)
 
-A tenant's name has neither '.' nor '_' nor '/', so a stored name has at most one owner.
+A tenant's name contains no '.', '_' or '/', so a stored name has at most one owner.
 """
 
 from __future__ import annotations
@@ -29,7 +22,10 @@ _NAME = re.compile(r"[a-z0-9][a-z0-9-]*", re.ASCII)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TenantLimits:
-    """Totals over the whole cluster; None is unlimited. `topic_bounds`: (lowest, highest) by topic setting."""
+    """A tenant's limits, as totals over the whole cluster.
+
+    None means unlimited. `topic_bounds` holds the lowest and highest allowed value of each restricted topic setting.
+    """
 
     partitions: int | None = None
     storage_bytes: int | None = None
@@ -45,11 +41,12 @@ class TenantLimits:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Tenant:
-    """Immutable: a change replaces it in the metadata image.
+    """A virtual cluster. It is immutable, so a change replaces it in the metadata image.
 
-    `id` differs from that of an earlier tenant with the same name, and is its cluster id. `admins` are principals as
-    the tenant sees them. `shares` maps its own names for other tenants' topics to their stored names.
-    `external_logins`: whether credentials from outside the metadata, which an earlier tenant may have left, are valid.
+    `id` serves as its cluster id, and distinguishes it from earlier tenants with the same name. `admins` holds
+    principals without the tenant's prefix. `shares` maps its aliases for other tenants' topics to their stored names.
+    `external_logins` allows PLAIN, OAuth and certificate logins, whose credentials may be left over from an earlier
+    tenant.
     """
 
     name: str
@@ -65,36 +62,39 @@ class Tenant:
 
     def __post_init__(self) -> None:
         object.__setattr__(self, "prefix", self.name + NAME_SEPARATOR)
-        object.__setattr__(self, "aliases", {stored: own for own, stored in self.shares.items()})
+        object.__setattr__(self, "aliases", {stored: alias for alias, stored in self.shares.items()})
 
     def stored_name(self, name: str) -> str:
-        """Of a group or a transactional id."""
+        """Add the tenant's prefix to a name, such as a group or a transactional id."""
         return self.prefix + name
 
     def own_name(self, stored: str) -> str | None:
-        """The reverse of `stored_name`; None for what is not this tenant's."""
+        """Remove the tenant's prefix from a stored name. Return None if the name is not this tenant's."""
         return stored[len(self.prefix) :] if stored.startswith(self.prefix) else None
 
     def stored_topic(self, name: str) -> str:
+        """Return the stored name of one of the tenant's topics, or of a topic that is shared with it."""
         return self.shares.get(name) or self.prefix + name
 
     def own_topic(self, stored: str) -> str | None:
-        """The reverse of `stored_topic`; None for a topic that this tenant cannot see."""
+        """Return the tenant's name for a stored topic, or None if the tenant cannot see the topic."""
         return stored[len(self.prefix) :] if stored.startswith(self.prefix) else self.aliases.get(stored)
 
     def stored_user(self, user: str) -> str:
         return f"{self.name}{USER_SEPARATOR}{user}"
 
     def own_user(self, stored: str) -> str | None:
+        """Convert `red/alice` to `alice`. Return None if the user is not this tenant's."""
         tenant, separator, user = stored.partition(USER_SEPARATOR)
         return user if separator and tenant == self.name else None
 
     def stored_principal(self, principal: str) -> str:
-        """`User:alice` becomes `User:red/alice`, and `User:*` becomes `User:red/*`."""
+        """Add the tenant's name to a principal, so that `User:alice` becomes `User:red/alice`."""
         kind, separator, name = principal.partition(":")
         return f"{kind}:{self.stored_user(name)}" if separator else principal
 
     def own_principal(self, stored: str) -> str | None:
+        """Convert `User:red/alice` to `User:alice`. Return None if the principal is not this tenant's."""
         kind, _, name = stored.partition(":")
         user = self.own_user(name)
         return None if user is None else f"{kind}:{user}"
@@ -110,12 +110,12 @@ def tenant_name_problem(name: str) -> str | None:
 
 
 def tenant_of_principal(tenants: Mapping[str, Tenant], principal: str) -> Tenant | None:
-    """The tenant of `User:red/alice`. A name with a slash is an ordinary one unless that tenant exists."""
+    """Return the tenant of a principal such as `User:red/alice`, or None if it names no existing tenant."""
     name, separator, _ = principal.partition(":")[2].partition(USER_SEPARATOR)
     return tenants.get(name) if separator else None
 
 
 def owner_of(tenants: Mapping[str, Tenant], stored: str) -> Tenant | None:
-    """The tenant that owns a stored topic, group or transactional id."""
+    """Return the tenant that owns a stored topic, group or transactional id, or None."""
     name, separator, _ = stored.partition(NAME_SEPARATOR)
     return tenants.get(name) if separator else None

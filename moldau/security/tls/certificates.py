@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-# Clocks of others may be a little behind.
+# Certificates are backdated, because other machines' clocks may be slow.
 _BEFORE = timedelta(hours=1)
 
 
@@ -60,12 +60,12 @@ def issue(by: KeyAndCertificate, name: str, hosts: Sequence[str], now: datetime,
         x509.AuthorityKeyIdentifier.from_issuer_public_key(signer.public_key()), critical=False
     )
     if hosts:
-        builder = builder.add_extension(x509.SubjectAlternativeName([_host(each) for each in hosts]), critical=False)
+        builder = builder.add_extension(x509.SubjectAlternativeName([_host(host) for host in hosts]), critical=False)
     return _signed(builder, signer, key)
 
 
 def hosts_of(certificate: bytes) -> list[str]:
-    """The names and addresses a certificate is good for."""
+    """Return the host names and IP addresses that a certificate is valid for."""
     extensions = x509.load_pem_x509_certificate(certificate).extensions
     try:
         names = extensions.get_extension_for_class(x509.SubjectAlternativeName).value
@@ -75,8 +75,8 @@ def hosts_of(certificate: bytes) -> list[str]:
 
 
 def name_of(certificate: bytes) -> str:
-    (found,) = x509.load_pem_x509_certificate(certificate).subject.get_attributes_for_oid(NameOID.COMMON_NAME)
-    return str(found.value)
+    (common_name,) = x509.load_pem_x509_certificate(certificate).subject.get_attributes_for_oid(NameOID.COMMON_NAME)
+    return str(common_name.value)
 
 
 def _named(name: str) -> x509.Name:
@@ -113,6 +113,7 @@ def _usage(*, signs_certificates: bool) -> x509.KeyUsage:
 
 
 def _host(text: str) -> x509.GeneralName:
+    """Convert an IP address or a host name to a subject alternative name, or raise InvalidHostName."""
     try:
         return x509.IPAddress(ipaddress.ip_address(text))
     except ValueError:

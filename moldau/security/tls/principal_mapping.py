@@ -1,4 +1,4 @@
-"""Maps a client certificate's subject to a principal: `ssl.principal.mapping.rules` (KIP-371). Pure.
+"""Maps a client certificate's subject to a principal by `ssl.principal.mapping.rules` (KIP-371).
 
 Rules are `DEFAULT` (the distinguished name as it is) or `RULE:pattern/replacement/[LU]`, separated by commas; the
 first whose pattern matches the whole name applies. Patterns and replacements use Java's syntax; what Python would
@@ -29,21 +29,24 @@ class NoRuleMatches(Exception):
 
 
 class PrincipalMappingRule(NamedTuple):
-    """`pattern` None: the name as it is."""
+    """One mapping rule. The rule DEFAULT has no `pattern`, and keeps the name unchanged."""
 
     pattern: re.Pattern[str] | None
     replacement: str
     case: str
 
     def apply(self, name: str) -> str | None:
-        """The mapped name; None if the rule does not match. Raises NoRuleMatches for an invalid replacement."""
+        """Return the mapped name, or None if the rule does not match.
+
+        Raise NoRuleMatches if the rule's replacement is invalid.
+        """
         if self.pattern is None:
             return name
         if self.pattern.fullmatch(name) is None:
             return None
         template = _literal_where_no_group(self.replacement, self.pattern.groups)
-        # As in Java every match is replaced, also an empty one after the last character.
-        return _CASES[self.case](self.pattern.sub(lambda found: _expanded(template, found), name))
+        # As in Java, every match is replaced, including an empty match after the last character.
+        return _CASES[self.case](self.pattern.sub(lambda match: _expanded(template, match), name))
 
 
 class SslPrincipalMapper:
@@ -51,13 +54,13 @@ class SslPrincipalMapper:
 
     def __init__(self, text: str) -> None:
         self._rules: list[PrincipalMappingRule] = []
-        for found in _SPLITTER.finditer(text.strip()):
-            rule = _rule(found.group(1))
+        for match in _SPLITTER.finditer(text.strip()):
+            rule = _rule(match.group(1))
             if rule is not None:
                 self._rules.append(rule)
 
     def user(self, distinguished_name: str) -> str:
-        """The user name for a subject in RFC 2253 form. Raises NoRuleMatches."""
+        """Map a certificate subject in RFC 2253 form to a user name, or raise NoRuleMatches."""
         for rule in self._rules:
             name = rule.apply(distinguished_name)
             if name is not None:
@@ -65,7 +68,10 @@ class SslPrincipalMapper:
         raise NoRuleMatches(f"no rule of ssl.principal.mapping.rules matches {distinguished_name}")
 
     def tenant(self, distinguished_name: str) -> str:
-        """Apply the rules as tenant rules; empty if none matches. Raises NoRuleMatches for an invalid result."""
+        """Map a certificate subject to a tenant name, or to "" if no rule matches.
+
+        Raise NoRuleMatches if the result is not a valid tenant name.
+        """
         for rule in self._rules:
             name = rule.apply(distinguished_name)
             if name is not None:
@@ -76,15 +82,15 @@ class SslPrincipalMapper:
 
 
 def _rule(text: str) -> PrincipalMappingRule | None:
-    """Parse one rule; None for an empty one."""
-    found = _PARSER.match(text)
-    if found is None or found.end() != len(text):
+    """Parse one principal mapping rule. Return None if it is empty, and raise ValueError if it is invalid."""
+    match = _PARSER.match(text)
+    if match is None or match.end() != len(text):
         raise ValueError(f"Invalid rule: {text}")
-    if found.group(1) is not None:
+    if match.group(1) is not None:
         return PrincipalMappingRule(None, "", "")
-    if found.group(2) is None:
+    if match.group(2) is None:
         return None
-    pattern = found.group(2)
+    pattern = match.group(2)
     foreign = _JAVAS_OWN.search(pattern)
     if foreign is not None:
         raise ValueError(f"Invalid rule: {text}: {foreign.group()} is not supported in patterns")
@@ -94,33 +100,33 @@ def _rule(text: str) -> PrincipalMappingRule | None:
             compiled = re.compile(re.sub(r"\(\?<(?=[A-Za-z])", "(?P<", pattern), re.ASCII)
     except (re.error, Warning) as error:
         raise ValueError(f"Invalid rule: {text}: {error}") from None
-    return PrincipalMappingRule(compiled, found.group(3), found.group(4))
+    return PrincipalMappingRule(compiled, match.group(3), match.group(4))
 
 
 def _literal_where_no_group(template: str, groups: int) -> str:
-    """The replacement with `$7` made literal where there are fewer groups.
+    """Escape each reference in a replacement, such as `$7`, that names a group which the pattern lacks.
 
-    Kafka looks for references in the text as it was while it changes it, so that a second literal one lands a place
-    too early: names must come out as they do there.
+    Kafka inserts the backslashes at positions from the original text, so all but the first land too early. This
+    function copies that quirk, so that user names come out the same as in Kafka.
     """
     if not groups:
         return template
-    made = template
-    for found in _REFERENCE.finditer(template):
-        digits = found.group(1)
+    escaped = template
+    for reference in _REFERENCE.finditer(template):
+        digits = reference.group(1)
         if digits.startswith("0"):
             continue
         index = int(digits)
         while index > groups and index >= 10:
             index //= 10
         if index > groups:
-            made = f"{made[: found.start()]}\\{made[found.start() :]}"
-    return made
+            escaped = f"{escaped[: reference.start()]}\\{escaped[reference.start() :]}"
+    return escaped
 
 
-def _expanded(template: str, found: re.Match[str]) -> str:
-    """The replacement of one match, by the rules of Java's `Matcher.appendReplacement`."""
-    made: list[str] = []
+def _expanded(template: str, match: re.Match[str]) -> str:
+    """Expand a replacement template for one match, by the rules of Java's `Matcher.appendReplacement`."""
+    parts: list[str] = []
     at = 0
     while at < len(template):
         char = template[at]
@@ -128,27 +134,27 @@ def _expanded(template: str, found: re.Match[str]) -> str:
         if char == "\\":
             if at == len(template):
                 raise NoRuleMatches("a rule's replacement ends in a backslash")
-            made.append(template[at])
+            parts.append(template[at])
             at += 1
         elif char == "$":
-            group, at = _group(template, at, found)
-            made.append(group)
+            group, at = _group(template, at, match)
+            parts.append(group)
         else:
-            made.append(char)
-    return "".join(made)
+            parts.append(char)
+    return "".join(parts)
 
 
-def _group(template: str, at: int, found: re.Match[str]) -> tuple[str, int]:
-    """The value of the group reference after a `$`, and the position after it."""
+def _group(template: str, at: int, match: re.Match[str]) -> tuple[str, int]:
+    """Read the group reference after a `$`, and return the group's text and the position after the reference."""
     try:
         if template[at : at + 1] == "{":
             end = template.index("}", at)
-            return found.group(template[at + 1 : end]) or "", end + 1
+            return match.group(template[at + 1 : end]) or "", end + 1
         number = int(template[at : at + 1])
         at += 1
-        while template[at : at + 1].isdecimal() and number * 10 + int(template[at]) <= found.re.groups:
+        while template[at : at + 1].isdecimal() and number * 10 + int(template[at]) <= match.re.groups:
             number = number * 10 + int(template[at])
             at += 1
-        return found.group(number) or "", at
+        return match.group(number) or "", at
     except (ValueError, IndexError):
         raise NoRuleMatches("a rule's replacement names a group that its pattern does not have") from None

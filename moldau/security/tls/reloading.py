@@ -1,4 +1,4 @@
-"""Whatever is built from certificate files follows them: it is built again when they change.
+"""Rebuilds values such as TLS contexts when their certificate files change.
 
 Files are replaced while programs run, and not always atomically. So files that cannot be used are reported, and the
 previous value stays until they change again.
@@ -21,7 +21,7 @@ logger = logging.getLogger("moldau.tls")
 
 
 def file_stamps(paths: Iterable[str | os.PathLike[str]]) -> list[object]:
-    """A value that changes when one of the files does. A directory stands for the files in it."""
+    """Return a value that changes whenever one of the files changes. A directory stands for the files in it."""
     stamps: list[object] = []
     for path in paths:
         names = [path]
@@ -43,7 +43,10 @@ def _stamp(path: str | os.PathLike[str]) -> tuple[int, int, int] | None:
 
 
 class Reloading(Generic[T]):
-    """The result of `load`, which reads `paths`. Thread-safe. Only the errors of the first `load` are raised."""
+    """Caches the result of `load`, and calls it again when the files at `paths` change.
+
+    It is thread-safe. Errors of the first load are raised, and later errors are only logged.
+    """
 
     def __init__(self, paths: Iterable[str], load: Callable[[], T]) -> None:
         self._paths = list(dict.fromkeys(paths))
@@ -53,7 +56,7 @@ class Reloading(Generic[T]):
         self._value = load()
 
     def get(self) -> T:
-        """The value for the files as they are now, or the last one that could be loaded."""
+        """Return the value, reloading it if the files have changed. If reloading fails, keep the previous value."""
         with self._lock:
             stamps = file_stamps(self._paths)
             if stamps != self._stamps:
@@ -68,9 +71,10 @@ class Reloading(Generic[T]):
 
 
 class ReloadingContext(ssl.SSLContext):
-    """A client's context for libraries that keep one for ever: each connection uses the current result of `load`.
+    """A client TLS context that picks up renewed certificates, for libraries that never replace their context.
 
-    Settings and certificates belong in `load`. Those of this object have no effect.
+    Each connection uses the current result of `load`. Configure the context there: settings on this object have no
+    effect.
     """
 
     def __new__(cls, paths: Iterable[str], load: Callable[[], ssl.SSLContext]) -> ReloadingContext:  # noqa: ARG004

@@ -1,4 +1,4 @@
-"""Reads a certificate's subject, formatted as Java does, and its expiry time. Pure.
+"""Reads a certificate's subject, formatted as Java does, and its expiry time.
 
 It parses only as much DER (X.690) and X.509 (RFC 5280) as that needs. OpenSSL has verified the certificate before.
 
@@ -43,14 +43,14 @@ class DerElement(NamedTuple):
 
 
 class CertificateInfo(NamedTuple):
-    """`subject` as Java's `X500Principal.getName()` writes it, `ends_at` in seconds since 1970."""
+    """A certificate's subject in the form of Java's `X500Principal.getName()`, and its expiry in Unix seconds."""
 
     subject: str
     ends_at: int
 
 
 def certificate(der: bytes) -> CertificateInfo:
-    """Parse one certificate. Raises ValueError."""
+    """Read the subject and expiry of a DER certificate. Raise ValueError if it is malformed."""
     try:
         (whole,) = _elements(der)
         parts = list(_elements(next(_elements(whole.content)).content))
@@ -63,10 +63,10 @@ def certificate(der: bytes) -> CertificateInfo:
 
 
 def in_pem(text: bytes) -> list[CertificateInfo]:
-    """The certificates of a PEM file, in their order. Raises ValueError."""
+    """Read the subject and expiry of each certificate in a PEM file. Raise ValueError if any is malformed."""
     import binascii
 
-    return [certificate(binascii.a2b_base64(found)) for found in _PEM.findall(text)]
+    return [certificate(binascii.a2b_base64(body)) for body in _PEM.findall(text)]
 
 
 def pem_lines(text: str) -> str:
@@ -75,15 +75,16 @@ def pem_lines(text: str) -> str:
     A literal `\n` counts as a line break, for variables and files that allow only one line.
     """
 
-    def block(found: re.Match[str]) -> str:
-        body = "".join(found[2].split())
+    def block(match: re.Match[str]) -> str:
+        body = "".join(match[2].split())
         lines = "\n".join(body[at : at + _LINE] for at in range(0, len(body), _LINE))
-        return f"-----BEGIN {found[1]}-----\n{lines}\n-----END {found[1]}-----\n"
+        return f"-----BEGIN {match[1]}-----\n{lines}\n-----END {match[1]}-----\n"
 
     return _BLOCK.sub(block, text.replace("\\r", "").replace("\\n", "\n"))
 
 
 def _elements(data: bytes) -> Iterator[DerElement]:
+    """Yield the consecutive DER values in `data`."""
     at = 0
     while at < len(data):
         begin = at
@@ -100,6 +101,7 @@ def _elements(data: bytes) -> Iterator[DerElement]:
 
 
 def _seconds(time: DerElement) -> int:
+    """Convert a DER time to seconds since 1970."""
     text = time.content.decode("ascii")
     if time.tag == _UTC_TIME:  # two digits of the year: 1950 to 2049
         text = ("19" if text[:2] >= "50" else "20") + text
@@ -107,12 +109,13 @@ def _seconds(time: DerElement) -> int:
 
 
 def _name(sequence: bytes) -> str:
-    """A distinguished name by RFC 2253: the last part comes first."""
-    parts = [list(_elements(each.content)) for each in _elements(sequence)]
+    """Format a DER distinguished name by RFC 2253, which lists its parts in reverse order."""
+    parts = [list(_elements(element.content)) for element in _elements(sequence)]
     return ",".join("+".join(map(_attribute, part)) for part in reversed(parts))
 
 
 def _attribute(pair: DerElement) -> str:
+    """Format one attribute of a distinguished name, as in `CN=alice`. Unknown types are shown in hexadecimal."""
     kind, value = _elements(pair.content)
     dotted = _dotted(kind.content)
     name = _NAMES.get(dotted)
@@ -124,14 +127,14 @@ def _attribute(pair: DerElement) -> str:
 
 def _escaped(text: str) -> str:
     """Escape special characters, and blanks at both ends, with a backslash."""
-    made = _SPECIAL.sub(r"\\\1", text).replace("\0", r"\00")
-    left = len(made) - len(made.lstrip(" \r"))
-    right = len(made.rstrip(" \r")) if left < len(made) else len(made)
-    return "".join(f"\\{char}" if at < left or at >= right else char for at, char in enumerate(made))
+    escaped = _SPECIAL.sub(r"\\\1", text).replace("\0", r"\00")
+    left = len(escaped) - len(escaped.lstrip(" \r"))
+    right = len(escaped.rstrip(" \r")) if left < len(escaped) else len(escaped)
+    return "".join(f"\\{char}" if at < left or at >= right else char for at, char in enumerate(escaped))
 
 
 def _dotted(content: bytes) -> str:
-    """An object identifier as text: base 128, the first two numbers in one."""
+    """Decode a DER object identifier to dotted text. Its numbers are in base 128, and the first two are combined."""
     numbers: list[int] = []
     number = 0
     for byte in content:

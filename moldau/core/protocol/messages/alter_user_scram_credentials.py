@@ -22,7 +22,7 @@ class ScramCredentialUpsertion:
 
 @message("request", 51, "0", flexible="0+")
 class AlterUserScramCredentialsRequest:
-    """The password itself is never sent: the client salts it."""
+    """The credentials to delete and to set. The client salts each password, and never sends it in plain text."""
 
     deletions: list[ScramCredentialDeletion] = array(ScramCredentialDeletion)
     upsertions: list[ScramCredentialUpsertion] = array(ScramCredentialUpsertion)

@@ -18,10 +18,10 @@ from moldau.core.protocol.schema import (
     uuid,
 )
 
-UNUSABLE_LOG = -1  # as the end offset of a replica that is offline, or knows that it has lost its newest records
+UNUSABLE_LOG = -1  # the end offset of a replica that is offline, or knows that it has lost its newest records
 # Topic id, partition, size and traffic. These rows are packed, so that the controller's loop need not decode them.
 REPLICA_LOAD = Struct(">16siqq")
-UNMEASURED = -1  # as the traffic of a new replica
+UNMEASURED = -1  # the traffic of a new replica
 
 
 @struct
@@ -32,10 +32,10 @@ class EpochStart:
 
 @struct
 class ReplicaLogEnd:
-    """Moldau's: where a replica's log ends while its partition has no leader in `leader_epoch`.
+    """A Moldau extension that reports where a replica's log ends while its partition has no leader.
 
-    `confirmed`: it has been in sync since its last crash. `damaged`: it knows of records that it cannot read.
-    `epochs`: the newest leader epochs in the log.
+    `confirmed` means that the replica has been in sync since its last crash. `damaged` means that it has records that
+    it cannot read. `epochs` lists the newest leader epochs in the log.
     """
 
     topic_id: bytes = uuid()
@@ -56,10 +56,11 @@ class ReplicaSize:
 
 @struct
 class BrokerLoadReport:
-    """Moldau's: a broker's disks, and its replicas in total and as `REPLICA_LOAD` rows. Traffic is in bytes per second.
+    """A Moldau extension that reports a broker's disk usage and traffic. Traffic is in bytes per second.
 
-    `deleted_bytes` are still on the disks. `moving` repeats the replicas of partitions that are being reassigned.
-    `own_topic` has its audit log, which it must lead.
+    `replicas` holds a packed `REPLICA_LOAD` row for each replica, and `moving` repeats the replicas that are being
+    reassigned. `deleted_bytes` counts deleted data that is still on the disks. `own_topic` is the broker's audit log
+    topic, which it must lead.
     """
 
     disk_bytes: int = int64()
@@ -85,7 +86,7 @@ class BrokerHeartbeatRequest:
     offline_log_dirs: list[bytes] = array(uuid(), "1+", tag=0)
     cordoned_log_dirs: list[bytes] | None = array(uuid(), "2+", tag=1, nullable="2+", default=None)
     log_ends: list[ReplicaLogEnd] = array(ReplicaLogEnd, tag=EXTENSION_TAGS_FROM)  # Apache Kafka skips the field
-    loads: list[BrokerLoadReport] = array(BrokerLoadReport, tag=EXTENSION_TAGS_FROM + 1)  # one, every few seconds
+    loads: list[BrokerLoadReport] = array(BrokerLoadReport, tag=EXTENSION_TAGS_FROM + 1)  # one report every few seconds
 
 
 @message("response", 63, "0-2", flexible="0+")

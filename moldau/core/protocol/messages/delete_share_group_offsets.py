@@ -1,4 +1,4 @@
-"""DeleteShareGroupOffsets (API key 92): an empty share group forgets topics. Declarations only."""
+"""DeleteShareGroupOffsets (API key 92): deletes an empty share group's offsets for topics. Declarations only."""
 
 from __future__ import annotations
 

@@ -15,7 +15,8 @@ from moldau.core.protocol.schema import (
     struct,
 )
 
-# What fails in tiered storage: reading; uploading and deleting segments; deleting the objects of a deleted topic.
+# The operations of tiered storage that can fail. REMOTE_UPLOAD includes deleting segments, and REMOTE_PURGE is the
+# removal of a deleted topic's objects.
 REMOTE_READ, REMOTE_UPLOAD, REMOTE_PURGE = 1, 2, 3
 
 
@@ -34,7 +35,7 @@ class DescribeLogDirsRequest:
 
 @struct
 class RemoteStorageError:
-    """Moldau's. `kind` is one of the constants above."""
+    """A Moldau extension that reports a tiered storage error. `kind` is one of the REMOTE_ constants."""
 
     kind: int = int8()
     error_message: str = string()
@@ -46,8 +47,9 @@ class DescribeLogDirsPartition:
     partition_size: int = int64()
     offset_lag: int = int64()
     is_future_key: bool = boolean()
-    traffic: int = int64("2+", tag=EXTENSION_TAGS_FROM, ignorable=True)  # Moldau's: produced bytes per second
-    # Moldau's, for a tiered replica. The size includes segments that are also local; -1 until the manifest is read.
+    traffic: int = int64("2+", tag=EXTENSION_TAGS_FROM, ignorable=True)  # Moldau only: produced bytes per second
+    # Moldau only, for a tiered replica. The size includes segments that are also local. It is -1 until the manifest is
+    # read.
     remote_size: int = int64("2+", tag=EXTENSION_TAGS_FROM + 1, ignorable=True, default=-1)
     local_start_offset: int = int64("2+", tag=EXTENSION_TAGS_FROM + 2, ignorable=True, default=-1)
     remote_errors: list[RemoteStorageError] = array(
@@ -76,5 +78,5 @@ class DescribeLogDirsResponse:
     throttle_time_ms: int = int32()
     error_code: int = int16("3+", ignorable=True)
     results: list[DescribeLogDirsResult] = array(DescribeLogDirsResult)
-    # Moldau's: the errors that concern no replica.
+    # Moldau only: the tiered storage errors that do not belong to a replica.
     remote_errors: list[RemoteStorageError] = array(RemoteStorageError, "2+", tag=EXTENSION_TAGS_FROM, ignorable=True)

@@ -44,7 +44,7 @@ class DescribeShareGroupOffsetsResponsePartition:
     lag: int = int64("1+", default=-1, ignorable=True)
     error_code: int = int16()
     error_message: str | None = string(nullable="0+", default=None)
-    # Only for `in_flight_only`, and only from the partition's leader.
+    # This is filled in only if the request sets `in_flight_only`, and only by the partition's leader.
     locked_records: int = int64(default=-1, tag=EXTENSION_TAGS_FROM)
     blocked_dead_letters: int = int64(tag=EXTENSION_TAGS_FROM + 1)
     accepted: int = int64(tag=EXTENSION_TAGS_FROM + 2)

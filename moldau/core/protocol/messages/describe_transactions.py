@@ -30,7 +30,7 @@ class TransactionState:
 
 @message("response", 65, "0", flexible="0+")
 class DescribeTransactionsResponse:
-    """Their producers, states and partitions."""
+    """The producer, state and partitions of each transactional id."""
 
     throttle_time_ms: int = int32()
     transaction_states: list[TransactionState] = array(TransactionState)

@@ -58,13 +58,16 @@ class ForgottenTopic:
 
 @struct
 class StreamQueryData:
-    """Moldau only. Asks for up to `limit` records of a key with `after < version <= upto`, and for an append's id."""
+    """A Moldau extension that asks for up to `limit` records of a key with `after < version <= upto`.
+
+    It can also look up an append by its id.
+    """
 
     key: bytes = octets()
     after: int = int64()
     upto: int = int64(default=-1)  # -1: the latest
     limit: int = int32()
-    backwards: bool = boolean()  # the newest of them instead of the oldest
+    backwards: bool = boolean()  # return the newest records instead of the oldest
     id: bytes = octets()
 
 
@@ -84,7 +87,8 @@ class FetchRequest:
     topics: list[FetchTopic] = array(FetchTopic)
     forgotten_topics_data: list[ForgottenTopic] = array(ForgottenTopic, "7+")
     rack_id: str = string("11+", ignorable=True)
-    # For the request's only partition. Declared here, so that other fetches pay nothing per partition.
+    # The queries apply to the request's only partition. They are declared here, so that other fetches have no extra
+    # cost per partition.
     stream_queries: list[StreamQueryData] | None = array(
         StreamQueryData, "12+", nullable="12+", default=None, tag=STREAMS_TAG, ignorable=True
     )
@@ -163,7 +167,7 @@ class FetchResponse:
     session_id: int = int32("7+")
     responses: list[FetchableTopicResponse] = array(FetchableTopicResponse)
     node_endpoints: list[NodeEndpoint] = array(NodeEndpoint, "16+", tag=0)
-    # For the first queries, in their order. Their batches are the partition's `records`.
+    # The results of the first queries, in request order. The matching batches are in the partition's `records`.
     stream_results: list[StreamResult] | None = array(
         StreamResult, "12+", nullable="12+", default=None, tag=STREAMS_TAG, ignorable=True
     )

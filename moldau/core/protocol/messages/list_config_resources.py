@@ -1,4 +1,7 @@
-"""ListConfigResources (API key 74): resources with configs; v0: only client metrics (KIP-1142). Declarations only."""
+"""ListConfigResources (API key 74): lists the resources that have configs (KIP-1142). Declarations only.
+
+Version 0 lists only client metrics resources.
+"""
 
 from __future__ import annotations
 

@@ -20,7 +20,7 @@ class ListOffsetsTopic:
 
 @message("request", 2, "1-11", flexible="6+")
 class ListOffsetsRequest:
-    """Per partition a timestamp, or one of the special negative ones."""
+    """The timestamp to look up in each partition. Negative values have special meanings, such as "latest"."""
 
     replica_id: int = int32(entity="brokerId")
     isolation_level: int = int8("2+")

@@ -54,4 +54,4 @@ class ReadStateSummaryResult:
 @message("response", 87, "0-1", flexible="0+")
 class ReadShareGroupStateSummaryResponse:
     results: list[ReadStateSummaryResult] = array(ReadStateSummaryResult)
-    backup_age_ms: int = int64(default=-1, tag=EXTENSION_TAGS_FROM)  # since a backup took this broker's share state
+    backup_age_ms: int = int64(default=-1, tag=EXTENSION_TAGS_FROM)  # time since a backup of the share state

@@ -1,4 +1,7 @@
-"""SaslAuthenticate (API key 36): one SASL message. v1: the session lifetime (KIP-368). Declarations only."""
+"""SaslAuthenticate (API key 36): carries one SASL message. Declarations only.
+
+Version 1 adds the session lifetime (KIP-368).
+"""
 
 from __future__ import annotations
 

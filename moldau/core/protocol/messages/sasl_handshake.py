@@ -1,4 +1,7 @@
-"""SaslHandshake (API key 17): selects a mechanism. v0: raw tokens follow; v1: SaslAuthenticate. Declarations only."""
+"""SaslHandshake (API key 17): selects a SASL mechanism. Declarations only.
+
+After version 0, the client sends raw SASL tokens. After version 1, it sends SaslAuthenticate requests.
+"""
 
 from __future__ import annotations
 

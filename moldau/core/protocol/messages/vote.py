@@ -25,7 +25,7 @@ class AskedTopic:
 
 @message("request", 52, "0-2", flexible="0+")
 class VoteRequest:
-    """The candidate's epoch and log end. v1: directory ids. v2: pre-votes."""
+    """The candidate's epoch and log end. Version 1 adds directory ids, and version 2 adds pre-votes."""
 
     cluster_id: str | None = string(nullable="0+", default=None)
     voter_id: int = int32("1+", ignorable=True, default=-1, entity="brokerId")

@@ -1,7 +1,8 @@
 """The records of `__consumer_offsets` for KIP-848 consumer groups.
 
-A key's record type is its `key`: 3 a group's epoch, 4 its topics (to Kafka 4.0), 5 a member, 6 the target's epoch,
-7 a member's target, 8 a member's current assignment, 16 the topics that a regular expression matches.
+Each declaration gives its record type: 3 is a group's epoch, 4 its topics (until Kafka 4.0), 5 a member, 6 the epoch of
+the target assignment, 7 a member's target assignment, 8 its current assignment, and 16 the topics that a regular
+expression matches.
 """
 
 from __future__ import annotations
@@ -145,7 +146,7 @@ class ConsumerGroupRegularExpressionKey:
 
 @message("coordinator-value", 16, "0", flexible="0+")
 class ConsumerGroupRegularExpressionValue:
-    """The topics that it matched, at a version of the metadata."""
+    """The topics that a regular expression matched at one version of the metadata."""
 
     topics: list[str] = array(string())
     version: int = int64()

@@ -23,13 +23,13 @@ METADATA_RECORDS = declared_in([metadata], "metadata")
 
 
 def encode_metadata(record: Any, version: int) -> bytes:
-    """A metadata record as the value of a log record."""
+    """Encode a metadata record as the value of a log record."""
     key = schema_of(type(record)).key
     return uvarint(_FRAME_VERSION) + uvarint(key) + uvarint(version) + codec.encoder(type(record), version)(record)
 
 
 def decode_metadata(value: Buffer) -> Any:
-    """The metadata record in the value of a log record; None for an unknown type."""
+    """Decode the metadata record in a log record's value. Return None for an unknown record type."""
     try:
         frame, position = read_uvarint(value, 0)
         key, position = read_uvarint(value, position)

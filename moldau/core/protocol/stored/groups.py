@@ -1,6 +1,6 @@
 """The records of `__consumer_offsets` for classic groups.
 
-A key's record type is its `key`: 0 and 1 are committed offsets, 2 is a group's metadata.
+The record types 0 and 1 are committed offsets, and type 2 is a group's metadata.
 """
 
 from __future__ import annotations

@@ -34,10 +34,11 @@ class ReplicaDeparture:
 
 @struct
 class MoveDetails:
-    """Moldau's: why a reassignment began. `goal` is the planner's, or 0 for an operator's request.
+    """A Moldau extension that records why a reassignment began.
 
-    `is_pinned`: the balancer must not undo it for a while. `state` is only set in snapshots. `departures`: the
-    brokers that the partition has lately left for balance, in this move or earlier ones.
+    `goal` is the planner's goal, or 0 for an operator's request. `is_pinned` keeps the balancer from undoing the move
+    for a while. `state` is set only in snapshots. `departures` lists the brokers that the partition recently left for
+    balance, in this move or earlier moves.
     """
 
     goal: int = int8()
@@ -71,7 +72,7 @@ class PartitionRecord:
         int32(), "2+", nullable="2+", default=None, tag=1, entity="brokerId"
     )
     last_known_elr: list[int] | None = array(int32(), "2+", nullable="2+", default=None, tag=2, entity="brokerId")
-    # Moldau's, only in snapshots: the replicas before the reassignment in progress. Apache Kafka skips the field.
+    # The replicas before the current reassignment. Only Moldau's snapshots have this field; Apache Kafka skips it.
     original_replicas: list[int] = array(int32(), tag=EXTENSION_TAGS_FROM, entity="brokerId")
     move: list[MoveDetails] = array(MoveDetails, tag=EXTENSION_TAGS_FROM + 1)  # at most one: the latest
 
@@ -101,7 +102,7 @@ class PartitionChangeRecord:
         int32(), "2+", nullable="2+", default=None, tag=6, entity="brokerId"
     )
     last_known_elr: list[int] | None = array(int32(), "2+", nullable="2+", default=None, tag=7, entity="brokerId")
-    move: list[MoveDetails] = array(MoveDetails, tag=EXTENSION_TAGS_FROM + 1)  # one, if this change begins it
+    move: list[MoveDetails] = array(MoveDetails, tag=EXTENSION_TAGS_FROM + 1)  # set if this change begins a move
 
 
 @message("metadata", 9, "0", flexible="0+")
@@ -221,7 +222,7 @@ class NoOpRecord:
 
 @message("metadata", 23, "0", flexible="0+")
 class BeginTransactionRecord:
-    """The records to the matching end take effect together."""
+    """Begins a transaction. All records up to its end take effect together."""
 
     name: str | None = string(nullable="0+", default=None, tag=0)
 
