@@ -92,7 +92,7 @@ def _problems(link: AuditLine, previous: AuditLine | None, torn: int, first: boo
     elif link.sequence <= previous.sequence:
         yield f"is line {link.sequence}, after line {previous.sequence}: it was moved or added"
     elif not link.holds(previous.chain):
-        yield "was changed, or the line before it"
+        yield "was changed, or the line before it was changed"
     if opening is not None and opening.torn != torn:
         yield f"says that {opening.torn} bytes of a half written line precede it; there are {torn}"
 

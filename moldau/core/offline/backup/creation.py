@@ -207,8 +207,8 @@ def _back_up_stopped(known: Sequence[str], target: BackupTarget) -> BackupManife
                 locks.callback(files.close, lock_directory(files, path))
             except StorageError as error:
                 raise StorageError(
-                    f"{path} is in use, and its process does not answer `moldau backup`: it is still starting, is "
-                    "part of another program, or Apache Kafka. Wait, or stop it, or take a snapshot of the file system"
+                    f"{path} is in use, and its process does not answer `moldau backup`. If the broker is "
+                    "still starting, try again. Otherwise stop it, or take a snapshot of the file system"
                 ) from error
         parts = [(path, list(_all_files(path)), dict[str, str]()) for path in known]
         return _write(parts, target, time.time(), running=False)

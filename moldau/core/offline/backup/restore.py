@@ -148,8 +148,8 @@ def _destinations(manifest: BackupManifest, paths: Sequence[str], metadata_path:
     if len(folders) != len(paths):
         originals = ", ".join(folder.path for folder in folders)
         raise StorageError(
-            f"The backup has {len(folders)} log directories ({originals}), the settings name {len(paths)}: "
-            "name as many in log.dirs"
+            f"The backup has {len(folders)} log directories ({originals}), but the settings have {len(paths)}. "
+            "Set log.dirs to match the backup"
         )
     others = iter(path for path in paths if path != metadata_path)
     return {entry.folder: metadata_path if entry.metadata else next(others) for entry in folders}

@@ -49,8 +49,8 @@ def check_continuity(bucket: Bucket, path: str, only_remote: range | None) -> Fi
     elif unlisted and only_remote is None:
         return Findings(
             problems,
-            f"{key} does not list the uploaded segment at offset {unlisted[0]}. Either its leader is about to, or was "
-            "interrupted and still has the records, or this is not the latest version of the manifest",
+            f"{key} does not list the uploaded segment at offset {unlisted[0]}. Either the leader has not listed it "
+            "yet and still has the records, or this is not the latest version of the manifest",
         )
     return Findings(problems)
 
