@@ -1,15 +1,7 @@
-"""The capture connectors take the settings of Debezium 3.7.
+"""The base class of the capture connectors, with the settings that Debezium's connectors have in common.
 
-Lists are comma-separated regular expressions that match whole names, in upper or lower case. A table is `SCHEMA.TABLE`,
-and a column is `SCHEMA.TABLE.COLUMN`. In MySQL and MariaDB, the database takes the place of the schema. Old names such
-as `database.server.name` and `table.whitelist` work.
-
-Settings that only tune Debezium's queues and threads have no effect. The same holds for names that start
-with `_`, `#`, `//` or `comment`. These are not supported: `slot.drop.on.stop=true`, custom converters, post processors,
-naming strategies, notifications, and the `file` and `jmx` signal channels.
-
-Implementation:
-The base class of the capture connectors: the settings that Debezium's connectors have in common.
+The lists in these settings are regular expressions that match `SCHEMA.TABLE` or `SCHEMA.TABLE.COLUMN`. In MySQL and
+MariaDB, the database takes the place of the schema.
 """
 
 from __future__ import annotations
@@ -32,7 +24,8 @@ from moldau.connect.settings import BadSettings, Secret, Setting, checking, coll
 
 T = TypeVar("T")
 
-DEBEZIUM_VERSION = "3.7.0.Final"  # whose records these are; readers choose their parser by `source.version`
+# The version whose records are imitated; readers choose their parser by `source.version`.
+DEBEZIUM_VERSION = "3.7.0.Final"
 
 _OVERRIDES = "snapshot.select.statement.overrides"
 _SIGNAL_CONSUMER = "signal.consumer."
@@ -42,7 +35,11 @@ _OLD_SNAPSHOT_MODES = {"schema_only": "no_data", "schema_only_recovery": "recove
 
 
 class CaptureSource(SourceConnector):
-    """A subclass extends the four tables below and declares its own settings. A name that ends in a dot is a prefix."""
+    """Base class of the capture connectors. It parses and checks the Debezium settings that they share.
+
+    A subclass declares its own settings, and extends `renamed`, `without_effect`, `fixed` and `unsupported`. A name
+    that ends in a dot stands for all settings with that prefix.
+    """
 
     prefers_bulk = True
     destinations = Destinations()  # set by the worker
@@ -261,8 +258,8 @@ class CaptureSource(SourceConnector):
             raise BadSettings(self._problems)
 
     def _declared(self, given: Mapping[str, str]) -> dict[str, str]:
-        """The settings to parse, under their current names."""
-        found = {}
+        """Return the settings to parse, under their current names. Record a problem for each unsupported setting."""
+        declared = {}
         for name, value in given.items():
             if _COMMENT.match(name):
                 continue
@@ -273,16 +270,17 @@ class CaptureSource(SourceConnector):
                 self._problems[name] = f"Moldau does not support this Debezium setting: {instead}"
             elif name in self.renamed:
                 if self.renamed[name] not in given:
-                    found[self.renamed[name]] = value
+                    declared[self.renamed[name]] = value
             elif not is_mask_setting(name) and not any(
                 _covers(key, name) for key in (*self.without_effect, f"{_OVERRIDES}.", _SIGNAL_CONSUMER)
             ):
-                found[name] = value
-        if mode := _OLD_SNAPSHOT_MODES.get(found.get("snapshot.mode", "").strip().lower()):
-            found["snapshot.mode"] = mode
-        return found
+                declared[name] = value
+        if mode := _OLD_SNAPSHOT_MODES.get(declared.get("snapshot.mode", "").strip().lower()):
+            declared["snapshot.mode"] = mode
+        return declared
 
     def check(self) -> None:
+        """Check the settings, and derive the table selections, key rules, masks and headers from them."""
         if not TOPIC_NAME.fullmatch(self.prefix):
             self._problems["topic.prefix"] = "only letters, digits, hyphens, dots and underscores are allowed"
         if "kafka" in self.signal_channels and not self.signal_servers and under(self._given, _SIGNAL_CONSUMER):
@@ -320,19 +318,21 @@ class CaptureSource(SourceConnector):
         return bytes.fromhex(text[4:]) if text.startswith("hex:") else text.encode()
 
     def _parsed(self, name: str, parse: Callable[[], T], otherwise: T) -> T:
+        """Return the result of `parse`. If it fails, record a problem for the setting `name` and return `otherwise`."""
         with collecting(self._problems), checking(name):
             return parse()
         return otherwise
 
     def patterns(self, name: str) -> Patterns:
-        """The regular expressions of a setting. For use in `check`."""
+        """Compile the regular expressions of a setting. Call this from `check`, so that errors are reported."""
         return self._parsed(name, lambda: Patterns(self.settings.get(name)), Patterns(None))
 
     def _selection(self, kind: str) -> Selection:
-        found = Selection(self.patterns(f"{kind}.include.list"), self.patterns(f"{kind}.exclude.list"))
-        if found.include and found.exclude:
+        """Parse the settings `KIND.include.list` and `KIND.exclude.list`, of which only one may be set."""
+        selection = Selection(self.patterns(f"{kind}.include.list"), self.patterns(f"{kind}.exclude.list"))
+        if selection.include and selection.exclude:
             self._problems[f"{kind}.exclude.list"] = f"it cannot be combined with {kind}.include.list"
-        return found
+        return selection
 
     @property
     def partition(self) -> Partition:
@@ -349,33 +349,36 @@ class CaptureSource(SourceConnector):
 
     @property
     def masks_checksum(self) -> int:
-        """Of the settings that mask or truncate columns, without their salts; 0 if there are none."""
+        """A checksum of the settings that mask or truncate columns, without their salts, or 0 if there are none."""
         names = sorted(filter(is_mask_setting, self._given))
         return zlib.crc32("".join(f"{name.partition('.salt.')[0]}={self._given[name]};" for name in names).encode())
 
     @property
     def kept_operations(self) -> Sequence[str]:
-        """Those of `d` and `t` that the user has chosen to skip, so that copies keep the rows."""
+        """The operations that the user skips explicitly, out of delete (`d`) and truncate (`t`).
+
+        Copies of a table keep the rows that these operations remove.
+        """
         return [op for op in "dt" if op in self.skipped_operations] if "skipped.operations" in self._given else []
 
     def captures(self, table: TableId) -> bool:
-        """Whether the include and exclude lists select a table."""
+        """Return whether the include and exclude lists select a table."""
         return self.namespaces.match(table.namespace) and self.tables.match(str(table))
 
     def is_signal_table(self, table: TableId) -> bool:
         return "source" in self.signal_channels and str(table) == self.signal_table
 
     def snapshots(self, table: TableId) -> bool:
-        """Whether the existing rows of a captured table are read without a signal."""
+        """Return whether a captured table is included in the snapshots that run without a signal."""
         return not self.snapshot_tables or self.snapshot_tables.match(str(table))
 
     @property
     def rereads_cascades(self) -> bool:
-        """Whether the log lacks the rows that a cascade changes, and the settings say to read their tables again."""
+        """Whether a table is read again after a foreign key's cascade, because the database's log lacks those rows."""
         return False
 
     def reread_obstacle(self, table: TableId) -> str | None:
-        """Why the connector may not send a table's existing rows by its own decision, or None."""
+        """Return the reason why the settings forbid reading a table again automatically, or None if they allow it."""
         if not self.rereads:
             return "moldau.reread.enabled is false"
         if self.snapshot_mode in ("no_data", "never", "recovery"):
@@ -383,30 +386,32 @@ class CaptureSource(SourceConnector):
         return None if self.snapshots(table) else "snapshot.include.collection.list leaves it out"
 
     def snapshot_select(self, table: TableId) -> str | None:
-        """The user's statement for the snapshot of a table."""
+        """Return the SELECT that the user has configured for the snapshot of a table, or None."""
         for name in (str(table), f'"{table.namespace}"."{table.name}"', f'{table.namespace}."{table.name}"'):
             with suppress(KeyError):
                 return self._selects[name].strip().rstrip(";")
         return None
 
     def message_key(self, table: TableId, columns: Sequence[str], primary_key: Sequence[str]) -> Sequence[str]:
-        """The columns of the records' keys."""
-        rules = [each for tables, keys in self._keys if tables.match(str(table)) for each in keys]
+        """Return the columns of a table's record keys: the match of `message.key.columns`, or else the primary key."""
+        rules = [pattern for tables, keys in self._keys if tables.match(str(table)) for pattern in keys]
         return list(dict.fromkeys(name for rule in rules for name in columns if rule.match(name))) or primary_key
 
     def topic(self, *parts: str) -> str:
-        """The topic `PREFIX.PART.PART`."""
+        """Return the topic name that consists of `topic.prefix` and these parts."""
         return topic_name(self.delimiter.join((self.prefix, *parts)))
 
 
 def _covers(key: str, name: str) -> bool:
+    """Return whether `key` matches a setting's name. A key that ends in a dot matches as a prefix."""
     return name.startswith(key) if key.endswith(".") else name == key
 
 
 def _key_rules(text: str) -> list[tuple[Patterns, list[Patterns]]]:
+    """Parse `message.key.columns` into pairs of a table pattern and its column patterns."""
     rules = []
     for rule in filter(str.strip, text.split(";")):
-        if not (found := re.fullmatch(r"(.+):([^:]+)", rule.strip())):
+        if not (match := re.fullmatch(r"(.+):([^:]+)", rule.strip())):
             raise ValueError(f"{rule.strip()!r} is not TABLE:COLUMN,COLUMN")
-        rules.append((Patterns([found[1]]), [Patterns([each]) for each in found[2].split(",")]))
+        rules.append((Patterns([match[1]]), [Patterns([column]) for column in match[2].split(",")]))
     return rules

@@ -1,10 +1,7 @@
-"""As in Debezium, `driver.NAME` and `database.NAME` set the parameter NAME of a JDBC URL, such as `database.useSSL`.
+"""Translates the parameters of JDBC drivers into the settings of a capture connector.
 
-`database.ssl.mode` and `database.sslmode` override `useSSL` and `ssl`. `ApplicationName` has no effect. Parameters that
-would change the types of columns are rejected. So is `sessionVariables`: use `database.initial.statements`.
-
-Implementation:
-The parsers of URLs are imported only if there is such a parameter.
+As in Debezium, `driver.NAME` and `database.NAME` set the parameter NAME of a JDBC URL, such as `database.useSSL`. The
+URL parsers are imported only if there is such a parameter.
 """
 
 from __future__ import annotations
@@ -19,7 +16,7 @@ T = TypeVar("T")
 _PREFIXES = ("database.", "driver.")
 _CLOSE = 0.8  # a name that is this similar to a setting's is taken for a typo
 _BOTH = {"user": "database.user", "password": "database.password"}
-# The parameters that capture does not follow, with the setting to use.
+# The parameters that are rejected, each with the setting to use instead.
 _MYSQL_INSTEAD = {
     **_BOTH,
     **dict.fromkeys(("unix_socket", "localSocket", "localSocketAddress"), "database.hostname"),
@@ -41,7 +38,7 @@ class DriverParameters:
         self._names = [name for name in settings if name.startswith(_PREFIXES) and name not in declared]
 
     def for_postgresql(self) -> dict[str, str]:
-        """Return the parameters of libpq that no setting covers."""
+        """Move the TLS parameters into the connector's settings, and return the remaining parameters for libpq."""
         if not self._names:
             return {}
         from moldau.connect.sql.address import libpq_parameters
@@ -54,7 +51,10 @@ class DriverParameters:
         return parameters
 
     def for_mysql(self, *, mariadb: bool) -> tuple[TLSVersion, ...]:
-        """Return the allowed TLS versions, or none if there is no limit."""
+        """Move MySQL's TLS and timeout parameters into the connector's settings.
+
+        Return the allowed TLS versions, or an empty tuple if all versions are allowed.
+        """
         if not self._names:
             return ()
         from moldau.connect.sql.mysql.address import MySQLAddress, mysql_address
@@ -79,13 +79,19 @@ class DriverParameters:
                 self._settings.setdefault(name, str(round(max(address.parameters[argument], 1) * 1000)))
         return address.tls_versions
 
-    def _parsed(self, parse: Callable[[Mapping[str, str]], T], instead: Mapping[str, str], own: Mapping[str, str]) -> T:
-        """Parse the valid parameters together with `own`, which stand for the connector's settings."""
-        parameters = dict(own)
+    def _parsed(
+        self, parse: Callable[[Mapping[str, str]], T], instead: Mapping[str, str], base: Mapping[str, str]
+    ) -> T:
+        """Remove the driver's parameters from the settings, and return the result of `parse` for the valid ones.
+
+        Each invalid parameter is recorded as a problem. `base` holds parameters that follow from the connector's own
+        settings. `instead` maps each rejected parameter to the setting that replaces it.
+        """
+        parameters = dict(base)
         try:
             parse(parameters)
         except ValueError:
-            parameters = {}  # the setting reports its own value
+            parameters = {}  # the invalid value is reported when its setting is parsed
         for name in self._names:
             parameter, value = name.partition(".")[2], self._settings.pop(name).strip()
             try:
@@ -103,5 +109,6 @@ class DriverParameters:
         return parse(parameters)
 
     def _set(self, name: str, value: str | None) -> None:
+        """Give a setting the value of a driver parameter. Record a problem if it already has another value."""
         if value is not None and self._settings.setdefault(name, value).strip().lower() != value.lower():
             self._problems[name] = "a parameter of the driver gives it a different value: remove one"

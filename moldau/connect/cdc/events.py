@@ -1,26 +1,10 @@
-"""A table's changes become records with Debezium's keys, envelopes, tombstones and headers.
+"""Turns a table's changes into records with Debezium's keys, envelopes, tombstones and headers.
 
-- `op` is `r` for a row of a snapshot, `c` for an insert, `u` for an update, `d` for a delete and `t` for a truncate.
-- A change of the key is a delete and a create, with the headers `__debezium.newkey` and `__debezium.oldkey`.
-- In a topic's name, `_` replaces each character that Kafka does not allow. Tables whose names differ only in such
-  characters share a topic, as in Debezium.
-- A required field becomes optional when a null arrives for it. Debezium writes a zero.
+`op` is `r` for a row of a snapshot, `c` for an insert, `u` for an update, `d` for a delete and `t` for a truncate.
 
-Moldau adds these headers:
-
-- `moldau.snapshot` is on each record from the time that a table is read again or truncated. An example is
-  `{"id": 1798371000000, "topic": "shop.public.orders", "state": "last", "rows": 7}`. The states are `reading`, `last`,
-  `read`, `truncated`, `stopped` and `kept`. `rows` counts the records with the first two.
-- `moldau.repeated` marks rows that the connector sends again by itself. It is `table` if the whole table is read, `row`
-  for the one row that shows a quiet table's new columns or ends a snapshot, and `empty` for a carrier. Stream programs,
-  `EventRouter`, and sinks that append skip these records.
-- `moldau.renames` is on each record after a column was renamed or dropped, as `[[OLD, NEW, PLACE], ...]`. NEW is null
-  if the column was dropped, or got another kind of type, such as a date for a number.
-- `moldau.cascades` is on MySQL's deletes if their child tables are read again.
-
-A *carrier* is a record that only carries `moldau.snapshot`, with `"carrier": true`, for an empty table. It is a
-tombstone for a key of zeros, or that key's delete if the topic has no tombstones. For a table without a key it is a
-truncate, which is also sent before that table is read again. `moldau.reread.enabled=false` turns carriers off.
+Moldau adds its own headers. For example, `moldau.snapshot` tells sinks that a table was read again or truncated. An
+empty table has no record that could have this header, so it gets a *carrier*: a record that changes nothing and exists
+only to carry the header.
 """
 
 from __future__ import annotations
@@ -52,28 +36,32 @@ _ORIGIN = ("connector", "name", "db", "schema", "table")
 
 
 class Column(NamedTuple):
-    """`schema` says whether it is optional and has its default. None: the type is not supported, and is left out."""
+    """A column of a captured table, independent of the kind of database.
+
+    `schema` has the column's default and says whether it is optional. It is None if the column's type is not supported,
+    and the column is then left out of the records.
+    """
 
     name: str
     schema: Schema | None
-    type_name: str = ""  # the database's
+    type_name: str = ""  # the database's name for the type
     length: int | None = None
     scale: int | None = None
-    zero: Any = None  # for a required column without a value or default, if it is not the zero of the schema's type
+    zero: Any = None  # replaces NULL in a required column without a default; None means the zero of the schema's type
 
 
 class Field(NamedTuple):
-    """A column in a key or value."""
+    """A column as it appears in a record's key or value."""
 
     name: str
-    at: int  # in a row
+    at: int  # the column's index in a row
     schema: Schema
     mask: Mask | None
     stand_in: Any  # replaces None
 
 
 def source_block(connector: CaptureSource, database: str, time_us: int, snapshot: str = "false") -> dict[str, Any]:
-    """The common fields of `source`, in the order of `source_schema`."""
+    """Return the fields of an event's `source` that all databases share, in the order of `source_schema`."""
     return {
         "version": DEBEZIUM_VERSION,
         "connector": connector.connector_name,
@@ -99,6 +87,7 @@ class TableEvents:
         source_schema: Schema,
         transactions: TransactionMetadata | None = None,
     ) -> None:
+        """Derive the table's topic, and the fields and schemas of its keys and values."""
         self._connector = connector
         self._transactions = transactions
         self._skipped = frozenset(connector.skipped_operations)
@@ -109,14 +98,16 @@ class TableEvents:
         self.headers = connector.history.headers(table)  # `rows` for creates and updates, `reads` for snapshots
         self._width = len(columns)
         known = {
-            each.name: self._field(at, each, each.schema) for at, each in enumerate(columns) if each.schema is not None
+            column.name: self._field(at, column, column.schema)
+            for at, column in enumerate(columns)
+            if column.schema is not None
         }
         self.key_fields = [
             known[name] for name in connector.message_key(table, list(known), primary_key) if name in known
         ]
         self.fields = [
-            self._masked(each, columns[each.at])
-            for name, each in known.items()
+            self._masked(field, columns[field.at])
+            for name, field in known.items()
             if connector.columns.match(f"{table}.{name}")
         ]
         self.column_names = [columns[field.at].name for field in self.fields]
@@ -129,10 +120,11 @@ class TableEvents:
         self.value_schema = Schema("struct", name=self._name("Envelope"), version=2, fields=fields | times)
 
     def _name(self, last: str) -> str:
+        """Return the schema name `TOPIC.LAST`, adjusted as `schema.name.adjustment.mode` says."""
         return adjusted(f"{self.topic}.{last}", self._connector.schema_adjustment)
 
     def _struct(self, last: str, fields: Sequence[Field]) -> Schema:
-        return Schema("struct", name=self._name(last), fields={each.name: each.schema for each in fields})
+        return Schema("struct", name=self._name(last), fields={field.name: field.schema for field in fields})
 
     def _field(self, at: int, column: Column, schema: Schema) -> Field:
         name = adjusted(column.name, self._connector.field_adjustment, is_field=True)
@@ -140,10 +132,14 @@ class TableEvents:
         return Field(name, at, schema, None, column.zero if has_own_zero else stand_in(schema))
 
     def _masked(self, field: Field, column: Column) -> Field:
+        """Return the field with its column's mask, and with the database type in its schema if that is configured.
+
+        Raise ConfigError if a mask names a column that is not text.
+        """
         connector, name = self._connector, f"{self.table}.{column.name}"
         for rule in connector.masks:
-            if rule.columns.match(name) and (found := rule.apply(field.schema, column.length)):
-                field = field._replace(schema=found[0], mask=found[1])
+            if rule.columns.match(name) and (masking := rule.apply(field.schema, column.length)):
+                field = field._replace(schema=masking[0], mask=masking[1])
                 break
             if rule.hides and rule.columns.spells_out(name):
                 raise ConfigError(
@@ -153,26 +149,29 @@ class TableEvents:
         type_name = f"{self.table}.{column.type_name}"
         if connector.propagated_columns.match(name) or connector.propagated_types.match(type_name):
             facts = {"type": column.type_name.upper(), "length": column.length, "scale": column.scale}
-            more = {
+            extra = {
                 f"__debezium.source.column.{key}": str(value)
                 for key, value in (facts | {"name": column.name}).items()
                 if value is not None
             }
-            return field._replace(schema=structs.replace(field.schema, parameters={**field.schema.parameters, **more}))
+            return field._replace(schema=structs.replace(field.schema, parameters={**field.schema.parameters, **extra}))
         return field
 
     def key(self, row: Row) -> dict[str, Any] | None:
         return _values(self.key_fields, row) if self.key_fields else None
 
     def read(self, row: Row, source: Source) -> SourceRecord:
-        """A row of a snapshot."""
+        """Return the record for a row of a snapshot."""
         return self._record("r", self.key(row), None, row, source, is_change=False)
 
     def create(self, row: Row, source: Source) -> list[SourceRecord]:
         return [] if "c" in self._skipped else [self._record("c", self.key(row), None, row, source)]
 
     def update(self, before: Row | None, after: Row, source: Source) -> list[SourceRecord]:
-        """A change of the key becomes a delete and a create, which name each other's key in a header."""
+        """Return the records for an update, or an empty list if the settings skip it.
+
+        A change of the key becomes a delete and a create. Each of them has the other key in a header.
+        """
         key = self.key(after)
         if before is not None and self.changes_key(before, after):
             old = self.key(before)
@@ -191,7 +190,7 @@ class TableEvents:
         return all(before[at] == after[at] and old.get(at) == new.get(at) for _, at, *_ in self.fields)
 
     def changes_key(self, before: Row, after: Row) -> bool:
-        return any(before[each.at] != after[each.at] for each in self.key_fields)
+        return any(before[field.at] != after[field.at] for field in self.key_fields)
 
     def delete(self, row: Row, source: Source, *headers: tuple[str, bytes]) -> list[SourceRecord]:
         if "d" in self._skipped:
@@ -203,11 +202,13 @@ class TableEvents:
         return [] if "t" in self._skipped else [self._record("t", None, None, None, source)]
 
     def carrier(self, source: Source, mark: SnapshotMark) -> list[SourceRecord]:
-        """Records that are true of an empty table and change nothing in it, to carry a mark.
+        """Return a record that carries a snapshot mark for an empty table, and changes nothing in its copies.
 
-        With a key it is a tombstone for a key of zeros, which no reader can take for a row or a change. Where readers
-        get no tombstones it is that key's delete. A truncate has no key, which a compacted topic rejects, and
-        consumers that get no truncates by default may not know them. A table of unknown columns has no carrier.
+        If the table has a key, the record is a tombstone for a key of zeros, which no reader can mistake for a row or a
+        change. If the topic has no tombstones, the record is a delete of that key.
+
+        Only a table without a key gets a truncate, because a compacted topic rejects records without keys, and
+        consumers may not expect truncates. The result is empty if the table's columns are unknown.
         """
         if not self.fields:
             return []
@@ -227,7 +228,11 @@ class TableEvents:
         return [structs.replace(record, headers=(*others, CARRIER, mark.header))]
 
     def _texts_header(self, row: InexactRow) -> tuple[tuple[str, bytes], ...]:
-        keys = {field.at for field in self.key_fields}  # a delete must find the row by what the key has
+        """Return a header with the exact text of each value that its field cannot hold, or an empty tuple.
+
+        Key columns and masked columns are left out.
+        """
+        keys = {field.at for field in self.key_fields}  # a delete must find the row by the value in its key
         fields = (field for field in self.fields if field.mask is None and field.at not in keys)
         inexact = [field for field in fields if field.at in row.texts]
         values = _values(inexact, row)
@@ -247,6 +252,7 @@ class TableEvents:
         *headers: tuple[str, bytes],
         is_change: bool = True,
     ) -> SourceRecord:
+        """Build a record with Debezium's envelope. If `is_change` is false, it is not counted in a transaction."""
         transactions = self._transactions if is_change else None
         current = self.headers
         common = current.deletes if after is None else current.reads if op == "r" else current.rows
@@ -276,6 +282,7 @@ class TableEvents:
 
 
 def _require_distinct(table: TableId, columns: Sequence[Column], fields: Sequence[Field]) -> None:
+    """Raise ConfigError if two columns get the same field name."""
     places: dict[str, int] = {}
     for field in fields:
         if (first := places.setdefault(field.name, field.at)) != field.at:
@@ -286,10 +293,11 @@ def _require_distinct(table: TableId, columns: Sequence[Column], fields: Sequenc
 
 
 def _values(fields: Sequence[Field], row: Row) -> dict[str, Any]:
-    found = {}
+    """Return a row's values by field name, with masks applied and None replaced by each field's stand-in."""
+    values = {}
     for name, at, _, mask, absent in fields:
         value = row[at]
         if value is None:
             value = absent
-        found[name] = value if mask is None else mask(value)
-    return found
+        values[name] = value if mask is None else mask(value)
+    return values

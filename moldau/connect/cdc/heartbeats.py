@@ -1,4 +1,4 @@
-"""The records of `heartbeat.interval.ms`."""
+"""Builds the heartbeat records that a capture connector sends every `heartbeat.interval.ms`."""
 
 from __future__ import annotations
 
@@ -22,6 +22,7 @@ class Heartbeats:
         self._due_s = 0.0
 
     def due(self) -> SourceRecord | None:
+        """Return a heartbeat record if the interval has passed, and start the next interval."""
         if not self._interval_s or time.monotonic() < self._due_s:
             return None
         self._due_s = time.monotonic() + self._interval_s

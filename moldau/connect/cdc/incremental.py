@@ -1,22 +1,16 @@
-"""An incremental snapshot reads a table in chunks while the stream of changes continues.
+"""Takes incremental snapshots, which read a table in chunks while the stream of changes continues.
 
-A table that newly matches the include lists is read in this way, without a signal. A row that changes meanwhile may
-arrive only as that change. If such a table has no key, or has its own SELECT, the connector takes a blocking snapshot
-instead. The ORDER BY of that SELECT is not kept.
+Each chunk takes three steps:
 
-An ordinary signal does not read a table without a key: the connector logs an error and counts `skipped_snapshots`. Add
-a `surrogate-key` to the signal, or with PostgreSQL `"type": "blocking"`.
+1. Read the next rows in key order, and note the end of the database's log.
+2. Stream changes up to that point, and drop the rows that change from the chunk.
+3. Emit the remaining rows.
 
-Implementation:
-Incremental snapshots: tables are read in chunks by key while the stream goes on.
+The stream has a value for each dropped row that is at least as new, so a snapshot's row never follows a newer change.
+The cursor is stored with the same batch as the chunk's records, so a restart repeats none of them.
 
-    read a chunk, note the end of the log -> stream up to there, dropping the rows that change -> emit the rest
-
-A row that changes meanwhile is in the stream with a value that is at least as new, so no read follows a newer change.
-The cursor moves in the same batch as the chunk's records, so a restart repeats none of them.
-
-A scan of a whole table also tells sinks which rows are gone (see `table_rereads`). It first lets the stream reach the
-end of the log, so that no change from before its cause counts as a row that exists.
+A scan of a whole table also tells sinks which rows are gone (see `table_rereads`). Before such a scan begins, the
+stream must reach the end of the log. Otherwise sinks would take an older change as proof that its row still exists.
 """
 
 from __future__ import annotations
@@ -42,7 +36,7 @@ _STATE = "moldau_incremental"
 _TABLES = "moldau_tables"
 _MASKS = "moldau_masks"
 _COLUMN_LISTS = "moldau_column_lists"
-# The count changes the text with each chunk, so a snapshot that advances is not reported.
+# The count changes this text with each chunk, so a snapshot that advances is not reported as stuck.
 _WAITING = "the snapshot of %s waits for the server's open transactions, a lock, or earlier changes (chunks read: %d)"
 
 Key = list[Any]  # JSON values that the reader can bind again
@@ -56,15 +50,16 @@ class TableScan(msgspec.Struct, omit_defaults=True):
     surrogate_key: str | None = None  # a unique column to use instead of the primary key
     after: Key | None = None  # the last key that was read
     last: Key | None = None  # the greatest key when the scan began
-    is_reread: bool = False  # the connector has asked for it, so it must not be skipped
-    is_repeated: bool = False  # and it replaces no snapshot that a user has asked for
+    is_reread: bool = False  # the connector itself asked for the scan, so it must not be skipped
+    is_repeated: bool = False  # the scan is a re-read that replaces no snapshot which a user asked for
     is_new: bool = False  # the table was not captured before
-    is_unannounced: bool = False  # the table's history has yet to learn of it; false in the scans of earlier releases
-    is_carrier: bool = False  # it reads one row, to show new columns or say that an earlier scan has finished
+    # `connector.history` does not know of the scan yet; false in offsets of earlier releases.
+    is_unannounced: bool = False
+    is_carrier: bool = False  # the scan reads one row, to show new columns or to mark the end of an earlier scan
 
 
 class Chunk(NamedTuple):
-    """`rows` are by the identity that the connector passes to `changed`."""
+    """The rows of one query of an incremental snapshot, by the identity that the connector passes to `changed`."""
 
     rows: dict[Hashable, Any]
     after: Key | None  # the key of the last row; None if the table has no more
@@ -72,38 +67,46 @@ class Chunk(NamedTuple):
 
 
 class CannotScan(Exception):
-    """The table is gone, has no key, or its condition is invalid."""
+    """A table cannot be read in chunks, because it is gone, has no key, or the scan's condition is invalid."""
 
 
 class ChunkReader(Protocol):
-    """The database's part. The methods raise CannotScan."""
+    """Runs the queries of an incremental snapshot for one kind of database. The methods may raise CannotScan."""
 
     def describe(self, table: TableId) -> tuple[TableEvents, Source]:
-        """The table as it is now, also if it has no key, and the source block of an incremental snapshot."""
+        """Return a record builder for the table's current columns, and the source block for its snapshot records.
+
+        This also works for a table without a key.
+        """
 
     def visible_end(self) -> Any | None:
-        """The end of the log, as in a chunk. None while a query would miss a change that was streamed; ask again."""
+        """Return the end of the database's log, in the form of `Chunk.log_end`.
+
+        Return None while a change that was already streamed is not yet visible to queries. The caller then retries.
+        """
 
     def last_key(self, scan: TableScan) -> Key | None:
-        """The greatest key; None if the table is empty."""
+        """Return the table's greatest key, or None if the table is empty."""
 
     def read_chunk(self, scan: TableScan, limit: int) -> Chunk | None:
-        """The next rows with `scan.after` < key <= `scan.last`. They must reflect all changes streamed so far.
+        """Read the next rows with `scan.after` < key <= `scan.last`.
 
-        None: not possible now; ask again.
+        The rows must reflect all changes streamed so far. Return None if that is not possible yet. The caller then
+        retries.
         """
 
 
 class _State(msgspec.Struct, omit_defaults=True):
     scans: list[TableScan] = []
     paused: bool = False
-    blocking: list[TableId] = []  # to be read again, which is not possible in chunks
+    blocking: list[TableId] = []  # tables that must be read again, but cannot be read in chunks
 
 
 class IncrementalSnapshot:
-    """The queue of tables to read, and the chunk that waits for the stream."""
+    """Keeps the queue of tables to read, and holds each chunk back until the stream has caught up with it."""
 
     def __init__(self, connector: CaptureSource, reader: ChunkReader, position: Position | None) -> None:
+        """Restore the queue from the stored position. Warn if the masks have changed since the last run."""
         self._connector = connector
         self._reader = reader
         stored = position or {}
@@ -131,7 +134,7 @@ class IncrementalSnapshot:
 
     @property
     def position(self) -> Position:
-        """To be merged into each of the connector's positions."""
+        """The state of the snapshots, as entries that the connector adds to each position that it stores."""
         position = {**self._history.position, **self._placement.position}
         if self._packed_tables is not None:
             position[_TABLES] = self._packed_tables
@@ -148,7 +151,10 @@ class IncrementalSnapshot:
         return bool(self._state.scans) and not self._state.paused
 
     def newly_captured(self, captured: Iterable[TableId]) -> list[TableId]:
-        """Note the captured tables, and return those that were not captured before. None are new the first time."""
+        """Remember the captured tables, and return the tables that were not captured before.
+
+        If no earlier list is stored, no table counts as new.
+        """
         now = set(captured)
         new = [] if self._known is None else sorted(now - self._known)
         if now != self._known:
@@ -158,15 +164,15 @@ class IncrementalSnapshot:
     def read_added_columns(
         self, captured: Iterable[TableId], earlier: Callable[[TableId], Iterable[str]] = lambda _: ()
     ) -> None:
-        """Read the tables again that have a column which the stored position's column lists left out.
+        """Read a table again if the column lists now select a column that they left out in the last run.
 
-        `earlier` returns the names that a table's columns have at that position.
+        `earlier` returns the names of a table's columns at the stored position.
         """
         if self._former_column_lists in (None, self._column_lists):
             return
         former = Selection(*map(Patterns, unpack(self._former_column_lists, list[str | None])))
         for table in captured:
-            with suppress(CannotScan):  # it is gone
+            with suppress(CannotScan):  # the table is gone
                 names = self._reader.describe(table)[0].column_names
                 selected = (name for name in earlier(table) if self._connector.columns.match(f"{table}.{name}"))
                 names = list(dict.fromkeys([*names, *selected]))
@@ -217,7 +223,7 @@ class IncrementalSnapshot:
             self._queue_blocking(scan)
 
     def is_queued(self, table: TableId) -> bool:
-        """Whether the table waits for a snapshot of all its rows, or is being read for one."""
+        """Return whether a snapshot of all the table's rows is queued or running."""
         whole = (scan.table for scan in self._state.scans if scan.condition is None and not scan.is_carrier)
         return table in self._state.blocking or table in whole
 
@@ -228,11 +234,15 @@ class IncrementalSnapshot:
             self._state.blocking.append(scan.table)
 
     def take_blocking(self) -> list[TableId]:
-        """Return the tables that need a blocking snapshot. The caller stores them in the same position."""
+        """Remove and return the tables that need a blocking snapshot.
+
+        The caller must record them in the next position that it stores, or a restart would lose them.
+        """
         tables, self._state.blocking = self._state.blocking, []
         return tables
 
     def _drop(self, is_dropped: Callable[[TableScan], bool]) -> None:
+        """Remove the scans that `is_dropped` selects from the queue, including a scan that is running."""
         scans = self._state.scans
         if scans and is_dropped(scans[0]):
             if not scans[0].is_carrier:
@@ -244,6 +254,7 @@ class IncrementalSnapshot:
         self._state.scans = [scan for scan in scans if not is_dropped(scan)]
 
     def signal(self, signal: Signal, captured: Iterable[TableId]) -> None:
+        """Start, stop, pause or resume incremental snapshots, as a signal requests."""
         if signal.type == "execute-snapshot":
             tables = list(filter(signal.names, captured))
             if not tables:
@@ -258,7 +269,10 @@ class IncrementalSnapshot:
             self.discard_chunk()
 
     def changed(self, identity: Hashable, merge: Callable[[Any], Any] | None = None) -> None:
-        """The stream changed a row of `watched`. If the change lacks values, `merge` updates the row that was read."""
+        """Drop a row from the waiting chunk, because the stream has a change of that row.
+
+        If the change lacks some values, pass `merge`. The row then stays in the chunk, and `merge` updates it.
+        """
         if self._chunk is not None and identity in self._chunk.rows:
             if merge is None:
                 del self._chunk.rows[identity]
@@ -266,16 +280,19 @@ class IncrementalSnapshot:
                 self._chunk.rows[identity] = merge(self._chunk.rows[identity])
 
     def discard_chunk(self) -> None:
-        """Read the waiting chunk again: `watched` was truncated or altered."""
+        """Discard the waiting chunk so that it is read again, for example because its table was truncated."""
         self._chunk = self.watched = None
 
     def _altered(self, table: TableId) -> None:
-        """A waiting chunk has the former columns, and must not pass for the row that shows the new ones."""
+        """Discard the waiting chunk if its table was altered, because its rows have the old columns."""
         if table == self.watched:
             self.discard_chunk()
 
     def step(self, place: Any) -> tuple[TableId, Sequence[Any]] | None:
-        """Call it between transactions, with the place up to which the stream is read. Returns the rows to emit now."""
+        """Advance the first scan in the queue. Return its table and the rows to emit, or None if nothing is ready.
+
+        Call this between transactions. `place` is the log position up to which the stream has been read.
+        """
         self._connector.gauges["incremental_snapshot_tables"] = len(self._state.scans)
         if not self.is_running:
             return None
@@ -287,6 +304,7 @@ class IncrementalSnapshot:
             return scan.table, []
 
     def _step(self, scan: TableScan, place: Any) -> tuple[TableId, Sequence[Any]] | None:
+        """Read the scan's next chunk if none is waiting, and return its rows once the stream has caught up with it."""
         if scan.is_unannounced and not self._announce(scan, place):
             return None
         if self._chunk is None:
@@ -313,7 +331,7 @@ class IncrementalSnapshot:
         return scan.table, rows
 
     def _announce(self, scan: TableScan, place: Any) -> bool:
-        """Tell the table's history that the scan begins. Returns False if the stream has to go on first."""
+        """Tell the connector's history that the scan begins. Return False if the stream has to catch up first."""
         events, source = self._reader.describe(scan.table)
         if not events.key_fields and scan.is_reread:
             raise CannotScan("it has no key")
@@ -330,6 +348,7 @@ class IncrementalSnapshot:
         return True
 
     def _finish(self, scan: TableScan) -> None:
+        """Record the end of the running scan, and remove it from the queue."""
         if not scan.is_carrier:
             self._history.end(*self._reader.describe(scan.table), in_chunks=True)
             logger.info("%s has finished the incremental snapshot of %s", self._connector.name, scan.table)
@@ -338,10 +357,11 @@ class IncrementalSnapshot:
         del self._state.scans[0]
 
     def _give_up(self, scan: TableScan, error: CannotScan) -> None:
+        """Drop a scan that is not possible. If the connector itself needs the rows, queue a blocking snapshot."""
         name = self._connector.name
         self._drop(lambda other: other is scan)
         if scan.is_carrier:
-            self._history.needs_no_carrier(scan.table)  # its next change is one
+            self._history.needs_no_carrier(scan.table)  # the table's next change carries the headers
         elif scan.is_reread:
             logger.warning("%s reads %s in a blocking snapshot, which delays all changes: %s", name, scan.table, error)
             self._queue_blocking(scan)
@@ -350,7 +370,9 @@ class IncrementalSnapshot:
             logger.error("%s cannot take a snapshot of %s: %s", name, scan.table, error)
 
     def complete(self, records: list[SourceRecord], *, is_suspended: bool = False) -> list[SourceRecord]:
-        """Call it once with the records of each batch, even none, before taking the position.
+        """Inspect a finished batch, and queue the scans that its records make necessary.
+
+        Call this once for each batch, even an empty one, before taking the position.
 
         Args:
             records: The batch.

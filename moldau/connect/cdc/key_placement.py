@@ -1,14 +1,10 @@
-"""A table is also read again when its rows move to other partitions of the topic.
+"""Detects when a table's rows move to other partitions of its topic, so that the table can be read again.
 
-That happens when partitions are added, or when the topic has several and a key column gets another name, type or
-default. A SQL sink that deletes missing rows skips the older records. Let other consumers catch up before the change.
+A row's partition depends on the number of partitions and on the bytes of its key. Converters put the key's field names
+and its schema (or schema id) into these bytes, so even a new default moves rows.
 
-Implementation:
-Notices when a table's rows move to other partitions, after which a row's records are no longer in order.
-
-A row's partition depends on the number of partitions and on the bytes of its key. Converters put the key's names, and
-its schema or the schema's id, into these bytes, so even a new default moves rows. A sink that lags could then apply an
-older record last. A snapshot repairs that, because sinks skip the records from before it.
+After a move, a row has records in two partitions, and a sink that lags could apply an older record last. A snapshot
+repairs that, because sinks skip the records from before it.
 """
 
 from __future__ import annotations
@@ -34,17 +30,17 @@ _EFFECT = (
 
 
 class _Placement(msgspec.Struct, array_like=True):
-    """What the partitions of a table's latest records were derived from."""
+    """The key schema and partition count that determined the partitions of a table's latest records."""
 
     table: TableId
     key_form: int  # a checksum of the key's fields
     snapshot: int  # the id of the latest mark on a record with that form
     partitions: int = 0  # 0 until the topic exists
-    has_new_form: bool = False  # and no snapshot has begun with it
+    has_new_form: bool = False  # the key's fields have changed, and no snapshot has begun since
 
 
 class KeyPlacement:
-    """The placements of the tables that have given records with keys."""
+    """Tracks the key schema and partition count of each table's topic, and reports changes that move rows."""
 
     def __init__(self, connector: CaptureSource, position: Position | None) -> None:
         self._connector = connector
@@ -53,19 +49,20 @@ class KeyPlacement:
         self._position: Position | None = None
         self._latest: dict[str, tuple[Schema, object]] = {}  # by topic: the key schema and headers that were noted last
         self._unchecked = set(self._placements)
-        # Each causes one read in a run, so that keys which alternate between two forms cannot cause endless reads.
+        # The changes of key form seen in this run. Each causes only one read, so that keys which alternate between two
+        # forms cannot cause endless reads.
         self._transitions: set[tuple[str, int, int]] = set()
         self._prune_above = 0
 
     @property
     def position(self) -> Position:
-        """To be merged into each of the connector's positions."""
+        """The tracked state, as entries that the connector adds to each position that it stores."""
         if self._position is None:
             self._position = {_FIELD: pack(list(self._placements.values()))} if self._placements else {}
         return self._position
 
     def moved(self, records: Sequence[SourceRecord]) -> list[tuple[TableId, str]]:
-        """Take note of a batch, and return the tables to read again, each with the reason."""
+        """Inspect a batch, and return the tables whose rows have moved to other partitions, each with the reason."""
         if len(self._placements) > self._prune_above:
             self._forget_dropped_tables()
         for record in dict(zip(map(id, map(_KEY_SCHEMA, records)), records, strict=True)).values():
@@ -85,6 +82,7 @@ class KeyPlacement:
         return moved
 
     def _note(self, record: SourceRecord, schema: Schema) -> None:
+        """Record the checksum of a record's key schema, and flag its table if the schema changed without a snapshot."""
         topic, table = record.topic, self._connector.history.table_of(record.topic)
         if table is None or AWAITS_SNAPSHOT in record.headers:  # the rows of that snapshot will show the form
             return
@@ -103,7 +101,10 @@ class KeyPlacement:
         self._unchecked.add(topic)
 
     def _forget_dropped_tables(self) -> None:
-        """Or tables with changing names would fill the position. One that returns is read again anyway."""
+        """Forget tables that are no longer captured, so that the stored position stays small.
+
+        This is safe, because a table that returns is read again anyway.
+        """
         captured = {self._connector.topic(*table) for table in self._connector.history.captured()}
         for topic in self._placements.keys() - captured:
             del self._placements[topic]

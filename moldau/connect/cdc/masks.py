@@ -1,4 +1,4 @@
-"""These settings list columns whose values are hidden or shortened. The settings' names hold their arguments.
+"""Parses the settings that hide or shorten the values of columns. A setting's name holds its arguments.
 
 | Setting | The value becomes |
 |---|---|
@@ -6,8 +6,7 @@
 | `column.mask.with.N.chars` | N times `*` |
 | `column.mask.hash.ALGORITHM.with.salt.SALT`, also with `hash.v2` | its hash |
 
-Keys are not masked. The task stops if a mask names a column that is not text, or if a mask or exclusion names only the
-root of captured partitions.
+Keys are not masked.
 """
 
 from __future__ import annotations
@@ -35,33 +34,41 @@ def is_mask_setting(name: str) -> bool:
 
 
 class MaskRule(NamedTuple):
-    """`apply` takes a column's schema and declared length. It returns None for a type that the rule is not for."""
+    """A parsed mask setting: the columns that it selects, and how it changes their values.
+
+    `apply` takes a column's schema and declared length. It returns the new schema and the masking function, or None if
+    the rule does not support the column's type.
+    """
 
     columns: Patterns
     apply: Callable[[Schema, int | None], tuple[Schema, Mask] | None]
-    hides: bool = True  # or else it only shortens
+    hides: bool = True  # false if the rule only shortens values
 
 
 def mask_rule(name: str, columns: str, placeholder: bytes) -> MaskRule:
-    """Raises ValueError. A shortened or hashed `placeholder` would pass for the column's new value, so it is kept."""
+    """Parse a mask setting. Raise ValueError if it is invalid.
+
+    `placeholder` stands for a value that the database did not send. It is never shortened or hashed, because readers
+    would take the result for the column's new value.
+    """
     kept: dict[type, str | bytes] = {str: placeholder.decode(errors="replace"), bytes: placeholder}
 
     def of_values(mask: Mask) -> Mask:
         return lambda value: value if value is None or value == kept.get(type(value)) else mask(value)
 
-    if found := _TRUNCATE.fullmatch(name):
-        most = int(found[1])
+    if match := _TRUNCATE.fullmatch(name):
+        most = int(match[1])
         return MaskRule(
             Patterns(columns),
             lambda schema, _: _truncating(schema, most, of_values(lambda value: value[:most])),
             hides=False,
         )
-    if found := _MASK.fullmatch(name):
-        stars = "*" * int(found[1])
+    if match := _MASK.fullmatch(name):
+        stars = "*" * int(match[1])
         return MaskRule(Patterns(columns), lambda schema, _: _masking(schema, lambda _: stars))
-    found = _HASH.fullmatch(name)
-    assert found is not None
-    digest = _hasher(found[2], found[3].encode(), str.encode if found[1] else _java_serialized)
+    match = _HASH.fullmatch(name)
+    assert match is not None
+    digest = _hasher(match[2], match[3].encode(), str.encode if match[1] else _java_serialized)
     return MaskRule(
         Patterns(columns),
         lambda schema, length: _masking(schema, of_values(lambda text: digest(text)[:length])),
@@ -73,16 +80,19 @@ def _with(schema: Schema, parameters: Mapping[str, str]) -> Schema:
 
 
 def _truncating(schema: Schema, most: int, mask: Mask) -> tuple[Schema, Mask] | None:
+    """Return the schema and mask of a truncated column, or None if the column is neither text nor bytes."""
     if schema.type not in ("string", "bytes"):
         return None
     return _with(schema, {"truncateLength": str(most)}), mask
 
 
 def _masking(schema: Schema, mask: Mask) -> tuple[Schema, Mask] | None:
+    """Return the schema and mask of a masked column, or None if the column is not text."""
     return (_with(schema, {"masked": "true"}), mask) if schema.type == "string" else None
 
 
 def _hasher(algorithm: str, salt: bytes, to_bytes: Callable[[str], bytes]) -> Callable[[str], str]:
+    """Return a function that gives the salted hash of a text in hex. `algorithm` is a Java name such as SHA-256."""
     name = algorithm.lower().replace("sha3-", "sha3_").replace("-", "").replace("/", "_")
     name = "sha1" if name == "sha" else name
     if name not in hashlib.algorithms_available or name.startswith("shake"):
@@ -91,7 +101,7 @@ def _hasher(algorithm: str, salt: bytes, to_bytes: Callable[[str], bytes]) -> Ca
 
 
 def _java_serialized(text: str) -> bytes:
-    """What Java's ObjectOutputStream writes for a string. The first version of the setting hashes that."""
+    """Serialize a string as Java's ObjectOutputStream does. `column.mask.hash` without `v2` hashes these bytes."""
     wide = text.encode("utf-16-be")
     units = "".join(map(chr, struct.unpack(f">{len(wide) // 2}H", wide)))
     content = units.encode("utf-8", "surrogatepass").replace(b"\0", b"\xc0\x80")

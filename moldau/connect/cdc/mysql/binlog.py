@@ -1,7 +1,7 @@
-"""The server's binlog as a sequence of events.
+"""Reads the binlog of a MySQL or MariaDB server as a sequence of events.
 
-mysql-replication asks for the dump, by file or by GTIDs. The packets are read here, because its reader cannot wait for
-a limited time, skips compressed events, and reconnects in the middle of a transaction without saying so.
+The mysql-replication library only requests the dump, by file or by GTIDs. This module reads the packets itself, because
+the library's reader has no timeout, skips compressed events, and silently reconnects in the middle of a transaction.
 """
 
 from __future__ import annotations
@@ -50,7 +50,10 @@ class BinlogGone(ConfigError):
 
 
 class HistoryLost(BinlogGone, StoredStop):
-    """The server's binlog does not continue the stored offset, although it may look so later."""
+    """The server's binlog does not continue from the stored offset, for example after a restore.
+
+    The error is stored, because the binlog may later grow until the offset looks valid again.
+    """
 
     def __init__(self, place: Place, why: str, first_step: str = "") -> None:
         cause = first_step or "It was restored from a backup, its binlog was reset, or it was a replica that lagged"
@@ -76,10 +79,12 @@ def _cannot_send(place: Place, why: str) -> BinlogGone:
 
 
 class Binlog:
-    """Raises BinlogGone, ConfigError, and OSError or MySQLError when the connection is lost.
+    """A connection that reads binlog events from a given place.
 
-    A probe only looks something up. It is no replica to the server, uses GTIDs whenever `place` has some, and ends
-    where the binlog does.
+    Its methods raise BinlogGone and ConfigError. They raise OSError or MySQLError when the connection is lost.
+
+    With `is_probe`, the connection is only used to look something up. It then does not count as a replica, uses GTIDs
+    whenever `place` has some, and stops at the end of the binlog.
     """
 
     def __init__(self, settings: BinlogSettings, server: Server, place: Place, *, is_probe: bool = False) -> None:
@@ -99,10 +104,11 @@ class Binlog:
         self._unpacked: Iterator[Event] = iter(())
 
     def _ask_for_dump(self, server: Server) -> Connection:
+        """Ask the server to send its binlog from the start place, and return the connection on which it arrives."""
         opened: list[Connection] = []
 
         def connect(cursorclass: Any = pymysql.cursors.Cursor, **_: Any) -> Any:
-            if len(opened) == 2:  # one for the dump, and one for the library's own questions
+            if len(opened) == 2:  # one for the dump, and one for the library's own queries
                 raise ConnectionError("the server closed the binlog connection")
             opened.append(server.connect())
             opened[-1].driver.cursorclass = cursorclass
@@ -135,6 +141,7 @@ class Binlog:
         return opened[0]
 
     def _explained(self, error: pymysql.MySQLError) -> Exception:
+        """Translate a known error of the binlog dump into an exception with advice. Return other errors unchanged."""
         code, text = code_of(error), str(error.args[-1])
         if code == _SAME_SERVER_ID or (code == _CANNOT_DUMP and "same server_" in text):
             return ConnectionError(
@@ -146,7 +153,10 @@ class Binlog:
         self._connection.close()
 
     def next(self, wait_s: float) -> Event | None:
-        """None if no whole event arrives in time. `file` is the file of the events after it."""
+        """Return the next event, or None if no complete event arrives in time.
+
+        Afterwards, `self.file` names the binlog file of the events that follow.
+        """
         while (event := next(self._unpacked, None)) is None:
             while (packet := self._packet()) is None:
                 if not self._receive(wait_s):
@@ -160,6 +170,7 @@ class Binlog:
         return event
 
     def _receive(self, wait_s: float) -> bool:
+        """Receive bytes into the buffer. Return False on a timeout, and raise ConnectionError after a long silence."""
         self._socket.settimeout(max(wait_s, 0))
         began_s = time.monotonic()
         try:
@@ -176,6 +187,10 @@ class Binlog:
         return True
 
     def _packet(self) -> bytes | None:
+        """Take the next complete packet from the buffer, joining the parts of a large one.
+
+        Return None if incomplete.
+        """
         buffer = self._buffer
         while len(buffer) >= 4 and len(buffer) >= (end := 4 + int.from_bytes(buffer[:3], "little")):
             self._parts.append(bytes(buffer[4:end]))
@@ -186,6 +201,7 @@ class Binlog:
         return None
 
     def _event(self, packet: bytes) -> Event:
+        """Decode a packet into an event, and verify the checksum of row events. Raise if the packet ends the dump."""
         if packet[0] == 0xFF:
             code = int.from_bytes(packet[1:3], "little")
             raise self._explained(pymysql.OperationalError(code, packet[9:].decode(errors="replace")))
@@ -196,7 +212,8 @@ class Binlog:
         if kind == FORMAT:
             self._has_checksums = packet[-5] == 1
             self.trail.note_file(self.file, time_s)
-        elif kind in (ROTATE, HEARTBEAT):  # made up by the server, also between files that differ in this
+        # The server generates these events, also between files with and without checksums.
+        elif kind in (ROTATE, HEARTBEAT):
             has_checksum = _is_intact(packet)
         elif has_checksum and kind in _ROWS and not _is_intact(packet):
             raise ConnectionError(f"the event before {self.file}:{end} has a wrong checksum")
@@ -207,7 +224,10 @@ class Binlog:
         return Event(kind, time_s, server_id, end if kind == HEARTBEAT else end - size, end, body, flags)
 
     def _inner_events(self, payload: Event) -> Iterator[Event]:
-        """MySQL's compressed transaction: (field, length, value)... 0, and then its events without checksums."""
+        """Yield the events inside a compressed transaction of MySQL.
+
+        The payload has triples of (field, length, value), then a zero byte, and then the events without checksums.
+        """
         fields, at = {}, 0
         while field := payload.body[at]:
             length, at = packed_integer(payload.body, at + 1)
@@ -230,4 +250,5 @@ class Binlog:
 
 
 def _is_intact(packet: bytes) -> bool:
+    """Return whether a packet ends with the correct CRC32 of its event."""
     return zlib.crc32(memoryview(packet)[1:-4]) == int.from_bytes(packet[-4:], "little")

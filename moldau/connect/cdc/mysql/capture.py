@@ -1,15 +1,4 @@
-"""A running connector reports these gauges in `moldau_connect_task_gauge`.
-
-| Gauge | Meaning |
-|---|---|
-| `binlog_lag_bytes` | binlog that is not read yet, measured every 5 s while the task streams |
-| `binlog_lag_seconds` | the age of the last event that was read; 0 when the server has no more |
-| `snapshot_tables`, `incremental_snapshot_tables` | tables that wait for a snapshot |
-| `cascade_tables` | tables that wait for `cascade.reread.interval.ms` |
-
-Implementation:
-One run of the connector: decides where to begin, and puts snapshots and the binlog into one sequence of batches.
-"""
+"""Runs the MySQL connector: decides where to begin, and merges snapshots and the binlog into a sequence of batches."""
 
 from __future__ import annotations
 
@@ -43,7 +32,7 @@ logger = logging.getLogger("moldau.connect")
 
 _PROGRESS = "moldau_snapshot"
 _LISTS = "moldau_lists"
-_QUIET_OFFSET_S = 1.0  # between offsets that no record comes with
+_QUIET_OFFSET_S = 1.0  # the time between batches that have only an offset and no records
 _LAG_S = 5.0
 _SERVER_CHECK_S = 5.0
 _TABLE_CHECK_S = 30.0  # listing the tables is slow on a server that has many
@@ -52,6 +41,8 @@ _CHUNK_WAIT_S = 0.01
 
 
 class Capture:
+    """One run of the MySQL connector, from connecting to closing."""
+
     def __init__(self, settings: BinlogSettings) -> None:
         self._settings = settings
         self._server = Server(settings)
@@ -78,6 +69,7 @@ class Capture:
             self._signals.close()
 
     def start(self, position: Position | None) -> None:
+        """Connect and check the server's setup. Then resume from the stored position, or begin anew."""
         settings, server = self._settings, self._server
         with server.explaining_denials():
             server.open()
@@ -108,6 +100,7 @@ class Capture:
                     self._begin_again(error)
 
     def _require_capturable(self, tables: list[TableId], resumed: Position | None) -> None:
+        """Raise ConfigError if the server's settings or the user's privileges do not allow capturing these tables."""
         settings, server = self._settings, self._server
         require_setup(settings, server, tables)
         require_complete_binlog(server, tables, has_offset=resumed is not None)
@@ -125,7 +118,7 @@ class Capture:
             self._incremental.reread(table, "the user has been granted the right to read it")
 
     def _check_server(self, stream: Stream) -> None:
-        """Notice what the binlog does not show."""
+        """Check periodically for changes that the binlog does not show: new grants, binlog filters and a reset."""
         now_s = time.monotonic()
         if now_s < self._server_check_due_s:
             return
@@ -137,6 +130,7 @@ class Capture:
         self._server_history.require_unbroken(self._place, stream.reached)
 
     def _begin(self, tables: list[TableId], *, is_repeated: bool) -> None:
+        """Begin without an offset: start a snapshot or open the binlog, as `snapshot.mode` says."""
         settings, server, mode = self._settings, self._server, self._settings.snapshot_mode
         if mode == "recovery":
             raise ConfigError("snapshot.mode=recovery needs a stored offset; use initial or no_data")
@@ -155,6 +149,7 @@ class Capture:
             self._records += filter(None, map(self._definition, tables))
 
     def _definition(self, table: TableId) -> SourceRecord | None:
+        """Return a schema change record with a table's CREATE TABLE, or None if the definition cannot be read."""
         current = self._catalog.describe(table)
         if current is None:
             return None
@@ -168,13 +163,14 @@ class Capture:
         return schema_change(self._settings, source, rows[0][1], "CREATE", table, current)
 
     def _begin_again(self, error: BinlogGone) -> None:
+        """Take a new snapshot because the needed binlog is gone. Raise `error` if `snapshot.mode` forbids that."""
         if not self._settings.starts_anew_after_stop:
             raise error
         logger.warning("%s takes a new snapshot: %s", self._settings.name, error)
         self._settings.counts["lost_binlogs"] += 1
-        for each in (self._stream, self._snapshot):
-            if each is not None:
-                each.close()
+        for reader in (self._stream, self._snapshot):
+            if reader is not None:
+                reader.close()
         self._stream = None
         self._incremental.discard_chunk()
         tables = self._catalog.captured()
@@ -184,7 +180,7 @@ class Capture:
         self._begin(tables, is_repeated=True)
 
     def _continue_snapshot(self, progress: Progress) -> None:
-        """Open a new view. The stream comes first, up to its place."""
+        """Continue the snapshot in a new consistent view. The binlog is first streamed up to the place of that view."""
         for reader in (self._stream, self._snapshot):
             if reader is not None:
                 reader.close()
@@ -194,6 +190,7 @@ class Capture:
         self._open_stream()
 
     def _resume(self, position: Position, tables: list[TableId]) -> None:
+        """Continue from a stored position, and queue snapshots for tables and columns that are newly captured."""
         settings = self._settings
         self._place = stored_place(position)
         if _PROGRESS in position and settings.reads_existing_rows:
@@ -211,7 +208,7 @@ class Capture:
         self._incremental.read_added_columns(tables, self._migrations.columns)
 
     def _learn_tables(self, position: Position, tables: list[TableId]) -> None:
-        """Take from the catalog the tables that a stored offset does not describe."""
+        """Read from the catalog the definitions of the tables that the stored offset does not describe."""
         migrations = self._migrations
         if migrations.known.is_stored:
             tables = self._settings.added_since(position.get(_LISTS, self._lists), tables)
@@ -237,6 +234,7 @@ class Capture:
         return self._stream.committed
 
     def poll(self, wait_s: float) -> SourceBatch | None:
+        """Return the next batch, or None after `wait_s`. In a one-time run, return None only when all is read."""
         deadline_s = time.monotonic() + wait_s
         with self._server.explaining_denials():
             while True:
@@ -254,13 +252,16 @@ class Capture:
                     deadline_s = time.monotonic() + _BUSY_S
 
     def _is_done(self) -> bool:
-        """Whether all that the database had at the start is read."""
+        """Return whether the connector has read everything that the database had at the start of this run."""
         if self._snapshot is not None:
             return False
         return self._stream is None or (self._stream.reached >= self._end and not self._incremental.is_running)
 
     def _work(self, deadline_s: float) -> bool:
-        """Returns whether the offset has changed in more than its place."""
+        """Do the next step of reading the binlog or the snapshot.
+
+        Return True if a snapshot's state has changed, so that the offset must be stored even without records.
+        """
         snapshot, stream = self._snapshot, self._stream
         if stream is not None:
             self._read_binlog(stream, deadline_s)
@@ -295,12 +296,14 @@ class Capture:
         return False
 
     def _read_in_one_piece(self, tables: list[TableId]) -> None:
+        """Start a blocking snapshot of these tables."""
         captured = self._catalog.captured()
         others = [table for table in captured if table not in tables]
-        if others != captured:  # the stream has yet to say what became of a table that is gone
+        if others != captured:  # if all these tables are gone, the stream will show what became of them
             self._continue_snapshot(Progress(others, is_repeated=True))
 
     def _read_binlog(self, stream: Stream, deadline_s: float) -> None:
+        """Read binlog events until a batch is full or the time is up, and update the lag gauges."""
         began_s, most = time.monotonic(), self._settings.batch_size
         wait_s = 0.0 if self._records else deadline_s - began_s
         if self._incremental.is_running and self._snapshot is None:
@@ -318,6 +321,7 @@ class Capture:
         self._settings.gauges["binlog_lag_seconds"] = stream.time_s and max(0.0, time.time() - stream.time_s)
 
     def _between_changes(self, stream: Stream) -> bool:
+        """Handle heartbeats, signals, cascades and the incremental snapshot. Return whether that snapshot advanced."""
         settings = self._settings
         if heartbeat := self._heartbeats.due():
             self._records.append(heartbeat)
@@ -344,6 +348,10 @@ class Capture:
         return True
 
     def _batch(self, is_urgent: bool) -> SourceBatch | None:
+        """Return the collected records with the current position, or None if there is nothing to store yet.
+
+        A position without records is returned only at intervals, or at once with `is_urgent`.
+        """
         self._records += self._incremental.complete(self._records, is_suspended=self._snapshot is not None)
         if not (self._records or is_urgent or time.monotonic() >= self._offset_due_s):
             return None
@@ -361,5 +369,6 @@ class Capture:
 
 
 def _is_unfinished_by_debezium(position: Position) -> bool:
+    """Return whether Debezium stored this offset in the middle of its initial snapshot."""
     is_running = str(position.get("snapshot")).lower() in ("true", "initial")
     return is_running and _PROGRESS not in position and str(position.get("snapshot_completed")).lower() != "true"

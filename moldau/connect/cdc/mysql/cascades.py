@@ -1,23 +1,11 @@
-"""Captured child tables are read again when a foreign key's `CASCADE` or `SET NULL` may have changed their rows.
+"""Reads a table again when a change of another table may have changed its rows without binlog events.
 
-That happens when a parent's row is deleted or its referenced columns change, even if the parent is not captured. If the
-user cannot see a parent, a change of any table in that database counts. If the application changes the children itself,
-and the target's foreign keys have no actions, set `cascade.handling.mode=warn`.
+Before MySQL 9.6, the binlog lacks the rows that a foreign key's `CASCADE` or `SET NULL` changes. If a session logs
+statements instead of rows, the binlog also lacks the changes made through views, triggers and functions.
 
-A session that logs statements instead of rows also hides what its views, triggers and functions change. After such a
-change of a table that is not captured, the captured tables of the same database are read again in the same way.
-
-A logged statement that changes a captured table from another database only causes a warning. So does a cascade from
-another database through a parent that the user cannot see.
-
-Implementation:
-Reads a table again when a change of another table may have changed its rows in a way that the binlog lacks.
-
-It lacks the rows that a foreign key's action changes, before MySQL 9.6. If a session logs statements instead of rows,
-it also lacks what these change through views, triggers and functions.
-
-The tables that wait are stored in the offset. The foreign keys come from the current catalog, so `migrations` reports
-the statements after which that may hide an earlier cascade.
+The tables that wait to be read are stored in the offset. The foreign keys come from the current catalog, which may no
+longer have a key that caused an earlier cascade. The `migrations` module therefore reports the statements that can
+remove or move foreign keys.
 """
 
 from __future__ import annotations
@@ -46,7 +34,10 @@ _WITHOUT_HIDDEN_CHANGES = 0x02 | 0x10  # flags of a row event: foreign_key_check
 
 
 class Parent:
-    """One version of a table that foreign keys with actions refer to. Without `table` its rows cannot be read."""
+    """Tells which child tables the row events of a parent table may change through foreign key actions.
+
+    An instance is valid for one definition of the parent. `table` is None if the parent's rows cannot be decoded.
+    """
 
     def __init__(
         self, keys: ForeignKeys, name: TableId, table: Table | None, readers: Sequence[Reader], *, is_versioned: bool
@@ -56,13 +47,16 @@ class Parent:
         self._by_delete = keys.reached(name, None)
         indexes = {column.name.lower(): at for at, column in enumerate(table.columns)} if table else {}
         referenced = {column for key in keys.referring_to(name) if key.on_update for column in key.referenced}
-        # A column without an index was renamed since, so any update may have changed it.
+        # A column that is not in `indexes` was renamed since, so assume that any update changes it.
         self._by_column = [(indexes.get(column), keys.reached(name, frozenset([column]))) for column in referenced]
         if is_versioned:  # its deletes are logged as updates
             self._by_column.append((None, self._by_delete))
 
     def reached(self, event: Event, images: list[list[Any]] | None) -> set[TableId]:
-        """Return the tables that a row event may change. `images` are its rows, if they are decoded already."""
+        """Return the child tables that a row event may change.
+
+        Pass its rows as `images` if they are already decoded.
+        """
         op = OPERATIONS[event.kind]
         if op == "c" or event.body[6] & _WITHOUT_HIDDEN_CHANGES:
             return set()
@@ -82,7 +76,10 @@ class Parent:
 
 
 class Cascades:
-    """A table is read at once, and then not before `cascade.reread.interval.ms` after the end of that read."""
+    """Schedules snapshots of the tables that a cascade may have changed.
+
+    The first read of a table begins at once. The next one waits until `cascade.reread.interval.ms` after its end.
+    """
 
     def __init__(
         self,
@@ -102,7 +99,7 @@ class Cascades:
 
     @property
     def position(self) -> Position:
-        """To be merged into each of the connector's positions."""
+        """The waiting tables, as entries that the connector adds to each position that it stores."""
         return self._paced.position
 
     @property
@@ -112,7 +109,10 @@ class Cascades:
         return self._keys
 
     def forget_keys(self, tables: Iterable[TableId] | None = None) -> None:
-        """Read the foreign keys again when they are needed: in any case, or if one involves one of these tables."""
+        """Clear the cached foreign keys.
+
+        If `tables` is given, clear them only if a key involves one of these tables.
+        """
         self._captured = None
         if tables is None or (self._keys is not None and not self._keys.tables.isdisjoint(tables)):
             self._keys = None
@@ -123,14 +123,17 @@ class Cascades:
         waiting.update(table for table in tables if table not in waiting and self._settings.captures(table))
 
     def changed_somehow(self, parent: TableId) -> None:
-        """Note that any of a table's rows may have been updated or deleted."""
+        """Schedule a read of all child tables that any update or delete in `parent` could have changed."""
         keys = self.keys
         if references := keys.referring_to(parent):
             columns = frozenset(column for key in references for column in key.referenced)
             self.changed(keys.reached(parent, None) | keys.reached(parent, columns))
 
     def changed_by_statement(self, table: TableId) -> None:
-        """Note a change that was logged without rows. A user who may only read cannot see what it went on to change."""
+        """Handle a change that was logged as a statement, by scheduling all captured tables of its database.
+
+        The statement may have run views, triggers or functions, which a read-only user cannot inspect.
+        """
         settings = self._settings
         if settings.is_builtin(table.namespace):  # managed services write their heartbeats there
             return
@@ -146,12 +149,13 @@ class Cascades:
         self.changed_somehow(table)
 
     def step(self, *, at_once: bool = False) -> None:
-        """Queue the tables that are due. `at_once`: all that wait, for a run that is about to end."""
+        """Queue snapshots of the tables that are due. `at_once` queues all waiting tables, for a run that ends soon."""
         for table in self._paced.take_due(at_once=at_once):
             self._read(table)
         self._settings.gauges["cascade_tables"] = len(self._paced.waiting)
 
     def _read(self, table: TableId) -> None:
+        """Queue a snapshot of a table, or only warn if `cascade.handling.mode` says so."""
         settings = self._settings
         if settings.rereads_cascades:
             self._incremental.reread(table, "a foreign key or a statement may have changed it without row events")

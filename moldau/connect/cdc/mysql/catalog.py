@@ -1,4 +1,4 @@
-"""The tables as they are now, from information_schema."""
+"""Reads the current definitions of MySQL's tables from information_schema."""
 
 from __future__ import annotations
 
@@ -34,7 +34,9 @@ class Catalog:
     def rows(self, statement: str) -> list[tuple[Any, ...]]:
         """Run a query about the catalog. Some columns of MySQL's views are binary, and are decoded."""
         rows = self._server.control.rows(statement)
-        return [tuple(each.decode(errors="replace") if isinstance(each, bytes) else each for each in r) for r in rows]
+        return [
+            tuple(cell.decode(errors="replace") if isinstance(cell, bytes) else cell for cell in row) for row in rows
+        ]
 
     def literal(self, text: str) -> str:
         return self._server.control.literal(text)
@@ -53,18 +55,18 @@ class Catalog:
         return {table: kinds[table] for table in sorted(filter(self._settings.captures, kinds))}
 
     def captured(self) -> list[TableId]:
-        """Raises ConfigError for a table that cannot be captured."""
+        """Return the captured tables that exist. Raise ConfigError if one of them is system-versioned."""
         kinds = self.selected()
         for table, kind in kinds.items():
             require_plain(table, kind)
         return list(kinds)
 
     def hides(self, table: TableId) -> bool:
-        """Whether a table may exist, and the user has no right to see it."""
+        """Return whether the user has no right to see a table, so that it may exist although it is not listed."""
         return self.describe(table) is None and not self._server.may_read(table)
 
     def describe(self, table: TableId) -> Table | None:
-        """None if it does not exist."""
+        """Return a table's current definition, or None if the table does not exist."""
         database, name = map(self.literal, table)
         where = f"WHERE TABLE_SCHEMA = {database} AND TABLE_NAME = {name}"
         facts = self.rows(f"SELECT TABLE_TYPE, TABLE_COLLATION FROM information_schema.TABLES {where}")
@@ -76,7 +78,10 @@ class Catalog:
         return Table(table, tuple(map(self._column, rows)), key, kind, collation and collation.partition("_")[0])
 
     def _key(self, table: TableId, where: str, marked: set[str]) -> tuple[str, ...]:
-        """The marked columns, in the order of the index that the binlog names."""
+        """Return the key columns in the order of their index, which is also their order in the binlog.
+
+        `marked` holds the columns that information_schema marks with PRI.
+        """
         if len(marked) < 2:
             return tuple(marked)
         parts = self.rows(
@@ -90,6 +95,7 @@ class Catalog:
         return keys.get("PRIMARY") or next(iter(keys.values()), ())
 
     def _column(self, row: tuple[Any, ...]) -> Column:
+        """Build a column from a row of information_schema.COLUMNS."""
         name, kind, declared, nullable, charset, collation, default, extra, _ = row
         has_members = kind in ("enum", "set")
         size = _SIZE.match(declared)
@@ -111,7 +117,10 @@ class Catalog:
         return column if text is None else structs.replace(column, default=_default(column, text), default_text=text)
 
     def _default_text(self, column: Column, default: str | None, extra: str) -> str | None:
-        """None for no default, and for an expression. As in Debezium, the current time is the start of 1970."""
+        """Return a column's default as text, or None if it has no default or the default is an expression.
+
+        As in Debezium, CURRENT_TIMESTAMP becomes the start of 1970.
+        """
         if default is None:
             return None
         if column.type in ("datetime", "timestamp") and _NOW.fullmatch(default):
@@ -131,10 +140,12 @@ def require_plain(table: TableId, kind: str) -> None:
 
 
 def _member(literal: re.Match[str]) -> str:
+    """Return the text of an ENUM or SET member, given as a quoted or hexadecimal literal."""
     return unescaped(literal[2]) if literal["hex"] is None else member_text(bytes.fromhex(literal["hex"]))
 
 
 def _default(column: Column, text: str) -> Any:
+    """Parse the text of a column's default into a value. Return None if it cannot be parsed."""
     try:
         if column.type == "bit":
             return int(text[2:-1], 2)

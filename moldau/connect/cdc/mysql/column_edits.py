@@ -11,14 +11,19 @@ from moldau.connect.cdc.mysql.sql.ddl import ColumnEdit
 
 
 class Edited(NamedTuple):
+    """The result of applying an ALTER TABLE to a table's definition."""
+
     table: KnownTable
     steps: dict[str, str | None]  # the new name of each renamed column, and None for each dropped one; all at once
-    cause: str | None  # why the records so far no longer give the table's rows
+    cause: str | None  # why the table must be read again, or None
     retyped: list[str]  # the captured columns that have another kind of type now, by their new names
 
 
 def edited(before: KnownTable, edits: Sequence[ColumnEdit], is_captured: Callable[[str], bool]) -> Edited:
-    """Apply the edits of one statement. All of them name the columns as they were before it."""
+    """Apply the column clauses of one ALTER TABLE to a definition, and decide whether the table must be read again.
+
+    All clauses refer to the columns by the names that they had before the statement.
+    """
     spellings = {name.lower(): name for name in before.columns}
     freed = {edit.old.lower() for edit in edits if edit.old and (edit.new or "").lower() != edit.old.lower()}
     dropped = {*before.dropped, *(edit.old.lower() for edit in edits if edit.old and edit.new is None)}

@@ -1,4 +1,4 @@
-"""A table's definition, from the catalog or from the binlog, and the values of its columns before Debezium's mapping.
+"""Describes MySQL's tables and columns, and parses their values before they are mapped to Debezium's types.
 
 Snapshots and the binlog give the same value for the same cell:
 
@@ -36,7 +36,7 @@ _ESCAPES = {"''": "'", "\\n": "\n", "\\r": "\r", "\\0": "\0", "\\Z": "\x1a"}
 
 
 class Unreadable(Exception):
-    """An event that cannot become records. The message has the next step."""
+    """A binlog event cannot be turned into records. The message says what the user should do."""
 
 
 class Column(msgspec.Struct, frozen=True):
@@ -69,13 +69,13 @@ class Table(msgspec.Struct, frozen=True):
     charset: str | None = None
 
     def indexes(self, names: tuple[str, ...]) -> list[int]:
-        """Where these columns are in a row. Raises KeyError."""
-        found = {column.name: at for at, column in enumerate(self.columns)}
-        return [found[name] for name in names]
+        """Return the index in a row of each named column. Raise KeyError for an unknown name."""
+        by_name = {column.name: at for at, column in enumerate(self.columns)}
+        return [by_name[name] for name in names]
 
 
 def days_since_epoch(year: int, month: int, day: int) -> int:
-    """Raises ValueError."""
+    """Return the number of days from 1970-01-01 to a date. Raise ValueError if the date is invalid."""
     return date(year, month, day).toordinal() - _EPOCH_DAY
 
 
@@ -89,18 +89,19 @@ def unescaped(text: str) -> str:
 
 
 def member_text(member: bytes | str) -> str:
-    """Return the value of an ENUM or SET whose character set is binary: UTF-8, with \\xNN for each other byte."""
+    """Decode a member of a binary ENUM or SET as UTF-8. Invalid bytes become hexadecimal escapes."""
     return member if isinstance(member, str) else member.decode(errors="backslashreplace")
 
 
 def text_parser(column: Column) -> Callable[[Any], Any] | None:
-    """The function that gives a value for what a query returned; None if that is the value."""
+    """Return the function that parses a column's text in a query result, or None if no parsing is needed."""
     if column.members and column.charset in (None, "binary"):
         return member_text
     return int if column.type in INTEGERS else _PARSERS.get(column.type)
 
 
 def _time(text: str) -> int:
+    """Parse a TIME value into microseconds."""
     clock, _, fraction = text.partition(".")
     hours, minutes, seconds = map(int, _NUMBERS.findall(clock))
     micros = (hours * 3600 + minutes * 60 + seconds) * 1_000_000 + int(fraction.ljust(6, "0"))
@@ -108,10 +109,12 @@ def _time(text: str) -> int:
 
 
 def _moment(text: str) -> Moment:
+    """Parse a DATE or DATETIME value into year, month, day and microseconds since midnight."""
     return int(text[:4]), int(text[5:7]), int(text[8:10]), _time(text[11:]) if len(text) > 10 else 0
 
 
 def _timestamp(text: str) -> int:
+    """Parse a TIMESTAMP value into microseconds since 1970. The zero date gives 0."""
     year, month, day, micros = _moment(text)
     return days_since_epoch(year, month, day) * DAY_US + micros if year else 0
 

@@ -1,4 +1,4 @@
-"""Connections to the server. This is the only module that uses PyMySQL's private attributes."""
+"""Connects to a MySQL or MariaDB server. Only this module of the connector uses PyMySQL's private attributes."""
 
 from __future__ import annotations
 
@@ -24,13 +24,14 @@ _ACCESS_DENIED = (1045, 1698)
 _TLS_MISSING = 2026
 _USER_LIMITS = (1203, 1226)
 _WITHOUT_DECODERS: dict[Any, Any] = dict(encoders)
-# The server must wait for a reader that is paused or whose broker is slow, and a snapshot's SELECT lasts as long as it
-# is read. Only MariaDB runs the comment with an M, and only MySQL the others.
+# The timeouts are long, because the server must wait for a reader that is paused or whose broker is slow, and a
+# snapshot's SELECT lasts as long as it is read. Only MariaDB runs `/*M! */`, and only MySQL runs the other comments.
 _SESSION = (
     "SET time_zone = '+00:00', sql_mode = '', completion_type = NO_CHAIN, autocommit = 1, wait_timeout = 2147483,"
     " net_write_timeout = 86400, net_read_timeout = 86400, lock_wait_timeout = 86400,"
     " sql_select_limit = 18446744073709551615, max_join_size = 18446744073709551615, sql_big_selects = 1,"
-    # A sort compares only so many bytes, and must give the order of a cursor's condition. The buffer needs 15 keys.
+    # A sort compares only `max_sort_length` bytes, but its order must agree with a cursor's WHERE condition. The sort
+    # buffer must hold 15 keys.
     " max_sort_length = 16384, sort_buffer_size = 4194304"
     " /*M! , max_statement_time = 0, idle_transaction_timeout = 0, idle_readonly_transaction_timeout = 0,"
     " idle_write_transaction_timeout = 0 */"
@@ -48,11 +49,15 @@ def quoted(*names: str) -> str:
 
 
 class Connection:
-    """Values come as the server's text, or as bytes if they are binary. Raises ConfigError and MySQLError."""
+    """A MySQL connection that returns values as the server's text, or as bytes if they are binary.
+
+    Its methods raise ConfigError and MySQLError.
+    """
 
     driver: Any
 
     def __init__(self, settings: BinlogSettings) -> None:
+        """Connect and set up the session. Raise ConfigError for a bad login, a connection limit, or missing TLS."""
         address = f"{settings.hostname}:{settings.port}"
         tls = _tls_options(settings)
         no_tls = ConfigError(f"{address} does not offer TLS; enable it there, or change database.ssl.mode")
@@ -113,7 +118,7 @@ class Connection:
         return self.rows(statement)[0][0]
 
     def stream(self, statement: str) -> Any:
-        """A cursor that reads its rows as they are fetched."""
+        """Run a query, and return a cursor that receives its rows only as they are fetched."""
         cursor = self.driver.cursor(SSCursor)
         cursor.execute(statement)
         return cursor
@@ -122,7 +127,7 @@ class Connection:
         return str(self.driver.escape(value))
 
     def take_socket(self) -> tuple[socket.socket, bytes]:
-        """The socket, and the bytes that the driver has read ahead. The driver cannot read any more."""
+        """Return the socket, and the bytes that the driver has read ahead. The driver must not read afterwards."""
         self.driver._sock.setblocking(False)
         try:
             return self.driver._sock, self.driver._rfile.read1(1 << 20) or b""
@@ -133,7 +138,7 @@ class Connection:
         """Make a blocked call raise. May be called from any thread."""
         if (open_socket := self.driver._sock) is not None:
             with suppress(OSError):
-                socket.socket.shutdown(open_socket, socket.SHUT_RDWR)  # SSLSocket's own is not thread-safe
+                socket.socket.shutdown(open_socket, socket.SHUT_RDWR)  # SSLSocket.shutdown is not thread-safe
 
     def close(self) -> None:
         if self.driver._result is not None:
@@ -143,6 +148,7 @@ class Connection:
 
 
 def _tls_options(settings: BinlogSettings) -> dict[str, Any]:
+    """Return PyMySQL's TLS arguments for `database.ssl.mode`. Raise ConfigError if a PEM file cannot be read."""
     mode = settings.tls_mode
     if mode == "disabled":
         return {"ssl_disabled": True}

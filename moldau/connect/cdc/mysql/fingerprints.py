@@ -1,7 +1,7 @@
-"""Fingerprints of the binlog's files and transactions.
+"""Computes fingerprints of binlog files and transactions, to detect that a server was restored or reset.
 
-After a restore or a reset, the server uses the same file names, positions and GTIDs again for other transactions. A
-fingerprint has what it does not repeat: the time of a transaction, and the checksum of its first change.
+After a restore or a reset, the server reuses file names, positions and GTIDs for other transactions. A fingerprint
+therefore holds what does not repeat: the time of a transaction, and the checksum of its first change.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _KEPT = 4  # the reader is one transaction ahead of the offset, or more after on
 
 
 class TransactionMark(msgspec.Struct, frozen=True, array_like=True):
-    """The fingerprint of a transaction, and where the server `server_id` has it."""
+    """The fingerprint of a transaction, and its position in the binlog of the server `server_id`."""
 
     server_id: int
     file: str
@@ -44,7 +44,11 @@ class TransactionMark(msgspec.Struct, frozen=True, array_like=True):
         return order_of(self.file, self.pos)
 
     def is_same(self, other: TransactionMark) -> bool:
-        """Whether both are of one transaction. Another server may have its own time, or encode the change otherwise."""
+        """Return whether two fingerprints belong to the same transaction.
+
+        Between different servers, a match of either the time or the checksum is enough. Another server may log its own
+        time, or encode the change differently.
+        """
         same_time, same_change = self.time_us == other.time_us, self.checksum == other.checksum
         if self.server_id == other.server_id:
             return same_time and same_change
@@ -64,7 +68,10 @@ class Trail:
         self._files.append((file, created_s))
 
     def note(self, file: str, event: Event) -> None:
-        """Call it with each of the `TRANSACTION_STARTS`, and with all events while `awaits_change`."""
+        """Remember the start of a transaction, or its first change.
+
+        Call this with each event in `TRANSACTION_STARTS`, and with every event while `awaits_change` is true.
+        """
         if event.kind in TRANSACTION_STARTS:
             self._transactions.append((file, event, None))
             self.awaits_change = True
@@ -75,20 +82,24 @@ class Trail:
             self.awaits_change = False
 
     def created_s(self, file: str) -> int | None:
-        """When the server created a file, or None if it is not among the last ones."""
+        """Return when the server created a binlog file, or None if the file was not read recently."""
         return dict(self._files).get(file)
 
     def newest(self) -> TransactionMark | None:
         return self._mark(*self._transactions[-1]) if self._transactions else None
 
     def last_written(self, place: Place) -> TransactionMark | None:
-        """The transaction that `place` is in, or else the last one before it. None if it was not seen."""
+        """Return the fingerprint of the transaction that contains `place`, or else of the last transaction before it.
+
+        Return None if that transaction was not read recently.
+        """
         for file, start, change in reversed(self._transactions):
             if order_of(file, start.start - bool(place.event)) < place.order:
                 return self._mark(file, start, change)
         return None
 
     def _mark(self, file: str, start: Event, change: Event | None) -> TransactionMark:
+        """Build a transaction's fingerprint from its start event and its first change."""
         gtid, commit_us = read_gtid(start)
         time_us = commit_us or (change or start).time_s * 1_000_000
         checksum = None if change is None else zlib.crc32(_content(change))
@@ -96,7 +107,7 @@ class Trail:
 
 
 def read_gtid(event: Event) -> tuple[str | None, int | None]:
-    """The GTID in one of the `TRANSACTION_STARTS`, and the time of its first commit, as far as they are known."""
+    """Return the GTID and the original commit time from a transaction's start event. Either is None if unknown."""
     body = event.body
     if event.kind == MARIADB_GTID:
         number, domain = struct.unpack_from("<QI", body)
@@ -112,7 +123,7 @@ def read_gtid(event: Event) -> tuple[str | None, int | None]:
 
 
 def _content(change: Event) -> bytes:
-    """Without what differs on a replica: a statement's session, and the number and flags of a table."""
+    """Return an event's body without the parts that differ on a replica: session data, table number and flags."""
     if change.kind in (QUERY, COMPRESSED_QUERY):
         return change.body[13 + int.from_bytes(change.body[11:13], "little") :]
     return change.body[8:]

@@ -1,4 +1,4 @@
-"""The foreign keys whose actions change rows of captured tables, directly or through other tables."""
+"""Finds the foreign keys whose actions change rows of captured tables, directly or through other tables."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ from moldau.connect.cdc.names import TableId
 
 logger = logging.getLogger("moldau.connect")
 
-_ANY_COLUMN = frozenset({""})  # no table has it, and `cascades` takes a column that it cannot find as changed
+_ANY_COLUMN = frozenset({""})  # no table has this column, and `cascades` treats an unknown column as changed
 
 
 class ForeignKey(NamedTuple):
-    """Columns are in lower case. An action is CASCADE, SET or None."""
+    """A foreign key and its actions. Column names are in lower case. An action is "CASCADE", "SET" or None."""
 
     child: TableId
     columns: frozenset[str]
@@ -31,7 +31,10 @@ class ForeignKey(NamedTuple):
 
 
 class ForeignKeys:
-    """Answers which tables a change of a parent's rows reaches. The `hidden` parents' own keys are not known."""
+    """A graph of foreign keys that tells which tables a change of a parent table can reach.
+
+    `hidden` lists the parents that the user cannot see. Their own foreign keys are unknown.
+    """
 
     def __init__(self, keys: Collection[ForeignKey], hidden: Collection[TableId]) -> None:
         self.tables = {table for key in keys for table in (key.child, key.parent)}
@@ -49,7 +52,10 @@ class ForeignKeys:
         return tables
 
     def referring_to(self, parent: TableId) -> list[ForeignKey]:
-        """A hidden table is taken to refer to all tables of its database, except for its descendants."""
+        """Return the foreign keys that refer to a table.
+
+        A table that the user cannot see is assumed to refer to every table in its database, except its own descendants.
+        """
         keys = list(self._by_parent.get(parent, ()))
         for table, descendants in self._hidden.items():
             if table.namespace == parent.namespace and parent not in descendants:
@@ -58,7 +64,10 @@ class ForeignKeys:
         return keys
 
     def reached(self, parent: TableId, updated: frozenset[str] | None) -> set[TableId]:
-        """Return the tables that may change with an update of these columns, or with a delete if they are None."""
+        """Return the tables that cascades may change after a change in `parent`.
+
+        `updated` holds the columns of an update, or is None for a delete.
+        """
         seen: set[tuple[TableId, frozenset[str] | None]] = set()
         changes = [(parent, updated)]
         while changes:
@@ -73,7 +82,7 @@ class ForeignKeys:
 
 
 def read_foreign_keys(settings: BinlogSettings, catalog: Catalog) -> ForeignKeys:
-    """Read the keys with actions of the captured tables and their ancestors, as they are now."""
+    """Read the current foreign keys of the captured tables and their ancestors. Skip keys that have no action."""
     keys: list[ForeignKey] = []
     hidden: list[TableId] = []
     by_database: dict[str, dict[TableId, dict[str, ForeignKey]]] = {}
@@ -100,7 +109,10 @@ def read_foreign_keys(settings: BinlogSettings, catalog: Catalog) -> ForeignKeys
 
 
 def _references(catalog: Catalog, database: str) -> dict[TableId, dict[str, ForeignKey]]:
-    """By table and name. Until more is known, each key cascades."""
+    """Read a database's foreign keys, by child table and constraint name.
+
+    This query does not show their actions, so all actions are set to CASCADE.
+    """
     tables: dict[TableId, dict[str, ForeignKey]] = {}
     for name, constraint, column, parent_database, parent, referenced in catalog.rows(
         "SELECT TABLE_NAME, CONSTRAINT_NAME, COLUMN_NAME, REFERENCED_TABLE_SCHEMA, REFERENCED_TABLE_NAME,"
@@ -118,6 +130,10 @@ def _references(catalog: Catalog, database: str) -> dict[TableId, dict[str, Fore
 
 
 def _with_actions(catalog: Catalog, table: TableId, keys: dict[str, ForeignKey]) -> list[ForeignKey]:
+    """Read the actions of a table's foreign keys, and return the keys that have an action.
+
+    If the table's definition cannot be read, return all keys unchanged.
+    """
     # MariaDB hides REFERENTIAL_CONSTRAINTS from a user who may only read.
     try:
         tokens = Tokens.of(catalog.rows(f"SHOW CREATE TABLE {quoted(*table)}")[0][1], table.namespace)

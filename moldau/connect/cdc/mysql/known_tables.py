@@ -1,7 +1,9 @@
-"""The captured tables as they are at the stream's place, stored in the offset.
+"""Keeps the definitions that the captured tables have at the stream's place, and stores them in the offset.
 
-The catalog shows only the present, and the binlog shows a table only with its rows. Records never depend on this state,
-except for MariaDB's UUID and INET types, which the binlog shows as BINARY. Whatever it lacks costs a snapshot.
+They are needed because the catalog shows only current definitions, and the binlog describes a table only when its rows
+change. Where this state is incomplete, the connector takes an extra snapshot.
+
+Records depend on this state only for MariaDB's UUID and INET types, which the binlog shows as BINARY.
 """
 
 from __future__ import annotations
@@ -21,10 +23,10 @@ _STATE = "moldau_definitions"
 class KnownTable(msgspec.Struct, frozen=True, omit_defaults=True):
     columns: dict[str, ColumnType] = {}
     key: tuple[str, ...] | None = None  # the primary key; None until a row shows it
-    is_exact: bool = True  # False: `columns` are those of the earlier records, and the table may have others
+    is_exact: bool = True  # if false, `columns` describes the earlier records, and the table may have other columns
     is_gone: bool = False
-    dropped: tuple[str, ...] = ()  # columns, in lower case
-    former_key: tuple[str, ...] | None = None  # while `key` is None
+    dropped: tuple[str, ...] = ()  # the names of dropped columns, in lower case
+    former_key: tuple[str, ...] | None = None  # the last known key, while `key` is None
 
     @property
     def last_key(self) -> tuple[str, ...] | None:
@@ -41,7 +43,10 @@ class _State(msgspec.Struct, omit_defaults=True):
 
 
 class KnownTables:
-    """If the state is larger than `bytes_max`, the offset leaves out the columns, and then the dropped tables."""
+    """The definitions of the captured tables at the stream's place.
+
+    If they need more than `bytes_max`, the offset first leaves out the columns, and then the dropped tables.
+    """
 
     def __init__(self, position: Position | None, bytes_max: int) -> None:
         self.is_stored = _STATE in (position or {})
@@ -66,11 +71,11 @@ class KnownTables:
 
     @property
     def lists_all(self) -> bool:
-        """Whether a captured table that is not known does not exist."""
+        """Whether the list is complete, so that a captured table which it lacks does not exist."""
         return self._state.lists_all and self.ahead_until is None
 
     def may_have_existed(self, table: TableId) -> bool:
-        """Whether a table of this name may have given records."""
+        """Return whether a table of this name may have produced records earlier."""
         return table in self._tables or TableId(table.namespace, "") in self._tables or not self._state.lists_gone
 
     def note_temporary(self, table: TableId) -> None:
@@ -78,12 +83,15 @@ class KnownTables:
             self._state.temporary, self._packed = [*self._state.temporary, table], None
 
     def may_be_temporary(self, table: TableId) -> bool:
-        """Whether a session has given this captured name to a temporary table."""
+        """Return whether a session has created a temporary table with the name of this captured table."""
         return table in self._state.temporary
 
     @property
     def ahead_until(self) -> Order | None:
-        """Before this place, the state and the rows of a snapshot may show changes that the stream has not reached."""
+        """The binlog position up to which the stored definitions may be newer than the stream, or None.
+
+        The rows of a snapshot may be newer in the same way.
+        """
         return self._state.ahead_until
 
     @ahead_until.setter
@@ -92,12 +100,13 @@ class KnownTables:
 
     @property
     def position(self) -> Position:
-        """To be merged into each of the connector's positions."""
+        """The definitions, as an entry that the connector adds to each position that it stores."""
         if self._packed is None:
             self._packed = self._pack()
         return {_STATE: self._packed}
 
     def _pack(self) -> str:
+        """Encode the state for the offset, leaving out more and more detail until it fits the size limit."""
         state = self._state
         if not self._is_large:
             packed = pack(msgspec.structs.replace(state, tables=list(self._tables.items())))
@@ -116,7 +125,7 @@ class KnownTables:
 
 
 def _essential(known: KnownTable) -> KnownTable | None:
-    """What cannot be made up for by a snapshot."""
+    """Reduce a table's definition to the facts that a new snapshot cannot recover. Return None if there are none."""
     addresses = {name: kind for name, kind in known.columns.items() if kind.name in ADDRESSES}
     if not (addresses or known.is_gone or known.dropped):
         return None

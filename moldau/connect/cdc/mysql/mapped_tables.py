@@ -1,4 +1,4 @@
-"""The tables that row events refer to by number: how their rows are decoded, and what they mean to the connector."""
+"""Resolves the table numbers in binlog row events to the tables and the decoders of their rows."""
 
 from __future__ import annotations
 
@@ -24,6 +24,8 @@ _MAPS_MAX = 5000
 
 
 class Mapped(NamedTuple):
+    """A captured table or the signal table, with a decoder for each column."""
+
     captured: CapturedTable
     readers: list[cells.Reader]
     is_captured: bool  # or else it is only the signal table
@@ -35,7 +37,7 @@ _Roles = tuple[Mapped | None, Parent | None]
 
 
 class MappedTables:
-    """Each transaction maps its tables again, so the result is cached by the content of the event."""
+    """Handles TABLE_MAP events. Each transaction repeats them, so the results are cached by the event's content."""
 
     def __init__(
         self,
@@ -61,7 +63,7 @@ class MappedTables:
         self._by_content.clear()
 
     def map(self, event: Event, file: str) -> None:
-        """Handle a TABLE_MAP event of this binlog file. Raises Unreadable and ConfigError."""
+        """Register the table that a TABLE_MAP event describes under its number. May raise Unreadable or ConfigError."""
         number, content = event.body[:6], event.body[8:]
         self.by_number[number] = None, None  # its rows are skipped if it is unreadable and that is allowed
         if content not in self._by_content:
@@ -71,6 +73,10 @@ class MappedTables:
         self.by_number[number] = self._by_content[content]
 
     def _roles(self, event: Event, place: str) -> _Roles:
+        """Describe the table of a TABLE_MAP event as a captured table and as the parent of foreign keys.
+
+        Each of the two results is None if the table does not have that role.
+        """
         name, keys = table_id(event.body)[0], self._migrations.cascades.keys
         mapped = self._mapped(event, name, place)
         if not keys.referring_to(name):
@@ -86,6 +92,7 @@ class MappedTables:
         return None, Parent(keys, name, logged.table, logged.readers, is_versioned=is_versioned)
 
     def _mapped(self, event: Event, table: TableId, place: str) -> Mapped | None:
+        """Check the table of a TABLE_MAP event and build its decoders. Return None if its rows are not needed."""
         settings = self._settings
         is_captured, is_signal = settings.captures(table), settings.is_signal_table(table)
         if not (is_captured or is_signal):

@@ -1,21 +1,11 @@
-"""The connector follows the DDL in the binlog, and reads a table again if a statement may have changed its rows.
+"""Follows the DDL in the binlog, and reads a table again if a statement may have changed its rows.
 
-This also works if the connector was stopped or lags. These statements cause no read:
+Only statements that are known to keep the rows cause no read, such as a new index or a wider VARCHAR. Renamed and
+dropped columns are reported in the header `moldau.renames`. For a truncated or recreated table, a record says that it
+is empty.
 
-- Indexes, comments, table options, a new default, ADD PARTITION, REORGANIZE PARTITION of ranges, and OPTIMIZE.
-- A new nullable column without a default, a wider integer, DECIMAL, VARCHAR or TEXT, and a new last member of an ENUM.
-- RENAME COLUMN, DROP COLUMN, and a CHANGE that keeps the values. The header `moldau.renames` reports them.
-- TRUNCATE, DROP followed by CREATE, and CREATE OR REPLACE. A record says that the table is empty.
-- DROP TABLE, DROP DATABASE, and a rename to another name. They cause a warning and count as `dropped_tables`. Copies
-  keep their rows.
-
-All others cause a warning and a read, including statements that the connector does not know. Examples are a rename to a
-captured name (as by gh-ost or pt-online-schema-change), any other new column or MODIFY, a new primary key, DROP FOREIGN
-KEY, ALTER IGNORE, IMPORT TABLESPACE, and TRUNCATE, DROP, EXCHANGE or CONVERT PARTITION. With `snapshot.mode` set to
-`no_data`, `never` or `recovery`, only a signal reads the table.
-
-DDL with `sql_log_bin=0` is noticed at the table's next change, and only if it changed the key, the names of the
-columns, or a type to or from binary data or a time.
+DDL with `sql_log_bin=0` is not in the binlog. To notice it, the definition that comes with a table's next change is
+compared with the known definition.
 """
 
 from __future__ import annotations
@@ -55,7 +45,7 @@ _NEVER: Order = (2**63 - 1, 0)
 
 
 class Context(NamedTuple):
-    """Where a statement is."""
+    """The position of a DDL statement in the binlog, and the circumstances in which it ran."""
 
     place: str  # FILE:POS
     source: Callable[[TableId], Source]
@@ -64,7 +54,10 @@ class Context(NamedTuple):
 
 
 class Migrations:
-    """Call its methods at the place in the stream that they describe, and only once for each place."""
+    """Applies DDL to the known table definitions, and queues the snapshots that it makes necessary.
+
+    Call the methods in binlog order, and only once for each event.
+    """
 
     def __init__(
         self, settings: BinlogSettings, catalog: Catalog, incremental: IncrementalSnapshot, position: Position | None
@@ -78,11 +71,14 @@ class Migrations:
 
     @property
     def position(self) -> Position:
-        """To be merged into each of the connector's positions."""
+        """The table definitions and waiting cascades, as entries for each position that the connector stores."""
         return {**self.known.position, **self.cascades.position}
 
     def begin(self, tables: Sequence[TableId], place: str) -> None:
-        """Take all tables from the catalog, because the stream begins here. Then call `is_ahead_until`."""
+        """Load all table definitions from the catalog, for a stream that begins at `place`.
+
+        The caller must call `is_ahead_until` afterwards.
+        """
         gone: dict[TableId, str] = {}
         for table in set(self.known.existing).difference(tables):
             self._drop(ddl.Dropped(table), gone, "dropped or renamed")
@@ -91,21 +87,25 @@ class Migrations:
         self.cascades.forget_keys()
 
     def learn(self, tables: Iterable[TableId], place: str) -> None:
-        """Take some tables from the catalog. Then call `is_ahead_until`."""
+        """Load the definitions of these tables from the catalog. The caller must call `is_ahead_until` afterwards."""
         self._place = place
         for table in filter(None, map(self._catalog.describe, tables)):
             self._adopt(table, self._with_columns(table.id, self.known.get(table.id) or _UNKNOWN, _types(table)))
 
     def is_ahead_until(self, place: Order | None) -> None:
-        """Note that the catalog or a snapshot was read when the binlog ended here. None: it is still being read."""
+        """Record that the known definitions may be newer than the stream until it reaches `place`.
+
+        `place` is where the binlog ended after the catalog or a snapshot was read. Pass None while a snapshot is
+        running.
+        """
         self.known.ahead_until = place or _NEVER
 
     def columns(self, table: TableId) -> Iterable[str]:
-        """The names of a table's columns at the stream's place, as far as they are known."""
+        """Return the known column names of a table at the stream's place."""
         return (self.known.get(table) or _UNKNOWN).columns
 
     def is_uncertain(self, table: TableId) -> bool:
-        """Whether a table's columns or key are yet to be seen."""
+        """Return whether a table's columns or key are not known for certain."""
         known = self.known.get(table) or _UNKNOWN
         return not known.is_exact or known.key is None
 
@@ -115,7 +115,7 @@ class Migrations:
             self.known.ahead_until = None
 
     def observe(self, table: Table, place: str) -> None:
-        """Compare the definition that a table's rows have with the one that the statements have led to."""
+        """Adopt the definition that came with a table's rows. Read the table again if no DDL explains a difference."""
         self._place = place
         known = self.known.get(table.id) or _UNKNOWN
         names, message_key = [column.name for column in table.columns], self._settings.message_key
@@ -133,23 +133,31 @@ class Migrations:
         return self._settings.columns.match(f"{table}.{column}") or column in self._key(table, known)
 
     def _key(self, table: TableId, known: KnownTable) -> set[str]:
-        """The columns of its records' keys."""
+        """Return the names of the columns in a table's record keys."""
         return set(self._settings.message_key(table, list(known.columns), known.key or ()))
 
     def _differs(self, known: KnownTable, table: Table) -> bool:
-        """In the names or kinds of the captured columns. The catalog may hide the others from the user."""
+        """Return whether two definitions differ in the name or the kind of type of a captured column.
+
+        Other columns are ignored, because the catalog may hide them from the user.
+        """
         columns = _types(table)
         names = [*(columns.keys() ^ known.columns.keys()), *retyped(known.columns, columns)]
         return any(self._is_captured(table.id, known, name) for name in names)
 
     def _adopt(self, table: Table, known: KnownTable) -> None:
+        """Store a table's definition. Raise ConfigError if its new key would publish a masked or excluded column."""
         if (old_key := known.last_key) is not None:
             key = self._settings.message_key(table.id, list(_types(table)), table.key)
             require_no_hidden_key(self._settings, table.id, [name for name in key if name not in old_key])
         self.known.put(table.id, KnownTable(_types(table), table.key, dropped=known.dropped))
 
     def _with_columns(self, table: TableId, known: KnownTable, columns: Mapping[str, ColumnType]) -> KnownTable:
-        """Report the columns that a table no longer has, spells in another case, or has with another kind of type."""
+        """Compare a known definition with new columns, and report the differences to the connector's history.
+
+        A column may be dropped, be spelled in another case, or have another kind of type. Return `known` with an
+        updated list of dropped columns.
+        """
         require_no_successor(self._settings, table, known.columns.keys(), columns.keys())
         spellings = {name.lower(): name for name in columns}
         steps = {old: new for old in known.columns if (new := spellings.get(old.lower())) != old}
@@ -163,7 +171,10 @@ class Migrations:
         return replace(known, dropped=tuple(sorted(dropped)))
 
     def apply(self, effects: Sequence[ddl.Effect], text: str, context: Context) -> list[SourceRecord]:
-        """Follow a statement. Returns the records that say which tables are now empty."""
+        """Apply a DDL statement to the known definitions, and queue a snapshot of each table whose rows it may change.
+
+        Return the records that say which tables are now empty.
+        """
         records: list[SourceRecord] = []
         causes: dict[TableId, str] = {}  # for reading a table again
         gone: dict[TableId, str] = {}
@@ -189,13 +200,15 @@ class Migrations:
                 retypes += ((table, name) for name in edit.retyped)
             elif isinstance(effect, ddl.Truncated) or self._create(effect, causes):
                 records += self._emptied(effect, causes, context)
-        gone = {table: why for table, why in gone.items() if (self.known.get(table) or _UNKNOWN).is_gone}  # no swaps
+        # A table that was swapped with another table is not gone.
+        gone = {table: why for table, why in gone.items() if (self.known.get(table) or _UNKNOWN).is_gone}
         self._warn_of(gone)
         for table, cause in causes.items():
             if table not in gone and not context.is_unread(table):
                 self._incremental.reread(table, cause)
         for table, old, new in steps:
-            # A snapshot may have written the new name already. A sink merges the two only if the table is read again.
+            # A snapshot may have written the new name already. A sink merges the old and the new column only if the
+            # table is read again.
             is_reread = table in causes and self._incremental.is_queued(table)
             self._settings.history.renamed(table, old, new, context.place + "+reread" * is_reread)
         for table, name in retypes:
@@ -203,11 +216,15 @@ class Migrations:
         return records
 
     def _hide(self, table: TableId) -> None:
+        """Record that a temporary table has the name of a captured table."""
         if self._settings.captures(table) and (self.known.get(table) or self._catalog.describe(table)):
             self.known.note_temporary(table)
 
     def _without_temporary(self, effect: ddl.Effect) -> list[ddl.Effect]:
-        """The binlog does not say which of two tables of one name a statement means, so the real one is read again."""
+        """Replace an effect that may concern a temporary table by an effect that reads the real table again.
+
+        If both tables have the same name, the binlog does not say which of them a statement means.
+        """
         tables = [effect.table]
         if isinstance(effect, ddl.Moved):
             self._hide(effect.to)
@@ -227,10 +244,12 @@ class Migrations:
             )
 
     def _note_foreign_keys(self, effects: Sequence[ddl.Effect], text: str) -> None:
+        """Clear the cached foreign keys if a statement may change them, and schedule reads for missed cascades."""
         moved = [effect.to for effect in effects if isinstance(effect, ddl.Moved)]
         is_new = "REFERENCES" in text.upper() or any(map(self._settings.captures, moved))
         self.cascades.forget_keys(None if is_new else [*moved, *(effect.table for effect in effects)])
-        # A connector that lags has compared the earlier rows with keys that the catalog shows only after this.
+        # A connector that lags has checked the earlier rows against the keys from after this statement, so it may have
+        # missed cascades.
         for effect in effects:
             if isinstance(effect, ddl.Moved):
                 self.cascades.changed_somehow(effect.to)
@@ -238,6 +257,7 @@ class Migrations:
                 self.cascades.changed_somehow(effect.table)
 
     def _drop(self, effect: ddl.Dropped, gone: dict[TableId, str], why: str = "dropped") -> None:
+        """Mark a dropped table as gone, and add it to `gone`. An empty table name means all tables of the database."""
         table, settings = effect.table, self._settings
         tables = [table]
         if not table.name:
@@ -256,6 +276,7 @@ class Migrations:
                 gone[table] = why
 
     def _move(self, effect: ddl.Moved, causes: dict[TableId, str], gone: dict[TableId, str]) -> None:
+        """Handle the rename of a table: mark the old name as gone, and request a snapshot under the new name."""
         if effect.table == effect.to:
             return
         source = self.known.get(effect.table) if self._settings.captures(effect.table) else None
@@ -267,7 +288,7 @@ class Migrations:
             causes[effect.to] = f"{effect.table} was renamed to it"
 
     def _succeed(self, table: TableId, successor: KnownTable | None) -> None:
-        """Another table has taken a name."""
+        """Record that another table has taken the name `table`. `successor` is its definition, or None if unknown."""
         known = self.known.get(table) or _UNKNOWN
         if successor is None or not successor.is_exact or successor.is_gone or self.known.ahead_until is not None:
             hints = {} if successor is None or known.columns else successor.columns
@@ -277,7 +298,10 @@ class Migrations:
             self.known.put(table, KnownTable(successor.columns, dropped=dropped))
 
     def _create(self, effect: ddl.Created, causes: dict[TableId, str]) -> bool:
-        """Returns whether the table is empty now, and a copy may have rows of an earlier one."""
+        """Handle a CREATE TABLE, and return whether sinks must be told that the table is empty.
+
+        They must be told if their copies may have rows of an earlier table with the same name.
+        """
         table, known = effect.table, self.known.get(effect.table)
         if effect.is_conditional and known is not None and not known.is_gone:
             return False
@@ -300,19 +324,21 @@ class Migrations:
     def _emptied(
         self, effect: ddl.Created | ddl.Truncated, causes: dict[TableId, str], context: Context
     ) -> list[SourceRecord]:
+        """Return the records that tell sinks that a truncated or recreated table is empty."""
         settings, name = self._settings, effect.table
         is_truncated = isinstance(effect, ddl.Truncated)
         cause = "it was truncated" if is_truncated else "it was created again"
         known, table = self.known.get(name) or _UNKNOWN, self._catalog.describe(name)
         is_later = table is not None and known.is_exact and self._differs(known, table)
         if is_later and (not is_truncated or "t" in settings.skipped_operations):
-            table, causes[name] = None, cause  # a record must not show columns before their time
+            table, causes[name] = None, cause  # a record must not show columns that are added later in the binlog
         events = CapturedTable(settings, table or Table(name, (), ())).events
         if is_truncated:
             return settings.history.truncated(events, context.source(name))
         return settings.history.emptied(events, context.source(name), cause)
 
     def _alter(self, effect: ddl.Altered, causes: dict[TableId, str]) -> Edited:
+        """Apply an ALTER TABLE to the known definition. If the table must be read again, put the reason in `causes`."""
         table = effect.table
         before = self.known.get(table) or _UNKNOWN
         if self.known.ahead_until is not None:
@@ -336,7 +362,8 @@ class Migrations:
                 cause = self._settings.history.added_column(table, edit.new)
         if cause := effect.cause or cause:
             causes[table] = cause
-            after = replace(after, key=None)  # it may have changed, and one snapshot is enough
+            # The key may have changed; forget it, so that it causes no second snapshot.
+            after = replace(after, key=None)
         elif any(edit.new and self._is_captured(table, after, edit.new) for edit in effect.columns):
             self._settings.history.altered(table)
         if effect.columns or cause:

@@ -1,26 +1,11 @@
-"""Before it reads the binlog, the connector checks that its offset belongs to the server's history.
+"""Checks that a stored offset belongs to the server's binlog, so that reading on from it misses no change.
 
-| what happened | the task |
-|---|---|
-| a restart, a crash, a failover by GTIDs, a purge of files that were read | continues |
-| the server is a replica that has not reached the offset yet | fails and is restarted until it has |
-| a restore, a reset of the binlog, the promotion of a lagging replica | stops, and no restart clears that |
-| a purge of changes that were not read | fails |
+Each offset has a fingerprint: the time when its binlog file was created, and the last transaction that the connector
+wrote. A server starts a new file whenever it is restored or reset, so an unchanged file proves that the offset is
+valid.
 
-In the last two cases, reset the offsets or set `snapshot.mode=when_needed`. Either takes a new snapshot.
-
-- An offset of Debezium or of an older release is checked less until the task has run once. A restore is then noticed
-  only if the server lacks the offset's position or GTIDs.
-- Without GTIDs, the task fails if the offset's own file is purged, even if it had no more changes.
-- A restore of the data directory is not noticed if the newer binlogs stay, as on another volume. Reset the binlog or
-  the offsets after it.
-
-Implementation:
-Whether an offset belongs to the server's history, so that the binlog after it continues the topics.
-
-Each offset has a fingerprint: when its file was created, and the last transaction that was written. A server starts a
-new file whenever it is restored or reset, so an unchanged file proves the history. With GTIDs the file may be gone or
-another server's; then the server must have the offset's GTIDs, and the last of them must be the same transaction.
+With GTIDs, the file may be purged or belong to another server. The server must then have the offset's GTIDs, and the
+last GTID must still stand for the same transaction.
 """
 
 from __future__ import annotations
@@ -48,17 +33,17 @@ _ANOTHER_SERVER = -1
 
 
 class Fingerprint(msgspec.Struct, frozen=True, omit_defaults=True):
-    """Stored in the offset. Offsets of Debezium and of older releases have none."""
+    """Identifies the binlog that an offset refers to. Offsets of Debezium and of older releases have no fingerprint."""
 
-    created_s: int | None = None  # of the offset's file
+    created_s: int | None = None  # when the offset's binlog file was created
     last: TransactionMark | None = None
-    server_uuid: str | None = None  # MySQL's; of the server that has the offset's file
+    server_uuid: str | None = None  # the UUID of the server that has the offset's file; MySQL only
     unlogged: str | None = None  # `Server.unlogged_gtids`
-    place_checksum: int = 0  # a user who alters the offset may leave the fingerprint in it
+    place_checksum: int = 0  # detects that a user has edited the offset and left the old fingerprint in it
 
 
 class ServerHistory:
-    """Keeps the fingerprint of the connector's place, and checks it before the binlog is read from there."""
+    """Keeps the fingerprint of the connector's binlog position, and checks it before the binlog is read from there."""
 
     def __init__(self, settings: BinlogSettings, server: Server, position: Position | None) -> None:
         self._settings = settings
@@ -72,10 +57,10 @@ class ServerHistory:
                 self._place, self._fingerprint = place, fingerprint
 
     def begin(self, place: Place) -> None:
-        """Take the fingerprint of a place that the server has just named, and forget the earlier history."""
+        """Take the fingerprint of the place where the connector begins anew, and forget the earlier fingerprint."""
         self._place, self._trail = place, None
         created_s = last = None
-        with suppress(BinlogGone):  # the check before the binlog is read reports it
+        with suppress(BinlogGone):  # `require` reports this error before the binlog is read
             created_s, last = self._created_s(place.file), self._last_before(place)
         self._fingerprint = Fingerprint(created_s, last, self._server.uuid, self._server.unlogged_gtids())
 
@@ -84,11 +69,12 @@ class ServerHistory:
         self._trail = binlog.trail
 
     def position(self, place: Place) -> Position:
-        """To be merged into the offset of `place`."""
+        """Return the fingerprint of `place`, as an entry to add to its offset."""
         self._move_to(place)
         return {_FINGERPRINT: pack(structs.replace(self._fingerprint, place_checksum=_checksum(place)))}
 
     def _move_to(self, place: Place) -> None:
+        """Update the fingerprint for a later place, from the events that the binlog reader has seen."""
         if place != self._place and self._trail is not None:
             created_s = self._trail.created_s(place.file)
             last = self._trail.last_written(place) or self._fingerprint.last
@@ -96,7 +82,10 @@ class ServerHistory:
         self._place = place
 
     def require(self, place: Place) -> None:
-        """Raises HistoryLost, or ConfigError if the server is a replica that may still reach `place`."""
+        """Check that the server's binlog continues from `place`, and raise HistoryLost if it does not.
+
+        Raise ConfigError instead if the server is a replica that may still reach `place`.
+        """
         self._move_to(place)
         server, last = self._server, self._fingerprint.last
         if place.server_id == server.id:
@@ -105,7 +94,7 @@ class ServerHistory:
             if place.server_id in (None, server.id) and self._has_file(place) is False:
                 raise _other_file(place)
         else:
-            # Two servers may have one id, unless one replicates from the other.
+            # Compare the UUID too: two servers may have the same id if neither replicates from the other.
             is_own = (place.server_id, self._fingerprint.server_uuid) == (server.id, server.uuid)
             has_file = self._has_file(place) if is_own and self._fingerprint.created_s is not None else None
             if not has_file:
@@ -119,13 +108,17 @@ class ServerHistory:
         self._fingerprint = structs.replace(self._fingerprint, last=last, unlogged=server.unlogged_gtids())
 
     def require_unbroken(self, place: Place, reached: Order) -> None:
-        """For a stream that has `reached` the server's binlog. A reset does not always end the stream's connection."""
+        """Raise HistoryLost if the binlog was reset or has omitted changes while the stream was reading it.
+
+        `reached` is how far the stream has read. This check is needed because a reset does not always end the stream's
+        connection.
+        """
         self._require_no_unlogged(place)
         if self._server.log_end() < reached:
             raise HistoryLost(place, "it ends before that")
 
     def _require_no_unlogged(self, place: Place) -> None:
-        """Raises HistoryLost if the server has replicated transactions without logging them, however briefly."""
+        """Raise HistoryLost if the server has replicated any transaction without writing it to its binlog."""
         before, now = self._fingerprint.unlogged, self._server.unlogged_gtids()
         if before is not None and now and now != before:
             raise HistoryLost(
@@ -135,7 +128,10 @@ class ServerHistory:
             )
 
     def _has_file(self, place: Place) -> bool | None:
-        """Whether the server's file is the one that `place` is in. None if it is purged, or has another base name."""
+        """Return whether the server still has the same binlog file that the connector read at `place`.
+
+        Return None if that is unknown, because the file was purged or the server's files have another base name.
+        """
         sizes = self._server.log_sizes()
         if place.file not in sizes:
             newest = next(reversed(sizes))
@@ -146,11 +142,15 @@ class ServerHistory:
             return False
         if last is None or last.server_id != self._server.id or last.file not in sizes:
             return True
-        # The file's time is in whole seconds.
+        # A file's time has only whole seconds, so compare the last transaction too.
         return last.pos < sizes[last.file] and self._read_transaction(Place(last.file, last.pos), last.gtid) == last
 
     def _require_transactions(self, place: Place, last: TransactionMark | None) -> TransactionMark | None:
-        """Returns the server's copy of `last`, unless its binlog does not have it any more."""
+        """Check that the server has the offset's GTIDs, and that the last GTID still stands for the same transaction.
+
+        Return the server's fingerprint of `last`, or None if its binlog no longer has that transaction. If the check
+        fails, raise HistoryLost, or ConfigError for a replica that may still catch up.
+        """
         gtids, gtid = GtidSet(place.gtids or ""), last.gtid if last else None
         if missing := gtids.missing_from(self._server.executed_gtids(), gtid):
             lost = HistoryLost(place, f"it lacks the transaction {missing}")
@@ -163,6 +163,7 @@ class ServerHistory:
         return theirs
 
     def _last_before(self, place: Place) -> TransactionMark | None:
+        """Return the fingerprint of the last transaction before `place`, or of an early one if there are no GTIDs."""
         if not (place.gtids and self._server.has_gtids):
             return self._early_transaction(place)
         gtids = GtidSet(place.gtids)
@@ -172,7 +173,11 @@ class ServerHistory:
         return max(marks, key=lambda mark: mark.order, default=None)
 
     def _early_transaction(self, place: Place) -> TransactionMark | None:
-        """Without GTIDs the last one is costly to find. An early one also tells apart two files of one second."""
+        """Return the fingerprint of a transaction near the start of the binlog file of `place`, or None.
+
+        Without GTIDs, the last transaction is expensive to find. An early transaction is enough to distinguish two
+        files that were created in the same second.
+        """
         with suppress(BinlogGone, DumpEnded), closing(self._probe(Place(place.file, 4))) as binlog:
             for _ in range(_EARLY_EVENTS):
                 if (event := binlog.next(1.0)) is not None and event.end >= place.pos:
@@ -181,11 +186,12 @@ class ServerHistory:
         return None
 
     def _find_transaction(self, gtids: GtidSet, gtid: str) -> TransactionMark | None:
+        """Search the server's binlog for a GTID of the set, and return its transaction's fingerprint or None."""
         before = gtids.without(gtid)
         return self._read_transaction(Place(next(iter(self._server.log_sizes())), 4, before), gtid)
 
     def _read_transaction(self, start: Place, gtid: str | None) -> TransactionMark | None:
-        """The first transaction after `start` that has this GTID. None if the server does not send it."""
+        """Return the fingerprint of the first transaction after `start` with this GTID, or None if it is not found."""
         mark = None
         with suppress(BinlogGone, DumpEnded), closing(self._probe(start)) as binlog:
             for _ in range(_SEARCHED_EVENTS_MAX):
@@ -201,6 +207,7 @@ class ServerHistory:
         return mark
 
     def _created_s(self, file: str) -> int:
+        """Read the time when the server created a binlog file from the file's first events."""
         with closing(self._probe(Place(file, 4))) as binlog:
             while (created_s := binlog.trail.created_s(file)) is None:
                 binlog.next(1.0)

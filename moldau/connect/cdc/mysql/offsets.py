@@ -1,15 +1,9 @@
-"""The connector resumes by GTIDs if the server has them, so it can follow another server of the replication group.
-
-If the offset is inside a transaction, the other server sends that whole transaction again, with a warning. After an
-anonymous or tagged GTID, the connector resumes by file and position. While the captured tables are quiet, the offset
-advances within a second. It has Debezium's keys `file`, `pos`, `gtids`, `event` and `row`.
-
-Implementation:
-Places in the binlog, stored with the keys of Debezium's offsets.
+"""Represents places in the binlog and GTID sets, and stores them with the keys of Debezium's offsets.
 
 file, pos   the start of the first transaction that is not completely written
-gtids       the transactions before it; absent if the server has no GTIDs
-event, row  within it: the events after its BEGIN that are written, and the rows of the next event
+gtids       the transactions before that transaction; absent if the server has no GTIDs
+event       how many events of that transaction are written, counted from its BEGIN
+row         how many rows of the next event are written
 """
 
 from __future__ import annotations
@@ -25,7 +19,7 @@ _SERVER = "moldau_server_id"
 _MARIADB_GTID = re.compile(r"(\d+)-\d+-(\d+)")
 _MYSQL_GTIDS = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}(:\d+(-\d+)?)+")
 
-Order = tuple[int, int]  # compares places of one server
+Order = tuple[int, int]  # a file's number and a position in it; comparable only within one server
 
 
 def order_of(file: str, pos: int) -> Order:
@@ -33,12 +27,14 @@ def order_of(file: str, pos: int) -> Order:
 
 
 class Place(NamedTuple):
+    """A position in the binlog. `event` and `row` are nonzero only inside a transaction."""
+
     file: str
     pos: int
     gtids: str | None = None
     event: int = 0
     row: int = 0
-    server_id: int | None = None  # whose file it is; None in an offset that Debezium wrote
+    server_id: int | None = None  # the server that has the file; None in an offset that Debezium wrote
 
     @property
     def order(self) -> Order:
@@ -52,12 +48,12 @@ class Place(NamedTuple):
 
 
 def stored_place(position: Position) -> Place:
-    """Raises ConfigError."""
+    """Parse a stored offset into a place in the binlog. Raise ConfigError if it is malformed."""
     try:
         file, gtids, server_id = str(position["file"]), position.get("gtids"), position.get(_SERVER)
-        pos, event, row = (int(each or 0) for each in (position["pos"], position.get("event"), position.get("row")))
+        pos, event, row = (int(value or 0) for value in (position["pos"], position.get("event"), position.get("row")))
         order_of(file, pos)
-        if (event, row) == (1, 0):  # Debezium's, between transactions
+        if (event, row) == (1, 0):  # Debezium writes these values between transactions
             event = 0
         known = None if gtids is None else usable_gtids(str(gtids))
         return Place(file, max(pos, 4), known, event, row, None if server_id is None else int(server_id))
@@ -69,7 +65,7 @@ def stored_place(position: Position) -> Place:
 
 
 def usable_gtids(text: str) -> str | None:
-    """A set in its normal form. None if it has MySQL's tagged GTIDs, from which the binlog client cannot resume."""
+    """Normalize a GTID set. Return None if it has MySQL's tagged GTIDs, from which the client cannot resume."""
     parts = re.findall(r"[^,\s]+", text.lower())
     if not all(_MARIADB_GTID.fullmatch(part) or _MYSQL_GTIDS.fullmatch(part) for part in parts):
         return None
@@ -77,17 +73,17 @@ def usable_gtids(text: str) -> str | None:
 
 
 class GtidSet:
-    """MySQL's intervals by server, or MariaDB's last GTID by domain."""
+    """A set of GTIDs: ranges of transaction numbers by server for MySQL, or the last GTID by domain for MariaDB."""
 
     def __init__(self, text: str) -> None:
         self._intervals: dict[str, list[list[int]]] = {}
         self._last: dict[str, str] = {}
         parts = [part for part in text.split(",") if part]
-        for part in sorted((each for each in parts if ":" not in each), key=lambda each: int(each.split("-")[2])):
+        for part in sorted((gtid for gtid in parts if ":" not in gtid), key=lambda gtid: int(gtid.split("-")[2])):
             self.add(part)
-        for server, *ranges in (each.split(":") for each in parts if ":" in each):
-            for each in ranges:
-                first, _, last = each.partition("-")
+        for server, *ranges in (entry.split(":") for entry in parts if ":" in entry):
+            for interval in ranges:
+                first, _, last = interval.partition("-")
                 self._include(server, int(first), int(last or first))
 
     def add(self, gtid: str) -> None:
@@ -98,20 +94,24 @@ class GtidSet:
             self._last[gtid.partition("-")[0]] = gtid
 
     def _include(self, server: str, first: int, last: int) -> None:
+        """Add the transaction numbers from `first` to `last` to a server's ranges, and merge ranges that touch."""
         merged: list[list[int]] = []
-        for each in sorted([*self._intervals.get(server, ()), [first, last]]):
-            if merged and each[0] <= merged[-1][1] + 1:
-                merged[-1][1] = max(merged[-1][1], each[1])
+        for interval in sorted([*self._intervals.get(server, ()), [first, last]]):
+            if merged and interval[0] <= merged[-1][1] + 1:
+                merged[-1][1] = max(merged[-1][1], interval[1])
             else:
-                merged.append(each)
+                merged.append(interval)
         self._intervals[server] = merged
 
     def last_gtids(self) -> list[str]:
-        """The last GTID of each server or domain."""
+        """Return the last GTID of each server or domain."""
         return [*self._last.values(), *(f"{server}:{ranges[-1][1]}" for server, ranges in self._intervals.items())]
 
     def without(self, gtid: str) -> str:
-        """The set from which a server sends `gtid`. MariaDB's has a guess of the GTID before it."""
+        """Return this set without `gtid`, so that a server which resumes from the result sends that transaction.
+
+        For MariaDB, the previous GTID is guessed by subtracting 1 from the sequence number.
+        """
         before = GtidSet(str(self))
         server, colon, number = gtid.partition(":")
         if colon:
@@ -128,9 +128,10 @@ class GtidSet:
         return str(before)
 
     def missing_from(self, executed: str, last: str | None) -> str | None:
-        """A GTID of this set, or `last`, that a server with the GTIDs `executed` lacks.
+        """Return a GTID that a server lacks, out of this set and `last`. Return None if the server lacks none.
 
-        A server that was set up later may know nothing of the oldest transactions, so these do not count.
+        `executed` is the server's GTID set. Transactions older than the oldest that the server knows are ignored,
+        because the server may have been set up after them.
         """
         known: dict[str, list[tuple[int, int]]] = {}  # by MySQL's server, or by MariaDB's domain and server
         for part in re.findall(r"[^,\s]+", executed.lower()):
@@ -143,7 +144,8 @@ class GtidSet:
         domains = {origin.partition("-")[0] for origin in known}
         needed = [gtid for domain, gtid in self._last.items() if domain in domains]
         for server in self._intervals.keys() & known.keys():
-            # Parallel replication can leave gaps. A gap begins after a range of the server, or at one of this set.
+            # Parallel replication can leave gaps. A gap begins just after one of the server's ranges, or at the start
+            # of one of this set's ranges.
             starts = [*(end + 1 for _, end in known[server]), *(first for first, _ in self._intervals[server])]
             later = (start for start in starts if start > known[server][0][0])
             needed += (f"{server}:{start}" for start in later if _covers(self._intervals[server], start))

@@ -1,8 +1,10 @@
-"""Whether the user may read the captured tables.
+"""Checks that the connector's MySQL user may read the captured tables.
 
-The catalog hides the tables and columns that the user may not read, but the binlog has their changes. So a snapshot
-would leave them out without an error. The offset of a user without SELECT on all databases says what was readable, and
-a table is read when a later GRANT shows it.
+The catalog hides the tables and columns that the user may not read, but the binlog has their changes. A snapshot would
+therefore leave them out without an error.
+
+If the user lacks SELECT on all databases, the offset records what was readable. When a later GRANT makes a table
+readable, the connector takes a snapshot of it.
 """
 
 from __future__ import annotations
@@ -35,21 +37,23 @@ class _Readable(msgspec.Struct, omit_defaults=True):
 
 
 class Rights:
-    """Follows what the user may read."""
+    """Tracks which captured tables and columns the user may read."""
 
     def __init__(self, settings: BinlogSettings, server: Server, position: Position | None) -> None:
         self._settings = settings
         self._server = server
-        # None: everything, or an offset that does not say.
+        # None if the user may read everything, or if the offset has no record of it.
         self._readable = unpack(position[_READABLE], _Readable) if position and _READABLE in position else None
         self.position: Position = {}  # to be merged into each offset
 
     def require_listed(self, tables: Sequence[TableId], added: Iterable[TableId]) -> None:
-        """Raises ConfigError if one of `added` is not readable. Warns of the others, which may not exist.
+        """Raise ConfigError if the user may not read a table in `added`.
+
+        Any other unreadable table causes only a warning, because it may not exist.
 
         Args:
             tables: The captured tables that the catalog shows.
-            added: Those of `tables` and `named_tables` whose rows are about to be read.
+            added: The tables whose rows are about to be read.
         """
         settings, server = self._settings, self._server
         if not settings.reads_existing_rows or server.may_read(TableId(_ABSENT, _ABSENT)):
@@ -71,7 +75,11 @@ class Rights:
                     )
 
     def _lacks_columns(self, table: TableId) -> bool:
-        """Hidden columns have no names here. If a list may leave them out, the table's first change decides."""
+        """Return whether the user is certain to lack the right to read a captured column of the table.
+
+        The names of unreadable columns are not visible. If the column lists might exclude them, return False. The
+        table's first change in the binlog then settles the question.
+        """
         settings, server = self._settings, self._server
         if server.may_read(table):
             return False
@@ -84,7 +92,7 @@ class Rights:
         return _are_plain_names(settings.column_exclude) and not any(_is_column_of(table, name) for name in excluded)
 
     def newly_readable(self, tables: Sequence[TableId]) -> list[TableId]:
-        """Note the rights to the captured tables. Returns those that were hidden, or had hidden columns."""
+        """Record the user's current rights, and return the tables of which more is readable than before."""
         before, now = self._readable, self._current(tables)
         self._readable, self.position = now, {} if now is None else {_READABLE: pack(now)}
         if before is None or before == now:
@@ -98,6 +106,9 @@ class Rights:
         ]
 
     def _current(self, tables: Sequence[TableId]) -> _Readable | None:
+        """Return the captured databases, tables and columns that the user may read, or None for a global
+        SELECT right.
+        """
         server = self._server
         if server.may_read(TableId(_ABSENT, _ABSENT)):
             return None
@@ -117,7 +128,10 @@ class Rights:
 
 
 def require_readable(settings: BinlogSettings, server: Server, table: TableId, unseen: Iterable[str]) -> None:
-    """Raises ConfigError if the catalog lacks the columns `unseen` of a change because the user may not read them."""
+    """Raise ConfigError if a change has captured columns that the user may not read.
+
+    `unseen` names the columns that the binlog has and the catalog does not show.
+    """
     captured = [name for name in unseen if settings.columns.match(f"{table}.{name}")]
     if captured and _needs_rows(settings, table) and not server.may_read(table, ", ".join(map(quoted, captured))):
         whole_database = f"GRANT SELECT ON {quoted(table.namespace)}.* TO {server.account};"
@@ -128,12 +142,13 @@ def require_readable(settings: BinlogSettings, server: Server, table: TableId, u
 
 
 def named_tables(settings: BinlogSettings) -> list[TableId]:
-    """The captured tables that `table.include.list` names without a pattern."""
+    """Return the captured tables that `table.include.list` names literally, without a pattern."""
     tables = [TableId(*parts) for parts in _plain_names(settings.table_include) if len(parts) == 2]
     return list(filter(settings.captures, tables))
 
 
 def _plain_names(listed: str | None) -> list[list[str]]:
+    """Return the entries of a comma-separated list that are not patterns, each split at its dots."""
     names = filter(_PLAIN_NAME.fullmatch, map(str.strip, (listed or "").split(",")))
     return [name.replace("\\", "").split(".") for name in names]
 
@@ -147,10 +162,12 @@ def _is_column_of(table: TableId, parts: list[str]) -> bool:
 
 
 def _needs_rows(settings: BinlogSettings, table: TableId) -> bool:
+    """Return whether a snapshot reads all captured columns of this table with the connector's own SELECT."""
     return settings.reads_existing_rows and settings.snapshots(table) and not settings.snapshot_select(table)
 
 
 def _denial(server: Server, tables: Sequence[TableId]) -> str:
+    """Return a message that names the unreadable tables, and the GRANT statements for them."""
     grants = " ".join(f"GRANT SELECT ON {quoted(*table)} TO {server.account};" for table in tables)
     return (
         f"the user may not read all captured columns of {', '.join(map(str, tables))}, so existing rows would be"

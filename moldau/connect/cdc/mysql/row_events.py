@@ -1,4 +1,7 @@
-"""Row events: table number, flags, extra data, column count, bitmaps of the logged columns, rows."""
+"""Decodes the row events of the binlog.
+
+An event's body has the table number, flags, extra data, the column count, bitmaps of the logged columns, and the rows.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,10 @@ OPERATIONS = {kind: facts[0] for kind, facts in _ROWS.items()} | {_PARTIAL_UPDAT
 
 
 def row_images(event: Event, table: TableId, readers: Sequence[cells.Reader]) -> list[list[Any]]:
-    """Return the rows of an event. An update has two for each, before and after. Raises Unreadable."""
+    """Decode the rows of a row event. An update has two images for each row: before and after.
+
+    Raise Unreadable if the server did not log all columns completely.
+    """
     body = event.body
     if event.kind == _PARTIAL_UPDATE:
         raise Unreadable(

@@ -1,8 +1,4 @@
-"""With `include.schema.changes`, DDL statements go to the topic whose name is the prefix.
-
-The topic begins with one CREATE TABLE for each table, without Debezium's SET, DROP and USE. A record's `table` is null
-if the table may have changed again before the connector read the statement.
-"""
+"""Builds Debezium's schema change records, which `include.schema.changes` writes for DDL statements."""
 
 from __future__ import annotations
 
@@ -62,7 +58,7 @@ _CHANGES = Schema("array", items=connector_struct("schema.Change", type=STRING, 
 def schema_change(
     settings: BinlogSettings, source: Mapping[str, Any], ddl: str, kind: str, table: TableId, after: Table | None
 ) -> SourceRecord:
-    """`after`: the table that the statement left, if that is known."""
+    """Return the schema change record for a DDL statement. `after` is the resulting table, or None if unknown."""
     change = {"type": kind, "id": f'"{table.namespace}"."{table.name}"', "table": after and _table(after)}
     value = {
         "source": source,
@@ -90,12 +86,13 @@ def _table(table: Table) -> dict[str, Any]:
     return {
         "defaultCharsetName": table.charset,
         "primaryKeyColumnNames": list(table.key),
-        "columns": [_column(each, position) for position, each in enumerate(table.columns, 1)],
+        "columns": [_column(column, position) for position, column in enumerate(table.columns, 1)],
         "comment": None,
     }
 
 
 def _column(column: Column, position: int) -> dict[str, Any]:
+    """Describe a column in the format of Debezium's schema change records."""
     length, default = column.length, column.default_text
     if column.members:
         length = 1 if column.type == "enum" else 2 * len(column.members) - 1
@@ -114,5 +111,5 @@ def _column(column: Column, position: int) -> dict[str, Any]:
         "generated": column.generated or column.auto_increment,
         "comment": None,
         "defaultValueExpression": default[2:-1] if default and column.type == "bit" else default,
-        "enumValues": ["'" + each.replace("'", "''") + "'" for each in column.members] or None,
+        "enumValues": ["'" + member.replace("'", "''") + "'" for member in column.members] or None,
     }

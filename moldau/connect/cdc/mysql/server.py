@@ -1,4 +1,4 @@
-"""The server's state: its sessions and variables, where its binlog ends, and consistent views of its tables."""
+"""Queries a MySQL server for its variables, privileges and binlog position, and manages the sessions on it."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _LOOKAHEAD_EVENTS = 5000
 
 
 class Server:
-    """Owns all connections. `control` answers short questions."""
+    """A MySQL or MariaDB server. It owns the task's connections, and uses `control` for short queries."""
 
     def __init__(self, settings: BinlogSettings) -> None:
         self._settings = settings
@@ -37,6 +37,7 @@ class Server:
         self._status = "SHOW MASTER STATUS"
 
     def open(self) -> None:
+        """Open the control connection, and read the server's version and variables."""
         self.control = self.connect()
         self.version: str = self.control.value("SELECT VERSION()")
         self.is_mariadb = "mariadb" in self.version.lower()
@@ -55,7 +56,9 @@ class Server:
         self.omits_replica_updates = is_needed and not is_logged
 
     def take_over(self) -> None:
-        """End the sessions of this connector's last task, whose worker may be frozen while they hold locks or a view.
+        """Kill the sessions that this connector's previous task has left.
+
+        That task's worker may be frozen while its sessions hold locks or a snapshot.
 
         From now on each new session holds a named lock, by which the next task finds it.
         """
@@ -74,6 +77,7 @@ class Server:
         self._session_locks = dict.fromkeys(names)
 
     def connect(self) -> Connection:
+        """Open a connection, and let it take a named lock by which this connector's next task can find it."""
         connection = Connection(self._settings)
         self._connections = [*(other for other in self._connections if other.driver.open), connection]
         for name, holder in self._session_locks.items():
@@ -101,6 +105,7 @@ class Server:
 
     @contextmanager
     def explaining_denials(self) -> Iterator[None]:
+        """Turn an "access denied" error into a ConfigError that shows the needed GRANT."""
         try:
             yield
         except pymysql.MySQLError as error:
@@ -109,6 +114,7 @@ class Server:
             raise ConfigError(f"{error.args[1]}. As an administrator, run: {self.grant}") from None
 
     def has_privileges(self, tables: Sequence[TableId]) -> bool:
+        """Return whether the user may query the binlog's status and has a SELECT privilege."""
         try:
             self._log_status()
         except pymysql.MySQLError as error:
@@ -120,7 +126,7 @@ class Server:
         return bool(tables or re.search(r"\b(SELECT|ALL PRIVILEGES)\b", grants))
 
     def may_read(self, table: TableId, columns: str = "*") -> bool:
-        """Also True if it does not exist, as far as the user may know that."""
+        """Return whether the user may select these columns. Errors other than a denial count as True."""
         try:
             self.control.rows(f"SELECT {columns} FROM {quoted(*table)} LIMIT 0")
         except pymysql.MySQLError as error:
@@ -136,30 +142,33 @@ class Server:
         return rows[0] if rows else ()
 
     def log_filters(self) -> tuple[set[str], set[str]]:
-        """The databases of binlog_do_db and of binlog_ignore_db."""
+        """Return the databases in binlog_do_db, and the databases in binlog_ignore_db."""
         only, never = (set(filter(None, listed.split(","))) for listed in self._log_status()[2:4])
         return only, never
 
     def log_sizes(self) -> dict[str, int]:
-        """The binlog's files, from the oldest."""
+        """Return the size of each binlog file by its name, oldest file first."""
         return {row[0]: int(row[1]) for row in self.control.rows("SHOW BINARY LOGS")}
 
     def resumes_by_gtids(self, place: Place) -> bool:
         return bool(place.gtids) and self.has_gtids and not self._settings.ignores_gtids
 
     def executed_gtids(self) -> str:
-        """MySQL's set, or MariaDB's last GTID of each domain and server."""
+        """Return the GTIDs that the server has executed. MariaDB lists only the last GTID of each domain and server."""
         mariadb = "CONCAT(@@global.gtid_binlog_state, ',', @@global.gtid_slave_pos)"
         return str(self.control.value(f"SELECT {mariadb if self.is_mariadb else '@@global.gtid_executed'}"))
 
     def unlogged_gtids(self) -> str | None:
-        """How far MariaDB has replicated, if it does not log that. MySQL counts such GTIDs as purged."""
+        """Return the replication position of a MariaDB server that does not log replicated changes, or else None.
+
+        MySQL needs no such check, because it counts unlogged GTIDs as purged.
+        """
         if not (self.is_mariadb and self.omits_replica_updates):
             return None
         return str(self.control.value("SELECT @@global.gtid_slave_pos"))
 
     def is_replicating(self) -> bool:
-        """Whether it applies the changes of another server now."""
+        """Return whether the server currently applies the changes of another server."""
         if self.is_mariadb:  # SHOW SLAVE STATUS would need another privilege
             names = "'Slaves_running', 'wsrep_cluster_size'"
             status = dict(self.control.rows(f"SHOW GLOBAL STATUS WHERE Variable_name IN ({names})"))
@@ -182,17 +191,22 @@ class Server:
         return self.place_at(file, int(pos), gtids[0] if gtids else None)
 
     def place_at(self, file: str, pos: int, gtids: str | None = None) -> Place:
+        """Return the place for a binlog position, with its GTIDs if the connector can resume from them."""
         if self.is_mariadb:
             gtids = self.control.value(f"SELECT BINLOG_GTID_POS({self.control.literal(file)}, {pos})")
         known = usable_gtids(gtids) if self.has_gtids and gtids is not None else None
         return Place(file, pos, known, server_id=self.id)
 
     def bytes_after(self, place: Order) -> int:
+        """Return how many bytes of binlog the server has after a position."""
         sizes = [order_of(file, size) for file, size in self.log_sizes().items()]
         return max(0, sum(size for number, size in sizes if number >= place[0]) - place[1])
 
     def mentions_later(self, file: str, pos: int, name: str) -> bool:
-        """Whether a statement after this place may have changed the table `name`. True if there are too many to say."""
+        """Return whether a statement after this binlog position may have changed the table `name`.
+
+        Also return True if too many events follow to check them all.
+        """
         if self.log_end()[0] != order_of(file, pos)[0]:
             return True
         shown = f"SHOW BINLOG EVENTS IN {self.control.literal(file)} FROM {pos} LIMIT {_LOOKAHEAD_EVENTS}"
@@ -202,11 +216,14 @@ class Server:
             self.control.close()
             self.control = self.connect()
             return True
-        statements = (str(each[5]).lower() for each in events if each[2].startswith("Query"))
-        return len(events) == _LOOKAHEAD_EVENTS or any(name.lower() in each for each in statements)
+        statements = (str(event[5]).lower() for event in events if event[2].startswith("Query"))
+        return len(events) == _LOOKAHEAD_EVENTS or any(name.lower() in statement for statement in statements)
 
     def begin_view(self, connection: Connection) -> Place | None:
-        """Begin a transaction with a fixed view. Returns its place if the server tells it, as MariaDB does."""
+        """Begin a transaction with a consistent snapshot. Return its binlog position if the server reports it.
+
+        MariaDB reports the position.
+        """
         connection.rows("SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ")
         connection.rows("START TRANSACTION WITH CONSISTENT SNAPSHOT")
         status = {name.lower(): value for name, value in connection.rows("SHOW STATUS LIKE 'binlog\\_snapshot\\_%'")}

@@ -1,9 +1,4 @@
-"""The MySQL and MariaDB connectors take Debezium's settings, with these exceptions.
-
-- `converters` supports only Debezium's `TinyIntOneToBooleanConverter`, with `selector` and `length.checker`.
-- `schema.history.internal.*` and `database.connectionTimeZone` have no effect.
-- `gtid.source.includes`, `gtid.source.excludes` and `include.schema.comments=true` are rejected.
-"""
+"""Declares and checks the settings of the MySQL and MariaDB connectors, which follow Debezium's."""
 
 from __future__ import annotations
 
@@ -27,7 +22,7 @@ _TLS_MODES = ["preferred", *_MARIADB_TLS.values(), *_MARIADB_TLS]
 
 
 class BinlogSettings(CaptureSource):
-    """What the two connectors declare. Either works with either server."""
+    """The settings of the MySQL and MariaDB connectors. Either connector works with either server."""
 
     namespace_kind = "database"
     renamed: ClassVar[Mapping[str, str]] = {
@@ -179,10 +174,13 @@ class BinlogSettings(CaptureSource):
     )
 
     def _declared(self, given: Mapping[str, str]) -> dict[str, str]:
-        """Takes out the one custom converter that Debezium ships for these databases, and the driver's parameters."""
+        """Return the settings to parse, after handling the driver's parameters and TinyIntOneToBooleanConverter.
+
+        That converter comes with Debezium, and is the only custom converter that is supported.
+        """
         rest = dict(given)
         alias = given.get("converters", "").strip()
-        self.boolean_columns: Patterns | None = None  # empty: all
+        self.boolean_columns: Patterns | None = None  # an empty list of patterns selects all columns
         self.booleans_need_width = True
         if given.get(f"{alias}.type", "").strip().endswith(".converters.TinyIntOneToBooleanConverter"):
             del rest["converters"], rest[f"{alias}.type"]
@@ -226,11 +224,14 @@ class BinlogSettings(CaptureSource):
 
     @property
     def packed_lists(self) -> str:
-        """The include and exclude lists, for the offset."""
+        """The include and exclude lists, encoded for storage in the offset."""
         return pack([self.settings[name] for name in _LISTS])
 
     def added_since(self, packed_lists: Scalar, tables: Sequence[TableId]) -> list[TableId]:
-        """The tables that earlier lists left out. A table that was merely created since is complete in the binlog."""
-        lists = [Patterns(each) for each in unpack(packed_lists, list[str | None])]
+        """Return the tables that the stored include and exclude lists did not select.
+
+        A table that the stored lists select needs no snapshot even if it is new, because the binlog has all its rows.
+        """
+        lists = [Patterns(listed) for listed in unpack(packed_lists, list[str | None])]
         databases, names = Selection(*lists[:2]), Selection(*lists[2:])
-        return [each for each in tables if not (databases.match(each.namespace) and names.match(str(each)))]
+        return [table for table in tables if not (databases.match(table.namespace) and names.match(str(table)))]

@@ -1,21 +1,6 @@
-"""The connector checks that the server logs what capture needs, and otherwise stops and says what to run.
+"""Checks that a MySQL server logs what capture needs, and tells the administrator what to change if it does not.
 
-It has run with MySQL 8.0, 8.4 and 9.6, and with MariaDB 10.11. It also stops in these cases:
-
-- The user may not read a table that `table.include.list` names, or only some of its captured columns. If only a pattern
-  selects the table, the task stops at its first change. After the GRANT, the connector reads the table.
-- The server is or becomes a replica without `log_replica_updates` (MariaDB: `log_slave_updates`).
-- `binlog_do_db` or `binlog_ignore_db` leaves out a captured database.
-
-Managed services allow the GRANT, but not `SET PERSIST`. This advice has not been tried on them:
-
-- On RDS, set the variables in the DB parameter group, and turn on automated backups. On Aurora, use the cluster's
-  parameter group. On both, run `CALL mysql.rds_set_configuration('binlog retention hours', 168);`.
-- On Cloud SQL, set the database flags, and turn on point-in-time recovery.
-- On Azure, set the server parameters, and raise `binlog_expire_logs_seconds`.
-
-A connector uses up to 8 connections. They turn off the server's limits on statement time, idle time and result size. A
-task that starts ends the sessions that its predecessor has left, for example on a frozen worker.
+The advice for managed services (RDS, Aurora, Cloud SQL and Azure) has not been tried on them.
 """
 
 from __future__ import annotations
@@ -53,6 +38,7 @@ _AZURE = _Service("the server parameters", "set log_bin=ON there")
 
 
 def _service(variables: Mapping[str, str]) -> _Service | None:
+    """Recognize a managed service by the server's variables. Return None for any other server."""
     if "aurora_version" in variables:
         return _AURORA
     if variables["basedir"].startswith("/rdsdbbin/"):
@@ -63,7 +49,7 @@ def _service(variables: Mapping[str, str]) -> _Service | None:
 
 
 def variable_steps(variables: Mapping[str, str]) -> list[str]:
-    """The sentences that say how to correct a server's global variables. Empty if they are right."""
+    """Return instructions for correcting a server's global variables, or an empty list if they are correct."""
     wrong = {name: value for name, value in _NEEDED.items() if variables[name] != value}
     if variables.get("binlog_row_value_options"):
         wrong["binlog_row_value_options"] = ""
@@ -90,7 +76,7 @@ def variable_steps(variables: Mapping[str, str]) -> list[str]:
 
 
 def require_setup(settings: BinlogSettings, server: Server, tables: Sequence[TableId]) -> None:
-    """Raises ConfigError with all that must be done."""
+    """Raise ConfigError, with all steps to take, if the server's version, variables or grants prevent capture."""
     if "binlog_row_metadata" not in server.variables:
         raise ConfigError(f"capture needs MySQL 8.0 or MariaDB 10.5 or newer, and the server is {server.version}")
     steps = variable_steps(server.variables)
@@ -115,7 +101,11 @@ def _warn_of_short_retention(settings: BinlogSettings, server: Server) -> None:
 
 
 def require_complete_binlog(server: Server, tables: Sequence[TableId], *, has_offset: bool) -> None:
-    """Raises ConfigError if changes of the tables are not logged. It is a StoredStop if some may be lost already."""
+    """Raise ConfigError if the server does not write the changes of these tables to its binlog.
+
+    If the connector has an offset, changes may already be lost. The error is then a StoredStop, which a restart does
+    not clear.
+    """
     problem = _filtered_databases(server, tables) or _unlogged_replication(server)
     if problem and has_offset:
         raise StoredStop(f"{problem}. Changes may be missing from the topics, so then {NEW_SNAPSHOT}")
@@ -124,6 +114,7 @@ def require_complete_binlog(server: Server, tables: Sequence[TableId], *, has_of
 
 
 def _filtered_databases(server: Server, tables: Sequence[TableId]) -> str | None:
+    """Return an error message if binlog_do_db or binlog_ignore_db leaves out a captured database."""
     only, never = server.log_filters()
     left_out = sorted({name for name, _ in tables if (name not in only if only else name in never)})
     if not left_out:
@@ -137,6 +128,7 @@ def _filtered_databases(server: Server, tables: Sequence[TableId]) -> str | None
 
 
 def _unlogged_replication(server: Server) -> str | None:
+    """Return an error message if the server is a replica that does not log the changes that it replicates."""
     if not (server.omits_replica_updates and server.is_replicating()):
         return None
     option = "log_replica_updates" if "log_replica_updates" in server.variables else "log_slave_updates"

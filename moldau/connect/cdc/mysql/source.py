@@ -19,11 +19,11 @@ class MySqlSource(BinlogSettings):
 
     @property
     def stop_scope(self) -> str:
-        # A stop for changes that the server does not log names these settings as ways on.
+        # Changing these settings clears a stored stop, because the error for unlogged changes suggests them.
         return f"{super().stop_scope} {self.requires_replica_updates} {self.packed_lists}"
 
     def start(self, positions: Positions) -> None:
-        from moldau.connect.cdc.mysql.capture import Capture  # needs the extra, which `check` has found
+        from moldau.connect.cdc.mysql.capture import Capture  # needs the mysql extra, which `check` has verified
 
         self._capture = Capture(self)
         self._capture.start(positions.get(self.partition))

@@ -1,14 +1,7 @@
-"""Some events of the binlog cannot become records, and stop the task.
+"""Turns binlog events into records, and tracks the binlog position after the records that are ready to send.
 
-These are a change that was logged as a statement or without all columns, and a rollback of more than `max.batch.size`
-changes. `event.processing.failure.handling.mode` can skip them. The table of a skipped change is then read again, at
-most once per `cascade.reread.interval.ms`.
-
-Changes that MariaDB, or MySQL without GTIDs, left out of its binlog while the task was stopped are not noticed if the
-server's options were corrected before the task's next start.
-
-Implementation:
-Turns the binlog's events into records, and keeps the place after the records that it has released.
+Some events cannot become records, such as a change that was logged as a statement. They stop the task by default. If
+`event.processing.failure.handling.mode` skips such a change, its table is read again.
 """
 
 from __future__ import annotations
@@ -72,7 +65,11 @@ _THREAD_SPECIFIC = 4  # a flag in the header of a QUERY event
 
 
 class Stream:
-    """With a `snapshot` it ends at that snapshot's place, and leaves out the changes of rows that it will read."""
+    """Reads the binlog from a place, and collects the resulting records in `records`.
+
+    If a `snapshot` is given, the stream ends at the snapshot's place. It then skips the changes of rows that the
+    snapshot has yet to read.
+    """
 
     def __init__(
         self,
@@ -96,16 +93,16 @@ class Stream:
         self._gtids = None if place.gtids is None else GtidSet(place.gtids)
         self._metadata = TransactionMetadata(settings) if settings.transaction_metadata else None
         self._resumed: Place | None = place
-        self._counts_annotations = place.server_id is None  # Debezium's offsets do
+        self._counts_annotations = place.server_id is None  # Debezium's offsets count annotation events
         self._transaction: Transaction | None = None
         self._tables = MappedTables(settings, server, self._charsets, migrations, self._metadata, snapshot)
         self.place = place
-        # Files and positions may be another server's until this one has sent some.
+        # When resuming by GTIDs, the offset's file and position may belong to another server.
         self.reached: Order = (0, 0) if self.binlog.by_gtids else place.order
         self.committed = Place("0", 0, place.gtids)  # the end of the last transaction
-        self.records: list[SourceRecord] = []  # released; the caller takes them
-        self.size = 0  # of the events behind `records`
-        self.time_s = 0  # of the last change; 0 if the server has nothing more
+        self.records: list[SourceRecord] = []  # ready to send; the caller takes them
+        self.size = 0  # the size in bytes of the events that produced `records`
+        self.time_s = 0  # the time of the last change; 0 if the server has nothing more
         self._handlers: dict[int, Callable[[Event], None]] = {
             **dict.fromkeys(TRANSACTION_STARTS, self._on_gtid),
             **dict.fromkeys((QUERY, COMPRESSED_QUERY, LOAD), self._on_query),
@@ -128,7 +125,7 @@ class Stream:
         return self._snapshot is not None and self._transaction is None and self.reached >= self._snapshot.place.order
 
     def step(self, wait_s: float) -> bool:
-        """Handle one event. False if none came."""
+        """Read and handle one binlog event. Return False if no event arrived within `wait_s`."""
         event = self.binlog.next(wait_s)
         if event is None:
             return False
@@ -164,6 +161,7 @@ class Stream:
             self._not_read(event, f"an event of type {event.kind} cannot be decoded ({error!r})")
 
     def _not_read(self, event: Event, why: str) -> None:
+        """Fail, warn or silently skip an unreadable event, as `event.processing.failure.handling.mode` says."""
         what = f"at {self.binlog.file}:{event.start}, {why}"
         if self._settings.failure_mode == "fail":
             raise ConfigError(f"{what}. event.processing.failure.handling.mode=warn skips such events") from None
@@ -172,14 +170,14 @@ class Stream:
             logger.warning("%s skips an event: %s", self._settings.name, what)
 
     def _unreadable_change(self, tables: list[TableId], why: str) -> Unreadable:
-        """Return the error to raise. If it does not stop the task, the tables are read again."""
+        """Schedule snapshots of the tables that an unreadable change affects, and return the error to raise."""
         self._note_cascades(set(tables))
         for table in tables:
             self._migrations.cascades.changed_somehow(table)
         return Unreadable(f"{why}. The table is read again once this change is skipped")
 
     def _pass(self, event: Event) -> None:
-        """Move past an event outside of transactions, or the last one of a transaction."""
+        """Advance the position past an event that is outside any transaction, or that ends a transaction."""
         if event.end:
             self.reached = max(self.reached, order_of(self.binlog.file, event.end))
             is_skipping = self._resumed is not None and (self.place.event or event.kind != HEARTBEAT)
@@ -187,7 +185,12 @@ class Stream:
                 self.place = Place(self.binlog.file, event.end, self.place.gtids, server_id=self._server.id)
 
     def _open(self, event: Event, gtid: str | None = None, commit_us: int | None = None) -> Transaction:
-        if self._transaction is not None:  # the server crashed while it wrote the last one, and rolled it back
+        """Begin a transaction at this event.
+
+        If the stored offset is inside it, mark the part that is already written.
+        """
+        # The server crashed while it logged the previous transaction, and rolled it back.
+        if self._transaction is not None:
             self._roll_back(self._transaction, "")
         resumed, self._resumed = self._resumed, None
         if resumed is not None and (resumed.event or resumed.row) and resumed.server_id not in (None, self._server.id):
@@ -200,6 +203,7 @@ class Stream:
         return self._transaction
 
     def _on_gtid(self, event: Event) -> None:
+        """Begin a transaction at its GTID event, and read MariaDB's flags for XA and two-phase ALTER."""
         if event.kind in (ANONYMOUS_GTID, TAGGED_GTID):
             self._gtids = None  # the set would be incomplete, so only files and positions are left
         transaction = self._open(event, *read_gtid(event))
@@ -211,6 +215,7 @@ class Stream:
                 transaction.is_tentative = bool(int.from_bytes(extra) & _START_OR_ROLLBACK_ALTER)
 
     def _commit(self, event: Event) -> None:
+        """End the current transaction: release its records, and advance the position and the GTID set."""
         transaction, self._transaction = self._transaction, None
         if transaction is None:
             return
@@ -224,6 +229,7 @@ class Stream:
         self._tables.by_number.clear()
 
     def _release(self, transaction: Transaction) -> None:
+        """Move a transaction's held records to the output, and carry out its signals."""
         self.size += transaction.held_bytes
         self.records += transaction.release()
         while transaction.signals:
@@ -233,6 +239,7 @@ class Stream:
         raise Unreadable("the server reports changes that it could not log. Take a new snapshot")
 
     def _on_annotation(self, event: Event) -> None:
+        """Handle an event that has the SQL text of the following row events."""
         transaction = self._transaction
         if transaction is None:
             return
@@ -242,6 +249,7 @@ class Stream:
             transaction.written = transaction.written[0] - 1, transaction.written[1]
 
     def _on_query(self, event: Event) -> None:
+        """Handle a QUERY event, which may begin a transaction, end it, or be a statement inside it."""
         query = read_query(event.body, self._charsets, is_load=event.kind == LOAD, is_compressed=event.kind > LOAD)
         transaction = self._transaction or self._open(event)
         statement = Statement("BEGIN") if query.text == "BEGIN" else self._parsed(query)
@@ -258,6 +266,7 @@ class Stream:
         return parse_statement(query.text, query.database, is_strict=query.is_strict, folds_names=folds_names)
 
     def _on_statement(self, transaction: Transaction, event: Event, statement: Statement, text: str) -> None:
+        """Handle a logged statement: a savepoint, a rollback, a change without row events, a GRANT, or DDL."""
         settings, kind, named = self._settings, statement.kind, statement.tables
         tables = [t for t in named if (settings.captures(t) if t.name else settings.captures_database(t.namespace))]
         if kind == "SAVEPOINT":
@@ -274,7 +283,7 @@ class Stream:
             for table in named:
                 self._migrations.cascades.changed_by_statement(table)
         elif kind == "TEMPORARY" and not settings.captures(statement.effects[0].table):
-            return  # there may be so many that no chunk would ever be written
+            return  # temporary tables can be so frequent that discarding the chunk each time would stall a snapshot
         elif kind == "GRANT":  # it may show more foreign keys
             self._tables.forget_definitions()
             self._migrations.cascades.forget_keys()
@@ -292,7 +301,10 @@ class Stream:
                 transaction.is_begun = True
 
     def _roll_back(self, transaction: Transaction, savepoint: str) -> None:
-        """The binlog has rolled-back rows if their transaction also changed a table that has no transactions."""
+        """Discard a transaction's records back to a savepoint. Raise Unreadable if some were already released.
+
+        The binlog has rolled-back rows if their transaction also changed a non-transactional table.
+        """
         self._incremental.discard_chunk()
         is_undone = transaction.roll_back(savepoint)
         transaction.has_changes = bool(transaction.released or transaction.held)
@@ -303,7 +315,7 @@ class Stream:
             )
 
     def _is_unread(self, table: TableId) -> bool:
-        """Whether the snapshot will read all of a table, and none of its changes are written before."""
+        """Return whether a running snapshot has yet to begin this table, so that its changes are skipped for now."""
         if self._snapshot is None or not self._settings.snapshots(table) or self._settings.snapshot_select(table):
             return False
         return table != self._snapshot.progress.table and table not in self._snapshot.progress.done
@@ -311,6 +323,7 @@ class Stream:
     def _schema_change(
         self, transaction: Transaction, event: Event, kind: str, table: TableId, text: str
     ) -> SourceRecord:
+        """Return a schema change record. It omits the table's definition if a later statement may have changed it."""
         after = self._catalog.describe(table) if kind in ("CREATE", "ALTER") else None
         if after is not None and self._server.mentions_later(self.binlog.file, event.end, table.name):
             after = None
@@ -329,6 +342,7 @@ class Stream:
             raise self._unreadable_change(list(tables), str(error)) from None
 
     def _on_rows(self, event: Event) -> None:
+        """Decode a row event into records, and pass its rows on to cascades, signals and the incremental snapshot."""
         transaction = self._transaction
         if transaction is None or event.body[:6] not in self._tables.by_number:
             raise Unreadable("the offset is inside a transaction. Set it to the position of a GTID or BEGIN event")
@@ -362,12 +376,13 @@ class Stream:
             self._migrations.cascades.changed(filterfalse(self._is_unread, tables))
 
     def _note_signals(self, transaction: Transaction, images: list[list[Any]]) -> None:
+        """Parse rows inserted into the signal table, and hold the signals until the transaction is released."""
         for row, (_, kind, data, *_) in enumerate(images):
             if not transaction.is_written(row) and (signal := parse_signal(self._settings, str(kind), data)):
                 transaction.signals.append(signal)
 
     def _note_changes(self, captured: CapturedTable, op: str, images: list[list[Any]]) -> None:
-        """Keep the waiting chunk from following these changes with older values."""
+        """Drop or update the changed rows in the waiting snapshot chunk, so that it sends no outdated values."""
         try:
             indexes = captured.table.indexes(self._chunks.identity)
         except KeyError:  # the chunk was read after a later change of the table
@@ -387,24 +402,25 @@ class Stream:
     def _add_changes(
         self, transaction: Transaction, event: Event, mapped: Mapped, op: str, images: list[list[Any]]
     ) -> None:
+        """Add a record for each row of an event to the transaction. Skip rows that a snapshot has yet to read."""
         captured, is_read = mapped.captured, mapped.is_read
         events, values = captured.events, captured.values
         source = self._source(transaction, event, captured.table.id)
         nothing: list[Any] = [None] * len(images)
         pairs = {"c": (nothing, images), "d": (images, nothing), "u": (images[::2], images[1::2])}[op]
         for row, pair in enumerate(zip(*pairs, strict=True)):
-            before, after = pair if is_read is None else (each if each and is_read(each) else None for each in pair)
+            before, after = pair if is_read is None else (image if image and is_read(image) else None for image in pair)
             if self._metadata is not None and not transaction.has_changes and (before or after):
                 transaction.has_changes = True
                 name = transaction.gtid or f"file={transaction.start.file},pos={transaction.start.pos}"
                 transaction.add([self._metadata.begin(name, _time_us(transaction, event) // 1000)], row)
-            own = {**source, "row": row} if row else source
+            row_source = {**source, "row": row} if row else source
             if before and after:
-                transaction.add(events.update(values(before), values(after), own), row)
+                transaction.add(events.update(values(before), values(after), row_source), row)
             elif after:
-                transaction.add(events.create(values(after), own), row)
+                transaction.add(events.create(values(after), row_source), row)
             elif before:
-                transaction.add(events.delete(values(before), own), row)
+                transaction.add(events.delete(values(before), row_source), row)
 
 
 def _replaced(new: Any, _: Any) -> Any:

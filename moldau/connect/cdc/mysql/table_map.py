@@ -1,8 +1,10 @@
-"""TABLE_MAP events. With binlog_row_metadata=FULL each describes its table as it was when the rows were written.
+"""Parses TABLE_MAP events, which describe a table as it was when its rows were written.
+
+With binlog_row_metadata=FULL, an event has these parts:
 
     table id, flags, database, table, column count, types, type parameters, NULL bitmap, (tag, length, value)...
 
-So no schema history is needed, and later changes of the table cannot mislabel a value.
+The connector therefore needs no schema history, and later changes of the table cannot mislabel a value.
 """
 
 from __future__ import annotations
@@ -47,21 +49,24 @@ _SIGNS, _CHARSETS, _NAMES, _SETS, _ENUMS, _SHAPES, _KEY, _PREFIX_KEY, _MEMBER_CH
 
 
 def table_id(body: bytes) -> tuple[TableId, int]:
-    """The table's name, and where the rest of the event begins."""
+    """Return the table's name from a TABLE_MAP event, and the offset at which the rest of the event begins."""
     name_at = 10 + body[8]
     end = name_at + 1 + body[name_at]
     return TableId(body[9 : name_at - 1].decode(), body[name_at + 1 : end].decode()), end + 1
 
 
 class TableMap:
-    """`current` is the table in the catalog. It adds defaults and display widths to columns that have not changed.
+    """A parsed TABLE_MAP event: the definition in `table`, and a decoder for each column in `readers`.
 
-    `earlier` is what the statements in the binlog tell. The event itself shows MariaDB's UUID and INET as BINARY.
+    `current` is the table's definition in the catalog. It adds defaults and display widths to unchanged columns.
+    `earlier` is the definition that follows from the DDL in the binlog. It identifies MariaDB's UUID and INET columns,
+    which the event shows as BINARY.
     """
 
     def __init__(
         self, body: bytes, charsets: Charsets, current: Table | None, earlier: KnownTable | None, *, is_mariadb: bool
     ) -> None:
+        """Parse the event's body. Raise Unreadable if it lacks column names or has an unsupported type."""
         self._id, at = table_id(body)
         self._charsets = charsets
         self._is_mariadb = is_mariadb
@@ -84,8 +89,8 @@ class TableMap:
         self._member_charsets = self._charsets_in(tags, _MEMBER_CHARSETS)
         self._members = {_SET: _lists(tags.get(_SETS, b"")), _ENUM: _lists(tags.get(_ENUMS, b""))}
         self._shapes = iter(_numbers(tags.get(_SHAPES, b"")))
-        names = [each.decode() for each in _strings(tags[_NAMES])]
-        known = {each.name: each for each in current.columns} if current else {}
+        names = [name.decode() for name in _strings(tags[_NAMES])]
+        known = {column.name: column for column in current.columns} if current else {}
         declared = _declared_types(names, current, earlier) if is_mariadb else {}
         columns, at = [], 0
         self.readers: list[Reader] = []
@@ -96,20 +101,27 @@ class TableMap:
             columns.append(_completed(Column(name, nullable=bool(nullable >> index & 1), **facts), known.get(name)))
             self.readers.append(reader)
         if is_mariadb:  # the hidden hashes of long unique keys are the last columns
-            columns = [each for each in columns if each.name in known or not each.name.startswith("DB_ROW_HASH_")]
+            columns = [
+                column for column in columns if column.name in known or not column.name.startswith("DB_ROW_HASH_")
+            ]
         key = _numbers(tags.get(_KEY, b"")) or _numbers(tags.get(_PREFIX_KEY, b""))[::2]
-        self.table = Table(self._id, tuple(columns), tuple(names[each] for each in key))
+        self.table = Table(self._id, tuple(columns), tuple(names[index] for index in key))
 
     def _charsets_in(self, tags: dict[int, bytes], tag: int) -> Iterator[str]:
-        """Either a default with exceptions by index or, under the next tag, one collation for each column."""
+        """Return an iterator over the character sets of the columns, from the event's optional metadata.
+
+        The event has either a default collation with exceptions under `tag`, or one collation per column under `tag +
+        1`.
+        """
         collations: Iterator[int] = iter(_numbers(tags.get(tag + 1, b"")))
         if tag in tags:
             default, *pairs = _numbers(tags[tag])
             exceptions = dict(zip(pairs[::2], pairs[1::2], strict=True))
             collations = (exceptions.get(index, default) for index in count())
-        return (self._charsets.by_collation[each] for each in collations)
+        return (self._charsets.by_collation[collation] for collation in collations)
 
     def _column(self, kind: int, parameters: bytes, declared: str | None) -> tuple[dict[str, Any], Reader]:
+        """Return the attributes and the value decoder of the next column, given its binlog type code."""
         if kind in _INTEGERS:
             (name, size), unsigned = _INTEGERS[kind], next(self._signs)
             return {"type": name, "unsigned": unsigned}, cells.integer(size, unsigned=unsigned)
@@ -146,6 +158,7 @@ class TableMap:
         raise Unreadable(f"{self._id} has a column of the unknown type {kind}; add it to table.exclude.list")
 
     def _enumerated(self, kind: int, size: int) -> tuple[dict[str, Any], Reader]:
+        """Return the attributes and the value decoder of an ENUM or SET column."""
         charset = next(self._member_charsets)
         decode = member_text if charset == "binary" else self._charsets.decoder(charset)
         members = tuple(map(decode, next(self._members[kind])))
@@ -153,6 +166,7 @@ class TableMap:
         return {"type": name, "charset": charset, "members": members}, reader(size, members)
 
     def _string(self, kind: int, parameters: bytes, declared: str | None) -> tuple[dict[str, Any], Reader]:
+        """Return the attributes and the value decoder of a text or binary column."""
         charset = next(self._text_charsets)
         is_binary, is_compressed = charset == "binary", kind in (_COMPRESSED_VARCHAR, _COMPRESSED_BLOB)
         names = BINARIES if is_binary else TEXTS
@@ -180,7 +194,11 @@ class TableMap:
 
 
 def _declared_types(names: list[str], current: Table | None, earlier: KnownTable | None) -> dict[str, str]:
-    """By column. The statements are right if all were seen; else the catalog is, unless it lacks the column."""
+    """Return the declared type name of each column.
+
+    Use `earlier`, the definition from the binlog's DDL, if it is complete. Otherwise prefer the catalog's definition,
+    `current`, and use `earlier` only for columns that the catalog lacks.
+    """
     stored = {name: kind.name for name, kind in earlier.columns.items()} if earlier else {}
     columns = current.columns if current else ()
     by_name = {column.name: column.type for column in columns}
@@ -191,6 +209,7 @@ def _declared_types(names: list[str], current: Table | None, earlier: KnownTable
 
 
 def _address(kind: str, content: bytes, size: int) -> str:
+    """Format a binary UUID, INET4 or INET6 value as MariaDB prints it."""
     content = content.ljust(size, b"\0")
     if kind == "uuid":
         return str(uuid.UUID(bytes=content))
@@ -204,6 +223,7 @@ def _address(kind: str, content: bytes, size: int) -> str:
 
 
 def _completed(logged: Column, known: Column | None) -> Column:
+    """Return the catalog's more detailed column, `known`, if it agrees with the binlog's. Otherwise return `logged`."""
     if known is None or (known.type, known.unsigned, known.nullable) != (logged.type, logged.unsigned, logged.nullable):
         return logged
     has_no_logged_size = logged.type in (*INTEGERS, "float", "double", "year", "vector")
@@ -215,31 +235,33 @@ def _completed(logged: Column, known: Column | None) -> Column:
 
 
 def _counted(data: bytes, at: int) -> tuple[bytes, int]:
+    """Read a length-prefixed byte string, and return it with the offset after it."""
     length, at = packed_integer(data, at)
     return data[at : at + length], at + length
 
 
 def _numbers(data: bytes) -> list[int]:
-    found, at = [], 0
+    numbers, at = [], 0
     while at < len(data):
         number, at = packed_integer(data, at)
-        found.append(number)
-    return found
+        numbers.append(number)
+    return numbers
 
 
 def _strings(data: bytes) -> Iterator[bytes]:
     at = 0
     while at < len(data):
-        each, at = _counted(data, at)
-        yield each
+        string, at = _counted(data, at)
+        yield string
 
 
 def _lists(data: bytes) -> Iterator[list[bytes]]:
+    """Yield lists of length-prefixed byte strings. Each list begins with its number of strings."""
     at = 0
     while at < len(data):
         length, at = packed_integer(data, at)
-        found = []
+        strings = []
         for _ in range(length):
-            each, at = _counted(data, at)
-            found.append(each)
-        yield found
+            string, at = _counted(data, at)
+            strings.append(string)
+        yield strings

@@ -1,17 +1,8 @@
-"""Debezium's types cannot hold the following values, so the header `moldau.texts` takes them to a SQL sink.
+"""Converts the cells of a captured MySQL table into Debezium's values.
 
-- A BIGINT UNSIGNED from 2^63 is null in the record, and stops the task if the column is NOT NULL. The sink stores it,
-  and widens a signed column or stops. With `event.converting.failure.handling.mode=skip`, it is null in the copy too.
-- A zero date is null in the record. In a NOT NULL column it is the default, or else 1970-01-01. The sink stores it in
-  MySQL and in a text column. Elsewhere the sink keeps a null with a warning, and stops for the other substitutes.
-- A date with a zero part, such as `2024-00-00`, is treated like a zero date, but the sink also stops for the null.
-- A year below 100 is a year from 1970 to 2069 in the record. The sink stores the original.
-
-With `moldau.rounding=allow`, the sink stores the record's date instead of stopping. So does a sink that an earlier
-release has run, with a warning. A key keeps the record's value, so two rows may get one key; the connector warns.
-
-Implementation:
-One version of a captured table: its cells become Debezium's values, and its changes records.
+Debezium's types cannot hold some values: a BIGINT UNSIGNED from 2^63, a date with zero parts, or a year below 100. The
+record then has a substitute, and the header `moldau.texts` carries the original text to a SQL sink. A key has only the
+substitute, so two rows may get the same key.
 """
 
 from __future__ import annotations
@@ -52,14 +43,14 @@ def source_schema(settings: BinlogSettings) -> Schema:
 def source_block(
     settings: BinlogSettings, table: TableId, time_us: int, file: str, pos: int, snapshot: str = "false", **more: Any
 ) -> dict[str, Any]:
-    """`more`: what only the binlog tells."""
-    own = {"table": table.name or None, "server_id": 0, "gtid": None, "file": file, "pos": pos, "row": 0}
+    """Return the `source` block of a MySQL event. `more` sets fields that only the binlog has, such as `gtid`."""
+    specific = {"table": table.name or None, "server_id": 0, "gtid": None, "file": file, "pos": pos, "row": 0}
     common = events.source_block(settings, table.namespace, time_us, snapshot)
-    return {**common, **own, "thread": None, "query": None, **more}
+    return {**common, **specific, "thread": None, "query": None, **more}
 
 
 class CapturedTable:
-    """`is_read`: its rows come from a snapshot."""
+    """Converts the rows of one definition of a table. `is_read` means that the rows come from a snapshot."""
 
     def __init__(
         self,
@@ -72,19 +63,24 @@ class CapturedTable:
         self._settings = settings
         self.table = table
         # A key must be the same in a snapshot and in a change, or compaction would keep both.
-        key = settings.message_key(table.id, [each.name for each in table.columns], table.key)
-        types = [mapped(settings, table.id, each, padded=not is_read or each.name in key) for each in table.columns]
+        key = settings.message_key(table.id, [column.name for column in table.columns], table.key)
+        types = [
+            mapped(settings, table.id, column, padded=not is_read or column.name in key) for column in table.columns
+        ]
         columns = [
-            events.Column(each.name, schema, each.type_name, each.length, each.scale)
-            for each, (schema, _) in zip(table.columns, types, strict=True)
+            events.Column(column.name, schema, column.type_name, column.length, column.scale)
+            for column, (schema, _) in zip(table.columns, types, strict=True)
         ]
         self.events = events.TableEvents(settings, table.id, columns, table.key, source_schema(settings), transactions)
-        self.used = {each.at for each in (*self.events.fields, *self.events.key_fields)}
+        self.used = {field.at for field in (*self.events.fields, *self.events.key_fields)}
         self._unwarned_keys = {field.at for field in self.events.key_fields}
         self._conversions = [(at, convert) for at, (_, convert) in enumerate(types) if convert and at in self.used]
 
     def values(self, cells: Sequence[Any]) -> list[Any]:
-        """Raises ConfigError for a value that its field cannot hold."""
+        """Convert a row's cells into Debezium's values.
+
+        Raise ConfigError if a value cannot be converted and may not become null.
+        """
         row = list(cells)
         for at, convert in self._conversions:
             if row[at] is not None:
@@ -101,7 +97,7 @@ class CapturedTable:
         return row
 
     def _replaced(self, row: list[Any], at: int, value: Any) -> list[Any]:
-        """The row with another value for a cell, whose text is kept for the header `moldau.texts`."""
+        """Return the row with a substitute value at index `at`, and keep the original's text for `moldau.texts`."""
         text, row[at] = cell_text(self.table.columns[at], row[at]), value
         if text is None:
             return row
@@ -115,9 +111,11 @@ class CapturedTable:
         return InexactRow(row, {**row.texts, at: text} if isinstance(row, InexactRow) else {at: text})
 
     def _not_converted(self, at: int, error: ValueError) -> None:
+        """Count a value that cannot be converted. Raise ConfigError if it may not become null."""
         settings = self._settings
         what = f"a value of {self.table.id}.{self.table.columns[at].name} cannot be converted: {error}"
-        if settings.conversion_failure_mode == "fail" or not self.table.columns[at].nullable:  # 0 would be wrong
+        # A required field would get a wrong zero.
+        if settings.conversion_failure_mode == "fail" or not self.table.columns[at].nullable:
             raise ConfigError(what) from None
         settings.counts["unconverted_values"] += 1
         if settings.conversion_failure_mode == "warn":

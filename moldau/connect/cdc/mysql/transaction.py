@@ -1,4 +1,4 @@
-"""The transaction that is being read from the binlog, and its records that are not yet released."""
+"""Holds the records of a binlog transaction until they can be sent."""
 
 from __future__ import annotations
 
@@ -11,13 +11,16 @@ from moldau.connect.records import SourceRecord
 
 @dataclass
 class Transaction:
-    """Records are held until the commit or a full batch, so that a rollback in the binlog can still remove them."""
+    """The state of the transaction that is being read from the binlog.
+
+    Its records are held until the commit or a full batch, so that a rollback in the binlog can still remove them.
+    """
 
     start: Place
     gtid: str | None = None
     commit_us: int | None = None
     written: tuple[int, int] = (0, 0)  # the event and row before which an earlier run has written everything
-    is_begun: bool = False  # False: it may be a single statement
+    is_begun: bool = False  # false until BEGIN; a single statement may have none
     is_xa: bool = False
     is_tentative: bool = False  # a phase of an ALTER TABLE that is not its commit
     has_migration: bool = False  # the stored state has changed, so the place must move with it
@@ -32,9 +35,11 @@ class Transaction:
     savepoints: dict[str, int] = field(default_factory=dict)
 
     def is_written(self, row: int = 0) -> bool:
+        """Return whether an earlier run has already written this row of the current event."""
         return (self.event, row) < self.written
 
     def add(self, records: list[SourceRecord], row: int = 0) -> None:
+        """Hold the records of a row, or only count them if an earlier run has already written them."""
         if self.is_written(row):
             self.released += len(records)
         else:
@@ -49,7 +54,10 @@ class Transaction:
         self.savepoints[name] = self.released + len(self.held)
 
     def roll_back(self, savepoint: str) -> bool:
-        """To the start if `savepoint` is empty. False if some of the records were released."""
+        """Discard the records after a savepoint, or all records if `savepoint` is empty.
+
+        Return False if some of these records were already released.
+        """
         kept = self.savepoints.get(savepoint, 0) - self.released
         del self.held[max(kept, 0) :]
         return kept >= 0 or self.is_written()

@@ -1,4 +1,4 @@
-"""The chunks of incremental snapshots. Reading them writes nothing to the database."""
+"""Reads the chunks of incremental snapshots from MySQL, without writing anything to the database."""
 
 from __future__ import annotations
 
@@ -25,7 +25,10 @@ _KEY_CHANGED = "its key has changed while it was read"
 
 
 class Chunks:
-    """A chunk's rows are (table, cells). `streamed` gives the end of the last transaction that was read."""
+    """Runs the queries of an incremental snapshot on MySQL. Each row of a chunk is a pair of its table and cells.
+
+    `streamed` returns the end of the last transaction that was read from the binlog.
+    """
 
     def __init__(
         self, settings: BinlogSettings, server: Server, catalog: Catalog, streamed: Callable[[], Place]
@@ -46,12 +49,13 @@ class Chunks:
         return self._opened
 
     def release(self) -> None:
-        """No table waits, and an idle connection would time out."""
+        """Close the connection while no table needs to be read, because an idle connection would time out."""
         if self._opened is not None:
             self._opened.close()
             self._opened = None
 
     def _current(self, name: TableId) -> CapturedTable:
+        """Return a table with its current definition. Raise CannotScan if it is gone or no longer captured."""
         table = self._catalog.describe(name)
         if table is None or not self._settings.captures(name):
             raise CannotScan("it does not exist, or is not captured any more")
@@ -64,13 +68,17 @@ class Chunks:
         return self._current(table).events, source
 
     def visible_end(self) -> Order | None:
+        """Return the end of the binlog, or None while a streamed transaction is not yet visible to queries."""
         try:
             return self._server.log_end() if self._begin_view() else None
         finally:
             self._end_view()
 
     def _begin_view(self) -> bool:
-        """False if a query would miss a streamed transaction: the server sends it shortly before it is visible."""
+        """Prepare a query, and return False if it would miss a transaction that was already streamed.
+
+        The server sends a transaction in the binlog shortly before the transaction becomes visible to queries.
+        """
         streamed = self._streamed()
         if self._server.is_mariadb:
             view = self._server.begin_view(self._connection)
@@ -84,14 +92,18 @@ class Chunks:
 
     @property
     def _lock(self) -> str:
-        """Without GTIDs, only a locking read waits for a streamed transaction of MySQL."""
+        """The locking clause for a chunk's SELECT.
+
+        On MySQL without GTIDs, only a locking read is sure to see a transaction that was already streamed.
+        """
         return "" if self._server.is_mariadb or self._streamed().gtids else " LOCK IN SHARE MODE"
 
     def _prepared(self, scan: TableScan) -> tuple[CapturedTable, KeyOrder]:
+        """Return a scan's table and the key order to read it in. Raise CannotScan if it has no usable key."""
         captured = self._current(scan.table)
         table = captured.table
         names = (scan.surrogate_key,) if scan.surrogate_key else table.key
-        required = {each.name for each in table.columns if not each.nullable}
+        required = {column.name for column in table.columns if not column.nullable}
         if not names or not required.issuperset(names):
             raise CannotScan("it needs a primary key, or a signal whose surrogate-key is a unique NOT NULL column")
         if any(key is not None and len(key) != len(names) for key in (scan.after, scan.last)):
@@ -99,7 +111,10 @@ class Chunks:
         return captured, KeyOrder(table, names)
 
     def _select(self, scan: TableScan, captured: CapturedTable, order: KeyOrder, *clauses: str) -> list[list[Any]]:
-        """`clauses`: conditions, and last what follows them."""
+        """Select rows of a scan's table. Raise CannotScan if the server rejects the query as invalid.
+
+        The last item of `clauses` ends the statement, for example with ORDER BY. The other items are WHERE conditions.
+        """
         table = captured.table
         conditions = [*clauses[:-1], f"({scan.condition}\n)" if scan.condition else "TRUE"]
         wanted = select_list(table, {*captured.used, *order.indexes}) + order.selected_bytes
@@ -118,6 +133,7 @@ class Chunks:
         return order.cursor(rows[0]) if rows else None
 
     def read_chunk(self, scan: TableScan, limit: int) -> Chunk | None:
+        """Read the next `limit` rows of a scan in key order. Return None if the read must be retried."""
         captured, order = self._prepared(scan)
         assert scan.last is not None
         try:

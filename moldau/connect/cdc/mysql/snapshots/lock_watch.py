@@ -1,8 +1,10 @@
 """Ends a snapshot's session when a migration waits for a table that it has locked.
 
-The read holds a metadata lock. ALTER TABLE waits for that lock, and all later statements on the table queue behind the
-ALTER TABLE. The watch runs such a statement itself, which needs no privilege to see other sessions. It has a thread of
-its own, because a connector that is paused or waits for its broker is not polled.
+A snapshot holds a metadata lock on the table. ALTER TABLE waits for that lock, and all later statements on the table
+queue behind the ALTER TABLE. To detect this, the watch runs a SELECT on the table and sees whether it times out. That
+needs no privilege to see other sessions.
+
+The watch has its own thread, because a connector that is paused or waits for its broker is not polled.
 """
 
 from __future__ import annotations
@@ -27,7 +29,10 @@ _TABLES_PER_ROUND = 100
 
 
 class LockWatch:
-    """`tables` are those that `reader` has locked. `yielded` is the one for which that session was ended."""
+    """A thread that kills a snapshot's session, `reader`, when that session blocks a migration.
+
+    The snapshot lists the tables that it has locked in `tables`. After a kill, `yielded` is the table that was blocked.
+    """
 
     def __init__(self, settings: BinlogSettings, reader: Connection) -> None:
         self._settings = settings
@@ -52,6 +57,7 @@ class LockWatch:
                     warnings.warn("%s cannot see whether its snapshot blocks others: %s", self._settings.name, error)
 
     def _watch(self, connection: Connection) -> None:
+        """Probe the locked tables in turn, and kill the snapshot's session as soon as a table is blocked."""
         connection.rows(f"SET lock_wait_timeout = {math.ceil(self._settings.yield_timeout_ms / 1000)}")
         start = 0
         while not self._closed.is_set():

@@ -1,4 +1,4 @@
-"""Reading a table in the order of a key, from a cursor that an offset can hold."""
+"""Builds the SQL that reads a MySQL table in key order, starting from a cursor that can be stored in an offset."""
 
 from __future__ import annotations
 
@@ -16,15 +16,19 @@ from moldau.core.base.errors import ConfigError
 
 _NUMBERED = (*columns.INTEGERS, "year", "bit", "enum", "set")
 _CASTS = {"date": "DATE", "datetime": "DATETIME(6)", "timestamp": "DATETIME(6)", "time": "TIME(6)"}
-_INDEXED_MAX = 3072  # an index has no more bytes of a row
+_INDEXED_MAX = 3072  # the maximum size of an index key in bytes
 _UNBOUNDED = (*columns.TEXTS[3:], *columns.BINARIES[3:])
-# In the others, text may come back from Unicode as other bytes, which have another place in the order.
+# In other character sets, a round trip through Unicode may give different bytes, which sort differently.
 _REVERSIBLE = (None, "latin1", "utf8", "utf8mb3", "utf8mb4", "ucs2", "utf16", "utf16le", "utf32")
-_PORTABLE = re.compile(r"[ !#-9:;<=>A-Z_a-z]*")  # one code in each set; "?" also stands for an unknown one
+# Characters with one code in every character set; not "?", which also replaces unknown characters.
+_PORTABLE = re.compile(r"[ !#-9:;<=>A-Z_a-z]*")
 
 
 class KeyOrder:
-    """The server's order of some columns. Raises KeyError if the table lacks one."""
+    """Builds cursors, conditions and ORDER BY clauses that follow the server's order of a key's columns.
+
+    The constructor raises KeyError if the table lacks one of the columns.
+    """
 
     def __init__(self, table: Table, names: tuple[str, ...]) -> None:
         self.names = names
@@ -33,30 +37,39 @@ class KeyOrder:
         self._terms = self._sortable(map(quoted, names))
         self._width = len(table.columns)
         self._by_bytes = [index for index, column in enumerate(self._columns) if _is_irreversible(column)]
-        # To follow a `select_list`, for the cursor.
+        # Append this to a `select_list`. It selects the raw key bytes that `cursor` needs.
         self.selected_bytes = "".join(f", HEX({quoted(names[index])})" for index in self._by_bytes)
 
     def _sortable(self, terms: Iterable[str]) -> list[str]:
-        """Values of a composite key may differ only after the bytes that a sort compares. Their starts are unique."""
+        """Shorten the long columns of a composite key to the length that an index can hold.
+
+        A sort compares only the start of a long value, and conditions must agree with it. The shortened keys are still
+        unique.
+        """
         return [
             f"LEFT({term}, {_INDEXED_MAX})" if len(self.names) > 1 and _is_long(column) else term
             for term, column in zip(terms, self._columns, strict=True)
         ]
 
     def cursor(self, cells: Sequence[Any]) -> Key:
+        """Return a row's key as JSON values that can be stored in an offset."""
         key = [_stored(column, cells[at]) for at, column in zip(self.indexes, self._columns, strict=True)]
         for index, digits in zip(self._by_bytes, cells[self._width :], strict=False):
             key[index] = {"hex": digits}
         return key
 
     def has_certain_place(self, key: Key) -> bool:
-        """Whether a cursor from the binlog's cells, which have only text, is sure to give the key's bytes back."""
+        """Return whether a key from the binlog can be compared reliably with a cursor.
+
+        Such a key holds decoded text, which in some character sets does not convert back to the same bytes.
+        """
         return all(_PORTABLE.fullmatch(str(key[index])) for index in self._by_bytes)
 
     def order_by(self, direction: str = "") -> str:
         return " ORDER BY " + ", ".join(term + direction for term in self._terms) if self.names else ""
 
     def after(self, cursor: Key) -> str:
+        """Return a SQL condition for the rows whose key is greater than the cursor."""
         literals = self._literals(cursor)
         plain = row_comparison(self._terms, ">", ">", literals)
         exact = self._as_in_index(self._terms, ">", ">", literals)
@@ -65,16 +78,21 @@ class KeyOrder:
         return f"{plain} AND {exact}"  # only the first can use the index
 
     def up_to(self, cursor: Key) -> str:
+        """Return a SQL condition for the rows whose key is less than or equal to the cursor."""
         return self._as_in_index(self._terms, "<", "<=", self._literals(cursor))
 
     def is_after(self, connection: Connection, key: Key, cursor: Key) -> bool:
-        if all(each.type in _NUMBERED for each in self._columns):
+        """Return whether `key` sorts after `cursor`. The server compares all keys that are not integers."""
+        if all(column.type in _NUMBERED for column in self._columns):
             return key > cursor
         condition = self._as_in_index(self._literals(key), ">", ">", self._literals(cursor))
         return bool(connection.value(f"SELECT {condition}") == "1")
 
     def _as_in_index(self, left: Sequence[str], operator: str, last_operator: str, right: Sequence[str]) -> str:
-        """MariaDB's index sorts a CHAR with its padding, also in a collation whose comparisons ignore that."""
+        """Return SQL that compares two keys in the order of their index.
+
+        MariaDB's index sorts a CHAR with its padding, even in a collation whose comparisons ignore the padding.
+        """
         left, right = (list(map(_padded, self._columns, terms)) for terms in (left, right))
         return row_comparison(left, operator, last_operator, right)
 
@@ -83,16 +101,18 @@ class KeyOrder:
 
 
 def _is_irreversible(column: Column) -> bool:
+    """Return whether a column's text may get different bytes in a round trip through Unicode."""
     return column.type in columns.TEXTS and column.charset not in _REVERSIBLE
 
 
 def _padded(column: Column, term: str) -> str:
+    """Wrap a SQL term in RPAD if its column is a CHAR with a NO PAD collation."""
     is_padded = column.type == "char" and "nopad" in (column.collation or "")
     return f"RPAD({term}, {column.length}, ' ')" if is_padded else term
 
 
 def _has_control_character(value: Any) -> bool:
-    """Such a character sorts before the padding."""
+    """Return whether a cursor value has a control character, which sorts before the spaces that pad a CHAR."""
     if isinstance(value, dict):
         value = bytes.fromhex(value["hex"]).decode("latin-1")
     return isinstance(value, str) and any(character < " " for character in value)
@@ -103,15 +123,15 @@ def _is_long(column: Column) -> bool:
 
 
 def row_comparison(left: Sequence[str], operator: str, last_operator: str, right: Sequence[str]) -> str:
-    """Compare two rows column by column, because the servers use no index for a comparison of rows."""
-    found = f"{left[-1]} {last_operator} {right[-1]}"
-    for one, other in zip(left[-2::-1], right[-2::-1], strict=True):
-        found = f"{one} {operator} {other} OR {one} = {other} AND ({found})"
-    return f"({found})"
+    """Return SQL that compares two rows column by column, because `(a, b) > (x, y)` would use no index."""
+    condition = f"{left[-1]} {last_operator} {right[-1]}"
+    for left_term, right_term in zip(left[-2::-1], right[-2::-1], strict=True):
+        condition = f"{left_term} {operator} {right_term} OR {left_term} = {right_term} AND ({condition})"
+    return f"({condition})"
 
 
 def _stored(column: Column, value: Any) -> Any:
-    """A JSON value. ENUM and SET are ordered by their numbers."""
+    """Convert a key's cell to a JSON value for a cursor. ENUM and SET become the numbers by which they sort."""
     kind = column.type
     if kind == "enum":
         if value and value not in column.members:  # the catalog has "?" for a character outside of utf8mb3
@@ -131,7 +151,7 @@ def _stored(column: Column, value: Any) -> Any:
 
 
 def _literal(column: Column, value: Any) -> str:
-    """SQL for a stored value. Nothing of it reaches the statement as it is."""
+    """Return a SQL literal for a cursor value. The value is parsed or hex-encoded, so it cannot inject SQL."""
     kind = column.type
     if kind in _NUMBERED:
         return str(int(value))
@@ -150,11 +170,15 @@ def _literal(column: Column, value: Any) -> str:
 
 
 def select_list(table: Table, wanted: Collection[int]) -> str:
-    """The other columns are NULL, so the user needs no right to read them."""
-    return ", ".join(_selected(each) if at in wanted else "NULL" for at, each in enumerate(table.columns))
+    """Return a SELECT list with the columns at the `wanted` indexes, and NULL in place of each other column.
+
+    The user therefore needs no right to read the other columns.
+    """
+    return ", ".join(_selected(column) if at in wanted else "NULL" for at, column in enumerate(table.columns))
 
 
 def _selected(column: Column) -> str:
+    """Return the SQL expression that selects a column's exact value."""
     if column.type == "vector":  # the driver takes this type for text
         return f"CAST({quoted(column.name)} AS BINARY)"
     # The server prints only six digits of a FLOAT, and rounds a DOUBLE(M,D).
@@ -162,10 +186,10 @@ def _selected(column: Column) -> str:
 
 
 def read_cells(connection: Connection, table: Table, statement: str) -> Iterator[list[Any]]:
-    """The rows of a statement with the table's `select_list`, as they arrive."""
-    parsers = [(at, parse) for at, each in enumerate(table.columns) if (parse := text_parser(each))]
-    for found in connection.stream(statement):
-        row = list(found)
+    """Run a query that uses the table's `select_list`, and yield its rows with parsed values as they arrive."""
+    parsers = [(at, parse) for at, column in enumerate(table.columns) if (parse := text_parser(column))]
+    for fetched in connection.stream(statement):
+        row = list(fetched)
         for at, parse in parsers:
             if row[at] is not None:
                 row[at] = parse(row[at])

@@ -1,30 +1,13 @@
-"""`snapshot.mode` decides when the existing rows are read.
+"""Takes the initial snapshot of MySQL: all tables in one consistent view, each in the order of its key.
 
-| Mode | The rows are read |
-|---|---|
-| `initial` | at the first start |
-| `when_needed` | at the first start, and if the offset cannot be resumed |
-| `always` | at each start of the task; the binlog since its stop is skipped |
-| `initial_only` | at the first start; nothing is streamed |
-| `no_data` | only on a signal; the stream begins at the binlog's end |
-| `never` | only on a signal; the stream begins at the oldest binlog |
-| `recovery` | only on a signal; the stream needs a stored offset |
+An offset during the snapshot has a binlog position and a cursor. The topics then have all rows before the cursor, as
+they were at that position.
 
-An interrupted snapshot resumes after its last committed row. A table without a primary key is read again from its
-start, after a truncate record unless `skipped.operations` names `t` or `d`, and is counted as `repeated_snapshots`.
+After a crash, a new view is opened. First the binlog is read up to the new view's position, skipping the changes of
+rows after the cursor. Then the view is read from the cursor on. In this way no row is sent twice, and no change of a
+row that was already sent is lost.
 
-A table that you add to the include lists is read in chunks while the stream continues. That needs a primary key, but no
-signal table and no right to write. A new table needs no snapshot. A `blocking` signal is carried out as an incremental
-snapshot.
-
-Implementation:
-The initial snapshot: all tables in one consistent view, each in the order of its key.
-
-Every offset says that the topics have the rows before a cursor as they were at the offset's place. After a crash a new
-view is opened. The binlog is read up to the view's place, without the changes of rows after the cursor, and then the
-view is read from the cursor. So no row comes twice, and no change of a row that was read is lost.
-
-The same happens without a crash when the snapshot gives way to a migration, or a table is newer than the view.
+The snapshot also continues in a new view if it blocks a migration, or if a table was altered after the view began.
 """
 
 from __future__ import annotations
@@ -55,14 +38,15 @@ from moldau.connect.records import SourceRecord
 logger = logging.getLogger("moldau.connect")
 
 BATCH_BYTES = 4 << 20  # a batch of large rows ends early
-_IDLE_VIEW_S = 86400  # the server keeps old rows for a view, so it ends that of a connector that stays paused
+# The server ends the view of a paused connector after this time, because it must keep old rows for the view.
+_IDLE_VIEW_S = 86400
 _NEWER_THAN_VIEW = 1412
 
 IsRead = Callable[[Sequence[Any]], bool]
 
 
 class Progress(msgspec.Struct, omit_defaults=True):
-    """Stored in the offset."""
+    """How far a snapshot has come. It is stored in the offset."""
 
     done: list[TableId] = []
     table: TableId | None = None  # partly read
@@ -79,7 +63,10 @@ class _Row(NamedTuple):
 
 
 class Snapshot:
+    """Reads the captured tables in one consistent view, starting from a stored progress."""
+
     def __init__(self, settings: BinlogSettings, server: Server, catalog: Catalog, progress: Progress) -> None:
+        """Open a consistent view, and list the tables that remain to be read."""
         self._settings = settings
         self._server = server
         self._catalog = catalog
@@ -94,15 +81,15 @@ class Snapshot:
             else begin_snapshot(settings, server, self._connection, catalog.captured)
         )
         # Listed after the view began: a table that is created in between is empty there, or the read fails.
-        tables = [each for each in catalog.captured() if settings.snapshots(each) and each not in self._done]
-        self._tables = sorted(tables, key=lambda each: each != progress.table)
+        tables = [table for table in catalog.captured() if settings.snapshots(table) and table not in self._done]
+        self._tables = sorted(tables, key=lambda table: table != progress.table)
         self._partial = catalog.describe(progress.table) if progress.table else None
         if self._partial is None or _key_types(self._partial, self._partial.key) != progress.key_types:
             progress.after = None
         self._rows = self._all_rows()
         self._next: _Row | None = None
         self._previous: CapturedTable | None = None
-        self._opened: deque[CapturedTable] = deque()  # the tables that are reached, and have no record yet
+        self._opened: deque[CapturedTable] = deque()  # tables whose read has begun, and that have no record yet
         self._watch = LockWatch(settings, self._connection)
         self.is_done = False
         self.needs_new_view = False  # a new Snapshot must continue from `progress`
@@ -112,7 +99,11 @@ class Snapshot:
         self._connection.close()
 
     def filter(self, table: Table) -> IsRead | None:
-        """For the binlog before `place`: whether a row is in the topic already. None: write all changes."""
+        """Return a function that tells whether the snapshot has already sent a row of this table.
+
+        While the stream catches up with the view, it writes only the changes of such rows. Return None if it must write
+        all changes of the table.
+        """
         settings, progress = self._settings, self.progress
         if table.id in self._done or not settings.snapshots(table.id) or settings.snapshot_select(table.id):
             return None
@@ -131,7 +122,7 @@ class Snapshot:
         return is_read
 
     def read(self) -> list[SourceRecord]:
-        """The next records. `progress` is after them."""
+        """Return the snapshot's next batch of records, and advance `progress` past them."""
         records: list[SourceRecord] = []
         size, row, history = 0, None, self._settings.history
         try:
@@ -155,6 +146,7 @@ class Snapshot:
         return records
 
     def _give_way(self, error: pymysql.MySQLError) -> None:
+        """Close the view and request a new one if a migration has caused the error. Raise any other error."""
         if self._watch.yielded is not None:
             why = f"another session waits for {self._watch.yielded}"
         elif code_of(error) == _NEWER_THAN_VIEW and not self._settings.previewing:
@@ -167,7 +159,11 @@ class Snapshot:
         self.close()
 
     def _begin_tables(self, last: CapturedTable | None) -> list[SourceRecord]:
-        """The records before the first row of `last`. The tables that were opened before it have no rows."""
+        """Record the start of each opened table up to `last`, and return the records that must precede its rows.
+
+        The tables before `last` are empty, so their end is recorded too. If `last` is None, all opened tables are
+        empty.
+        """
         settings, records = self._settings, []
         while self._opened:
             captured = self._opened.popleft()
@@ -189,6 +185,7 @@ class Snapshot:
         return source_block(self._settings, table, self._time_us, self.place.file, self.place.pos, marker)
 
     def _marker(self, row: _Row) -> str:
+        """Return the value of Debezium's `source.snapshot` for a row, such as "first", "true" or "last"."""
         previous, self._previous = self._previous, row.table
         if self._next is None:
             return "last"
@@ -199,6 +196,7 @@ class Snapshot:
         return "first_in_data_collection" if previous or self._done else "first"
 
     def _note(self, row: _Row, *, is_last: bool) -> None:
+        """Advance `progress` past a row. `is_last` means that the row is the last of its table."""
         table, names = row.table.table, row.order.names
         done = sorted(self._done.union(self._tables[: self._tables.index(table.id) + is_last]))
         is_repeated = self.progress.is_repeated
@@ -208,6 +206,7 @@ class Snapshot:
             self.progress = Progress(done, table.id, names, _key_types(table, names), after, is_repeated)
 
     def _all_rows(self) -> Iterator[_Row]:
+        """Yield the rows of all remaining tables. On MySQL, release each table's metadata lock after reading it."""
         if self._settings.previewing:  # it has no view, and so no transaction yet
             self._connection.rows("START TRANSACTION")
         self._connection.rows("SAVEPOINT unlocked")
@@ -221,7 +220,10 @@ class Snapshot:
         self._settings.gauges["snapshot_tables"] = 0
 
     def _lock(self, table: TableId) -> bool:
-        """Keep DDL out from here on. False if the table is gone; the binlog after the view says where to."""
+        """Take a table's metadata lock, which blocks DDL. Return False if the table no longer exists.
+
+        The binlog then shows later whether the table was dropped or renamed.
+        """
         select = f"SELECT 1 FROM {quoted(*table)} LIMIT 0"
         if self._connection.try_rows(select, NO_SUCH_TABLE, NO_SUCH_DATABASE) is None:
             return False
@@ -229,11 +231,12 @@ class Snapshot:
         return True
 
     def _table_rows(self, table: Table) -> Iterator[_Row]:
-        origin, present = quoted(*table.id), {each.name for each in table.columns}
+        """Yield a table's rows in key order, after the stored cursor if the table is partly read."""
+        origin, present = quoted(*table.id), {column.name for column in table.columns}
         if select := self._settings.snapshot_select(table.id):
             origin = f"({select}\n) AS selected"
             cursor = self._connection.stream(f"SELECT * FROM {origin} LIMIT 0")
-            names = {each[0].lower() for each in cursor.description}
+            names = {column[0].lower() for column in cursor.description}
             cursor.close()
             present = {name for name in present if name.lower() in names}
         captured = CapturedTable(self._settings, table, is_read=True)
@@ -248,6 +251,8 @@ class Snapshot:
 
 
 def _key_types(table: Table, names: tuple[str, ...]) -> str:
-    """What decides the order of a key. A cursor is valid only while it stays the same."""
+    """Return a text that describes how a key's columns sort. A stored cursor is invalid once this text changes."""
     key = [table.columns[at] for at in table.indexes(names)]
-    return ";".join(" ".join((each.name, each.type, each.collation or "", *each.members)).strip() for each in key)
+    return ";".join(
+        " ".join((column.name, column.type, column.collation or "", *column.members)).strip() for column in key
+    )

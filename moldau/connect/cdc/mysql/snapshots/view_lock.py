@@ -1,15 +1,10 @@
-"""A snapshot reads all InnoDB tables in one consistent view.
+"""Opens a snapshot's consistent view at a known position in the binlog.
 
-MariaDB needs no lock for it. On MySQL, table locks or else a global read lock block writers while the view is opened.
-Each attempt waits one second for a lock. A change of a MyISAM table during a snapshot may be in a row and also follow
-it as an event. If a migration waits for a locked table, the snapshot continues in a new view, and counts
-`interrupted_snapshots`.
+MariaDB reports the position without a lock. On MySQL, writers are blocked while the view is opened. Table locks are
+tried before the global read lock, because they do not wait for readers, and managed services allow them.
 
-Implementation:
-Opens a snapshot's view at a known place in the binlog. On MySQL, writers are blocked for that moment.
-
-Writers queue behind a lock that waits, so each attempt waits for one second, and a pause follows it. Table locks come
-first: they do not wait for readers, and managed services allow them.
+Writers also queue behind a lock request that is still waiting. Each attempt therefore waits only one second, and a
+pause follows it.
 """
 
 from __future__ import annotations
@@ -45,8 +40,8 @@ def begin_snapshot(
     settings: BinlogSettings, server: Server, connection: Connection, captured: Callable[[], list[TableId]]
 ) -> Place:
     """Begin a transaction that sees exactly the changes of the captured tables before the returned place."""
-    if server.is_mariadb and (told := server.begin_view(connection)):
-        return server.place_at(told.file, told.pos)
+    if server.is_mariadb and (view := server.begin_view(connection)):
+        return server.place_at(view.file, view.pos)
     if settings.locking_mode == "none":
         # A transaction is in the binlog shortly before it is visible, and before it is among the GTIDs.
         place = server.end_place()
@@ -67,7 +62,7 @@ def begin_snapshot(
                 server.begin_view(connection)
                 place = server.end_place()
                 locker.rows("UNLOCK TABLES")  # raises if the lock was lost
-                if set(tables).issuperset(captured()):  # a new table was not locked
+                if set(tables).issuperset(captured()):  # otherwise a new table was not locked, so try again
                     return place
         if time.monotonic() >= deadline_s:
             raise ConfigError(
@@ -78,12 +73,16 @@ def begin_snapshot(
 
 
 def _block_writers(locker: Connection, tables: Sequence[TableId]) -> bool:
-    """False if no lock was free. Raises MySQLError if the user may take neither kind."""
+    """Block writes to the tables with table locks or the global read lock. Return False if no lock was available.
+
+    Raise MySQLError if the user has the privilege for neither kind of lock.
+    """
     if not tables:
         return True
     denial = None
     try:
-        # One at a time first, each releasing the last: a statement keeps the tables that it has while it waits.
+        # First try each table alone, which releases the previous table. A statement for all tables would block the
+        # tables that it already has while it waits for the others.
         locks = [f"{quoted(*table)} READ" for table in tables]
         if all(_lock(locker, f"LOCK TABLES {listed}") for listed in dict.fromkeys([*locks, ", ".join(locks)])):
             return True
@@ -92,8 +91,9 @@ def _block_writers(locker: Connection, tables: Sequence[TableId]) -> bool:
             raise
         denial = error
     locker.rows("UNLOCK TABLES")
-    # Steady writers can starve a table lock, but not this one. It flushes the tables, though, and then all that use
-    # the table of a long statement wait for its end, even after the attempt has timed out.
+    # Steady writers can starve a table lock, but not the global lock. However, the global lock flushes the tables. If a
+    # long statement uses a table, all other users of that table then wait for the statement to end, even after the lock
+    # attempt has timed out.
     try:
         return not _has_long_statement(locker) and _lock(locker, "FLUSH TABLES WITH READ LOCK")
     except pymysql.MySQLError as error:

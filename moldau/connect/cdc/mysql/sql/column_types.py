@@ -1,4 +1,4 @@
-"""Column types as a statement declares them or the server describes them, and which changes of type keep all values."""
+"""Describes MySQL's column types, and decides which changes of a type keep all values."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _FIXED = ("date", "year", "json", "uuid", "inet4", "inet6")
 
 
 class ColumnType(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
-    """What decides the values that a column can hold. Stored in the offset."""
+    """The parts of a column's type that determine which values it can hold. They are stored in the offset."""
 
     name: str  # as information_schema's DATA_TYPE
     nullable: bool = True
@@ -38,7 +38,7 @@ def type_of(column: Column) -> ColumnType:
 
 
 def declared_type(tokens: Tokens) -> ColumnType:
-    """Take the type at the start of a column's definition, and leave its attributes."""
+    """Parse the type at the start of a column's definition. Attributes such as NOT NULL are read but not consumed."""
     name = tokens.word().lower()
     name = _SYNONYMS.get(name, name)
     arguments = [item.take() for item in tokens.group()]
@@ -67,14 +67,19 @@ def keeps_values(old: ColumnType, new: ColumnType) -> bool:
         return new.members[: len(old.members)] == old.members
     if old.name in ("decimal", "char"):
         return new.size >= old.size and new.scale == old.scale
-    if old.name in ("float", "double"):  # the binlog lacks their digits, so `old` may have those of a later catalog
+    # The binlog lacks their digits, so the digits in `old` may come from a later definition.
+    if old.name in ("float", "double"):
         return not new.size
     # More digits of a second can change the unit of the field, and a longer BINARY pads its values.
     return old.name in (*_SIZED, *_FIXED) and (old.size, old.scale) == (new.size, new.scale)
 
 
 def retyped(old: Mapping[str, ColumnType], new: Mapping[str, ColumnType]) -> list[str]:
-    """Return the columns that changed between binary data, a date or time, and the rest, or from a fraction to text."""
+    """Return the names of the columns whose type has changed to another kind.
+
+    The kinds are binary data, dates and times, and all other types. A change from DECIMAL, FLOAT or DOUBLE to text also
+    counts.
+    """
     fractions = {name.lower() for name, column in old.items() if column.name in ("decimal", "float", "double")}
     kinds = {name.lower(): _kind(column) for name, column in old.items()}
     return [
@@ -92,6 +97,6 @@ def _kind(column: ColumnType) -> str:
 
 
 def _capacity(column: ColumnType, family: tuple[str, ...]) -> int:
-    """In characters or bytes. A TEXT(N) or BLOB(N) is at least as large as N."""
+    """Return how many characters or bytes a text or binary column can hold. For TEXT(N) and BLOB(N), return N."""
     rank = family.index(column.name) - 1
     return column.size or (256**rank - 1)

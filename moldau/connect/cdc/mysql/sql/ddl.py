@@ -1,7 +1,7 @@
-"""What a DDL statement does to the rows and columns of the tables that it names.
+"""Parses DDL statements into their effects on the rows and columns of tables.
 
-The rule: a clause may change rows, unless it is listed here as one that does not. So a clause of a newer server, or
-one that is misread, costs a snapshot and never leaves a wrong copy.
+Every clause is assumed to change rows, except for the clauses that are listed here as harmless. An unknown or misread
+clause therefore costs a snapshot, but never leaves a wrong copy.
 """
 
 from __future__ import annotations
@@ -34,11 +34,11 @@ _STORING_ENGINES = frozenset({"INNODB", "MYISAM", "ARIA", "ROCKSDB"})  # others 
 
 
 class ColumnEdit(NamedTuple):
-    """A column is added (no `old`), dropped (no `new`), renamed or redefined."""
+    """A clause that adds (`old` is None), drops (`new` is None), renames or redefines a column."""
 
     old: str | None
     new: str | None
-    type: ColumnType | None = None  # None: it stays
+    type: ColumnType | None = None  # None if the type does not change
     is_conditional: bool = False  # IF EXISTS, IF NOT EXISTS
     sets_values: bool = False  # existing rows get a default or a computed value
 
@@ -74,7 +74,7 @@ class Hidden(NamedTuple):
 class Altered:
     table: TableId
     columns: list[ColumnEdit] = field(default_factory=list)
-    cause: str | None = None  # the first clause that may have changed rows, whatever the columns were
+    cause: str | None = None  # the first clause that may have changed rows, apart from the edits in `columns`
     drops_constraint: bool = False
 
 
@@ -82,7 +82,7 @@ Effect = Created | Dropped | Moved | Truncated | Hidden | Altered
 
 
 def created(tokens: Tokens, *, replaces: bool, is_conditional: bool) -> Created:
-    """Read what follows CREATE TABLE."""
+    """Parse the rest of a statement after CREATE TABLE."""
     table, columns, like = tokens.table(), {}, None
     # With binlog_format=ROW the server logs a CREATE without the SELECT, and then the rows.
     words = tokens.words()
@@ -97,7 +97,7 @@ def created(tokens: Tokens, *, replaces: bool, is_conditional: bool) -> Created:
 
 
 def moved(tokens: Tokens) -> list[Effect]:
-    """Read what follows RENAME TABLE. The server renames from left to right."""
+    """Parse the rest of a statement after RENAME TABLE. The server renames from left to right."""
     effects: list[Effect] = []
     for item in tokens.items():
         table = item.table()
@@ -107,13 +107,16 @@ def moved(tokens: Tokens) -> list[Effect]:
 
 
 def altered(tokens: Tokens, *, ignores_errors: bool, is_strict: bool) -> list[Effect]:
-    """Read what follows ALTER TABLE. `is_strict`: the session's sql_mode rejects a value that does not fit."""
-    own = Altered(tokens.table())
-    effects: list[Effect] = [own]
+    """Parse the rest of a statement after ALTER TABLE, and return its effects.
+
+    `is_strict` means that the session's sql_mode rejects values that do not fit.
+    """
+    alteration = Altered(tokens.table())
+    effects: list[Effect] = [alteration]
     if ignores_errors or tokens.is_cut:
-        own.cause = "ALTER IGNORE TABLE" if ignores_errors else "a very long ALTER TABLE"
+        alteration.cause = "ALTER IGNORE TABLE" if ignores_errors else "a very long ALTER TABLE"
     if "REORGANIZE" in (words := tokens.words()) and ("VALUES", "IN") in pairwise(words):
-        own.cause = "REORGANIZE PARTITION"  # the server drops the rows whose value is in no list any more
+        alteration.cause = "REORGANIZE PARTITION"  # the server drops the rows whose value is in no list any more
     if tokens.skip("WAIT"):
         tokens.take()
     tokens.skip("NOWAIT")
@@ -123,31 +126,35 @@ def altered(tokens: Tokens, *, ignores_errors: bool, is_strict: bool) -> list[Ef
             continue
         is_list = "PARTITION" in (clause.peek(), clause.peek(1)) or clause.peek() == "ORDER"
         start = " ".join(filter(str.isidentifier, (clause.peek(), clause.peek(1))))
-        if not _read_clause(clause, own, effects, is_strict):
-            own.cause = own.cause or f"ALTER TABLE ... {start}"
+        if not _read_clause(clause, alteration, effects, is_strict):
+            alteration.cause = alteration.cause or f"ALTER TABLE ... {start}"
     return effects
 
 
-def _read_clause(clause: Tokens, own: Altered, effects: list[Effect], is_strict: bool) -> bool:
-    """Add a clause's effects. Return False if it may change rows in a way that they do not describe."""
+def _read_clause(clause: Tokens, alteration: Altered, effects: list[Effect], is_strict: bool) -> bool:
+    """Parse one clause of an ALTER TABLE into `alteration` and `effects`.
+
+    Return False if the clause may change rows in a way that these effects do not describe.
+    """
     words, verb = clause.words(), clause.word()
     if verb in ("ADD", "DROP") and not (clause.skip("COLUMN") or _is_column(clause)):
         if verb == "ADD":
             return "PRIMARY" not in words and words[1] != "SYSTEM"
-        # A foreign key may have cascaded before, and the catalog no longer shows it. CONSTRAINT may name one.
-        own.drops_constraint |= words[1] in ("FOREIGN", "CONSTRAINT")
+        # A dropped foreign key may have cascaded earlier, and the catalog no longer shows it. DROP CONSTRAINT may also
+        # drop a foreign key.
+        alteration.drops_constraint |= words[1] in ("FOREIGN", "CONSTRAINT")
         return words[1] in ("INDEX", "KEY", "CHECK") and "`PRIMARY`" not in words
     if verb in ("ADD", "DROP", "CHANGE", "MODIFY") or (verb == "RENAME" and clause.peek() == "COLUMN"):
         clause.skip("COLUMN")
         is_conditional = clause.skip_condition()
         for item in clause.group() or [clause]:
             if item is clause or _is_column(item):
-                own.columns.append(_column_edit(verb, item, is_strict)._replace(is_conditional=is_conditional))
+                alteration.columns.append(_column_edit(verb, item, is_strict)._replace(is_conditional=is_conditional))
         return "PRIMARY" not in words
     if verb == "RENAME":
         if clause.peek() not in ("INDEX", "KEY"):
             clause.skip("TO", "AS", "=")
-            effects.append(Moved(own.table, clause.table()))
+            effects.append(Moved(alteration.table, clause.table()))
         return True
     if verb in ("EXCHANGE", "CONVERT") and clause.skip_past("TABLE"):
         other = clause.table()
@@ -159,6 +166,7 @@ def _read_clause(clause: Tokens, own: Altered, effects: list[Effect], is_strict:
 
 
 def _column_edit(verb: str, tokens: Tokens, is_strict: bool) -> ColumnEdit:
+    """Parse a column's ADD, DROP, RENAME, CHANGE or MODIFY clause, and decide whether it sets values in rows."""
     name = tokens.name()
     if verb == "DROP":
         return ColumnEdit(name, None)
@@ -174,7 +182,7 @@ def _column_edit(verb: str, tokens: Tokens, is_strict: bool) -> ColumnEdit:
         kind = replace(kind, nullable=False)
     is_computed = is_serial or not _COMPUTING.isdisjoint(words)
     if verb != "ADD":
-        # Text moves to the table's character set, or to the one that is named, which may lack characters.
+        # The text is converted to the table's character set or a named one, which may lack some characters.
         is_recoded = not {"BINARY", "BYTE"}.isdisjoint(words) or (
             not is_strict and kind.name.endswith(("char", "text"))
         )
@@ -184,11 +192,12 @@ def _column_edit(verb: str, tokens: Tokens, is_strict: bool) -> ColumnEdit:
 
 
 def _is_column(tokens: Tokens) -> bool:
+    """Return whether the next tokens define a column, rather than an index, a constraint or a partition."""
     return tokens.peek() not in _NOT_COLUMNS and (tokens.peek(), tokens.peek(1)) not in _NOT_COLUMN_PAIRS
 
 
 def _has_other_engine(words: list[str]) -> bool:
-    """Whether the table's options name an engine that does not simply store its rows."""
+    """Return whether a table's options name an engine that may discard rows or get them elsewhere, like BLACKHOLE."""
     depth, outside = 0, []
     for word in words:
         depth += (word == "(") - (word == ")")

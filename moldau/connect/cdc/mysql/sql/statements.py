@@ -1,4 +1,4 @@
-"""The statements in the binlog: what kind each is, and which tables it names."""
+"""Parses the statements in the binlog far enough to tell their kind and the tables that they name."""
 
 from __future__ import annotations
 
@@ -29,7 +29,10 @@ class Query(NamedTuple):
 
 
 def read_query(body: bytes, charsets: Charsets, *, is_load: bool, is_compressed: bool) -> Query:
-    """A QUERY event: thread, duration, lengths, status variables, the default database, and the statement."""
+    """Decode a QUERY event.
+
+    Its body has the thread, the duration, lengths, status variables, the default database, and the statement.
+    """
     thread, _, name_bytes, _, status_bytes = struct.unpack_from("<IIBHH", body)
     at = 26 if is_load else 13
     status, name_at = body[at : at + status_bytes], at + status_bytes
@@ -44,7 +47,7 @@ def read_query(body: bytes, charsets: Charsets, *, is_load: bool, is_compressed:
 
 
 def _status_number(status: bytes, code: int, size: int) -> int:
-    """The first bytes of a status variable; 0 if the event lacks it."""
+    """Return the first `size` bytes of a QUERY event's status variable as a number, or 0 if it is missing."""
     at = 0
     while at < len(status) and status[at] != code and (status[at] in _STATUS_BYTES or status[at] == _CATALOG):
         at += 1 + (_STATUS_BYTES.get(status[at]) or 1 + status[at + 1])
@@ -52,10 +55,10 @@ def _status_number(status: bytes, code: int, size: int) -> int:
 
 
 class Statement(NamedTuple):
-    """`kind` is CREATE, ALTER, DROP, TRUNCATE, DATABASE, DML, or else the first word.
+    """A parsed statement. `kind` is CREATE, ALTER, DROP, TRUNCATE, DATABASE, DML, or else the first word.
 
-    The table of a DATABASE statement or of a function's call has no name. Those of an UPDATE or DELETE are all names
-    that might be tables.
+    For a DATABASE statement or a function call, `tables` has one entry with the database and an empty table name. For
+    an UPDATE or DELETE, it has every name that might be a table.
     """
 
     kind: str
@@ -65,7 +68,10 @@ class Statement(NamedTuple):
 
 
 def parse_statement(text: str, database: str, *, is_strict: bool = True, folds_names: bool = False) -> Statement:
-    """Read a statement. `database` and `is_strict` are its session's default database and sql_mode."""
+    """Parse a statement into its kind, its tables and its effects.
+
+    `database` is the session's default database. `is_strict` says whether the session's sql_mode is strict.
+    """
     tokens = Tokens.of(text, database, folds_names=folds_names)
     verb = tokens.word()
     if verb == "SET" and tokens.skip("STATEMENT") and tokens.skip_past("FOR"):
@@ -96,6 +102,7 @@ def parse_statement(text: str, database: str, *, is_strict: bool = True, folds_n
 
 
 def _changed_tables(tokens: Tokens) -> tuple[TableId, ...]:
+    """Return the names in an UPDATE or DELETE that may be tables, up to its SET or WHERE."""
     tables = []
     tokens.skip("FROM")
     is_table = True
@@ -107,6 +114,7 @@ def _changed_tables(tokens: Tokens) -> tuple[TableId, ...]:
 
 
 def _definition(tokens: Tokens, verb: str, modifiers: set[str], is_strict: bool) -> Statement:
+    """Parse the rest of a CREATE, ALTER, DROP or RENAME statement."""
     what = tokens.word()
     is_conditional = tokens.skip_condition()
     if what == "INDEX":

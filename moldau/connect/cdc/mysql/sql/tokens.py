@@ -1,4 +1,4 @@
-"""The words, names and literals of an SQL statement, without its comments."""
+"""Splits a SQL statement into words, names and literals, and skips its comments."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _DEPTH = {"(": 1, ")": -1}
 
 
 class Tokens:
-    """A statement that is read from left to right. At its end, every word and name is empty."""
+    """The tokens of a statement, consumed from left to right. After the last token, methods return empty strings."""
 
     def __init__(self, tokens: Iterable[str], database: str, *, folds_names: bool = False) -> None:
         self.database = database.lower() if folds_names else database
@@ -28,7 +28,11 @@ class Tokens:
 
     @classmethod
     def of(cls, text: str, database: str, *, folds_names: bool = False) -> Tokens:
-        """Split a statement. `database` is the default one; `folds_names`: the server has tables in lower case."""
+        """Split a statement into tokens.
+
+        `database` is the session's default database. `folds_names` means that the server stores table names in lower
+        case.
+        """
         tokens = (match["token"] for match in _TOKEN.finditer(text) if match["token"])
         return cls(islice(tokens, _TOKENS_MAX), database, folds_names=folds_names)
 
@@ -48,7 +52,7 @@ class Tokens:
         return self.take().upper()
 
     def skip(self, *words: str) -> bool:
-        """Skip those of the words that come, in this order. Return whether any did."""
+        """Skip each of these optional words, in the given order. Return whether any word was skipped."""
         before = len(self._stack)
         for word in words:
             if self.peek() == word:
@@ -56,14 +60,14 @@ class Tokens:
         return len(self._stack) < before
 
     def skip_past(self, word: str) -> bool:
-        """Skip up to and including a word. Return whether it came."""
+        """Skip tokens up to and including a word. Return whether the word was found."""
         while self._stack:
             if self.word() == word:
                 return True
         return False
 
     def skip_condition(self) -> bool:
-        """Skip IF EXISTS or IF NOT EXISTS. Return whether it came."""
+        """Skip IF EXISTS or IF NOT EXISTS, and return whether it was present."""
         return self.peek() == "IF" and self.skip("IF", "NOT", "EXISTS")
 
     def name(self) -> str:
@@ -92,7 +96,7 @@ class Tokens:
         return [Tokens(item, self.database, folds_names=self._folds_names) for item in items if item]
 
     def group(self) -> list[Tokens]:
-        """Take a list in parentheses, if one comes."""
+        """Take a list in parentheses and return its items. Return an empty list if no parenthesis follows."""
         return self.items() if self.skip("(") else []
 
     def words(self) -> list[str]:

@@ -1,1 +1,1 @@
-"""The values of MySQL's column types: their readers in the binlog, and their schemas in records."""
+"""Decodes the values of MySQL's column types from the binlog, and maps the types to record schemas."""

@@ -1,4 +1,4 @@
-"""MySQL's binary JSON as the text that Debezium writes for it: without spaces, and with exact numbers."""
+"""Converts MySQL's binary JSON to the text that Debezium writes: without spaces, and with exact numbers."""
 
 from __future__ import annotations
 
@@ -16,11 +16,12 @@ _DECIMAL, _DATE, _TIME, _DATETIMES = 246, 10, 11, (7, 12)  # the column types of
 
 
 def json_text(content: bytes) -> str:
-    """The server reads an empty value, which a NOT NULL column may have, as null."""
+    """Convert a binary JSON value to text. An empty value, as in a NOT NULL column, gives "null" as on the server."""
     return _value(content, content[0], 1) if content else "null"
 
 
 def _value(data: bytes, kind: int, at: int) -> str:
+    """Return the JSON text of the binary value of type `kind` at offset `at`."""
     if kind <= _LARGE_ARRAY:
         return _container(data, at, 4 if kind & 1 else 2, is_object=kind <= _LARGE_OBJECT)
     if kind == _LITERAL:
@@ -38,7 +39,11 @@ def _value(data: bytes, kind: int, at: int) -> str:
 
 
 def _container(data: bytes, start: int, width: int, *, is_object: bool) -> str:
-    """The count, the size, the keys' offsets and lengths, and then each value's type and its offset or itself."""
+    """Return the JSON text of a binary object or array.
+
+    The layout is: the count, the size, each key's offset and length, and each value's type and offset. A small value is
+    stored in place of its offset.
+    """
 
     def number(at: int, size: int = width) -> int:
         return int.from_bytes(data[at : at + size], "little")
@@ -61,6 +66,7 @@ def _container(data: bytes, start: int, width: int, *, is_object: bool) -> str:
 
 
 def _counted(data: bytes, at: int) -> bytes:
+    """Read a byte string that is prefixed with its length as a varint."""
     length = shift = 0
     while True:
         length |= (data[at] & 0x7F) << shift
@@ -74,6 +80,7 @@ def _string(content: bytes) -> str:
 
 
 def _opaque(column_type: int, content: bytes) -> str:
+    """Return the JSON text of a SQL value inside binary JSON: a decimal, a date or time, or else Base64."""
     if column_type == _DECIMAL:
         return format(cells.decimal(content[0], content[1])(content, 2)[0], "f")
     if column_type not in (_DATE, _TIME, *_DATETIMES):
