@@ -1,7 +1,6 @@
-"""`AvroFormat` writes container files, with the schemas and values of `AvroConverter`.
+"""Writes Avro container files for the S3 sink, with the schemas and values of `AvroConverter`.
 
-Each schema has its own file. Records without a schema get a file for each set of fields and types. A record with a name
-or value that Avro cannot hold is a bad record.
+Each schema gets its own files. For records without a schema, the schema is inferred from their fields and types.
 """
 
 from __future__ import annotations
@@ -37,7 +36,11 @@ _CODECS: dict[str, Callable[[bytes], bytes]] = {
 
 
 class Avro(FileFormat):
-    """A shape is the text of a schema. A chunk is the number of its values in four bytes, and the values."""
+    """The format of Avro container files.
+
+    The shape of a chunk is the text of its Avro schema. Its content is a four-byte count, followed by the encoded
+    values.
+    """
 
     extension = ".avro"
 
@@ -54,9 +57,10 @@ class Avro(FileFormat):
         self._writers: dict[str, tuple[str, Callable[[Any], bytes]]] = {}
 
     def chunk(self, values: Sequence[Any], schema: Schema | None) -> Chunk:
+        """Encode the values as Avro. Raise Mixed if they have no schema and differ in their types."""
         if schema is None:
             schema = infer_schema(values[0])
-            if any(infer_schema(each) != schema for each in values):
+            if any(infer_schema(value) != schema for value in values):
                 raise Mixed
         if schema.type == "struct" and (names := _valid_log_names(schema.fields)):
             schema = structs.replace(schema, fields={names[name]: field for name, field in schema.fields.items()})
@@ -70,20 +74,22 @@ class Avro(FileFormat):
         return Chunk(text, len(values).to_bytes(4, "big") + b"".join(map(write, values)))
 
     def _writer(self, schema: Schema) -> tuple[str, Callable[[Any], bytes]]:
+        """Return the text of the Avro schema for a Connect schema, and a function that encodes a value."""
         try:
             text, convert = self._converter.schema_text(schema, None), self._converter.mapper(schema)
         except UnsupportedSchema as error:
             raise ValueError(f"Avro cannot hold it: {error}") from None
         parsed = AvroSchema(text)
         write = parsed.typed_writer()
-        if parsed.type.kind == "bytes":  # it writes them without their length, as a topic has them
+        if parsed.type.kind == "bytes":  # the writer omits the length of top-level bytes, as in a Kafka message
             return text, lambda value: _sized(write(convert(value)))
         return text, lambda value: write(convert(value))
 
     def file(self, shape: str, chunks: Sequence[bytes]) -> bytes:
+        """Return a container file with the chunks' values. `shape` is the text of their schema."""
         marker = hashlib.sha256(b"".join(chunks[:1])).digest()[:16]
         meta = ("avro.schema", shape, "avro.codec", self._codec)
-        parts = [b"Obj\x01", _long(2), *(_sized(each.encode()) for each in meta), _long(0), marker]
+        parts = [b"Obj\x01", _long(2), *(_sized(text.encode()) for text in meta), _long(0), marker]
         count, block = 0, bytearray()
         for left, chunk in zip(reversed(range(len(chunks))), chunks, strict=True):
             count += int.from_bytes(chunk[:4], "big")
@@ -95,7 +101,11 @@ class Avro(FileFormat):
 
 
 def _valid_log_names(fields: Collection[str]) -> dict[str, str]:
-    """A parser may gain a field such as log.level, which must not stop the sink. Empty if no name needs to change."""
+    """Map the field names of a log record to distinct names that are valid in Avro.
+
+    A log parser may add a field such as `log.level`, which must not stop the sink. The result is empty if all names are
+    valid, or if the record is not a log record.
+    """
     if all(scrubbed(name) == name for name in fields) or not may_hold_line(fields):
         return {}
     names: dict[str, str] = {}
@@ -110,9 +120,10 @@ def _valid_log_names(fields: Collection[str]) -> dict[str, str]:
 
 
 def _sized(content: bytes) -> bytes:
+    """Prefix the bytes with their length, as Avro encodes bytes and strings."""
     return _long(len(content)) + content
 
 
 def _long(number: int) -> bytes:
-    """Avro's form of a number that is not negative."""
+    """Encode a non-negative number as an Avro long."""
     return uvarint(number << 1)

@@ -1,14 +1,8 @@
-"""Uploads to a bucket get a checksum as soon as the store asks for one, as it does with Object Lock.
+"""Sends the S3 sink's requests to a bucket and translates their errors. The caller retries failures.
 
-The checksum is SHA-256, or `Content-MD5` if the store rejects that. Uploads with `Content-MD5` are slower, because each
-opens a connection.
-
-The bucket's default retention also applies below `commits.dir`. Each file is therefore stored twice, until a lifecycle
-rule expires the noncurrent versions there. If the store rejects the deletion of a staged file, the task warns,
-continues, and tries again at its next start. The store must allow a new version of the commit record.
-
-Implementation:
-The requests that the sink sends to a bucket. It retries no failure of the store.
+Uploads get a checksum once the store asks for one, as a bucket with Object Lock does. The checksum is SHA-256, or
+`Content-MD5` if the store rejects SHA-256. `Content-MD5` is slower, because each upload needs its own client and
+connection.
 """
 
 from __future__ import annotations
@@ -52,11 +46,14 @@ class Clients(NamedTuple):
 
     copy: ObjectStore
     delete: ObjectStore
-    upload: Callable[[Digest, bytes], ObjectStore]  # for this content
+    upload: Callable[[Digest, bytes], ObjectStore]  # returns the client that uploads the given content
 
 
 class Bucket:
-    """Methods raise StoreUnavailable and StoreRejected. `store` serves the requests that have no `clients`."""
+    """Reads and writes the objects of one bucket. All methods can raise StoreUnavailable or StoreRejected.
+
+    Reads use `store`. Writes use `clients` if they are given.
+    """
 
     def __init__(
         self, store: ObjectStore, name: str, clients: Clients | None = None, digest: Digest = Digest.NONE
@@ -80,18 +77,18 @@ class Bucket:
 
     def keys(self, directory: str) -> list[str]:
         with self._request("list", directory):
-            return [each["path"] for page in self._store.list(directory) for each in page]
+            return [entry["path"] for page in self._store.list(directory) for entry in page]
         return []
 
     def put(self, key: str, content: bytes, tags: Mapping[str, str] | None = None) -> None:
         self._upload(key, content, tags=dict(tags or {}))
 
     def replace(self, key: str, content: bytes, before: Version | None) -> None:
-        """Write only if the object is still `before`. Raises Conflict."""
+        """Write the object if its stored version is still `before`. Otherwise raise Conflict."""
         self._upload(key, content, mode="create" if before is None else {"e_tag": before.etag})
 
     def copy(self, source: str, key: str) -> bool:
-        """Returns whether `source` exists."""
+        """Copy the object `source` to `key`. Return False if `source` does not exist."""
         with self._request("write", key, may_be_missing=True):
             self._clients.copy.copy(source, key)
             return True
@@ -102,12 +99,12 @@ class Bucket:
             self._clients.delete.delete(key)
 
     def _upload(self, key: str, content: bytes, **options: Any) -> None:
-        """Change to the next kind of checksum for as long as the store rejects the current one."""
+        """Upload an object. If the store wants another kind of checksum, switch to that kind and try again."""
         while True:
             digest = self._digest
             try:
                 with self._request("write", key):
-                    # One request takes 5 GB, and a crash leaves no parts behind.
+                    # A single request can upload 5 GB and, unlike a multipart upload, leaves no parts after a crash.
                     self._clients.upload(digest, content).put(key, content, use_multipart=False, **options)
                 return
             except StoreRejected as error:
@@ -120,6 +117,7 @@ class Bucket:
 
     @contextmanager
     def _request(self, verb: str, key: str, *, may_be_missing: bool = False) -> Iterator[None]:
+        """Translate the errors of a request. With `may_be_missing`, ignore the error for a missing object."""
         try:
             yield
         except s3.ERRORS as error:
@@ -131,6 +129,7 @@ class Bucket:
 
 
 def _translated(failure: Failure, what: str) -> MoldauError:
+    """Return the exception for a failed request, with a message that starts with `what`."""
     match failure.kind:
         case Kind.NO_BUCKET:
             return StoreRejected(f"{what}: the bucket does not exist; create it, or correct s3.bucket.name")
@@ -146,7 +145,7 @@ def _translated(failure: Failure, what: str) -> MoldauError:
 
 
 def open_bucket(settings: S3Settings) -> Bucket:
-    """Sends no request. Raises StoreRejected."""
+    """Create the bucket's clients without sending a request. Raise StoreRejected for invalid settings."""
     acl = {"x-amz-acl": settings.acl} if settings.acl else {}
     with_sha256 = cache(lambda: _store(settings, acl, has_checksum=True))
 
@@ -165,6 +164,7 @@ def open_bucket(settings: S3Settings) -> Bucket:
 
 
 def _store(settings: S3Settings, headers: dict[str, str], *, has_checksum: bool = False) -> S3Store:
+    """Create an S3 client that sends `headers` with every request and never retries."""
     config, client = s3.address_settings(settings.bucket, settings.url, path_style=settings.path_style)
     config["disable_bulk_delete"] = True
     client["timeout"] = timedelta(milliseconds=settings.timeout_ms)
@@ -200,6 +200,7 @@ def _static_credentials(settings: S3Settings) -> Any:
 
 
 def _proxy(settings: S3Settings, address: str) -> str:
+    """Return the proxy's URL, including the configured user and password."""
     if settings.proxy_user is None:
         return address
     url = urlsplit(address)

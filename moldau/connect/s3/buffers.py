@@ -1,10 +1,6 @@
-"""All open files of a topic partition are written together, so that one offset describes the commit.
+"""Buffers the records of a topic partition, sorted into the files that the S3 sink will write.
 
-They are written when the first `flush.*` or `rotate.*` limit is reached. They are also written when the task stops,
-pauses or loses the partition, and at the end of `--once`.
-
-At `buffer.max.bytes` or `buffer.max.files`, the partitions that hold the most are written. One batch of
-`max.poll.records` can exceed these two limits.
+All open files of a partition are written together, so that one offset describes the commit.
 """
 
 from __future__ import annotations
@@ -21,7 +17,7 @@ from moldau.connect.records import Schema, SinkRecord
 from moldau.connect.s3.commits import File
 from moldau.connect.s3.formats import Chunk, FileFormat, Mixed
 
-# What a value that cannot be written raises. Python's own limit ends a value that is nested too deeply.
+# The errors for a value that cannot be written. A value that is nested too deeply raises RecursionError.
 UNWRITABLE = (ValueError, TypeError, ArithmeticError, RecursionError)
 
 _CHUNK_BYTES = 64  # the memory of a chunk besides its content
@@ -30,14 +26,14 @@ _INFIXES = {"values": "", "keys": ".keys", "headers": ".headers"}
 _TEXT = Schema("string", optional=True)
 _HEADERS = Schema("array", items=Schema("struct", fields={"key": Schema("string"), "value": _TEXT, "base64": _TEXT}))
 
-Shapes = dict[str, Any]  # of a file, by part
+Shapes = dict[str, Any]  # the shape of each part of a file: values, keys, headers
 
 
 class Piece(NamedTuple):
     """Records for the same file."""
 
     directory: tuple[str, str]
-    stem: str  # of a file that begins with them
+    stem: str  # the key, without extension, of a file that begins with these records
     chunks: dict[str, Chunk]  # by part: values, keys, headers
     first: int
     last: int
@@ -45,7 +41,10 @@ class Piece(NamedTuple):
 
 
 def chunks_of(records: Sequence[SinkRecord], formats: Mapping[str, FileFormat]) -> dict[str, Chunk]:
-    """Raises one of UNWRITABLE. Tombstones have no file of values."""
+    """Encode the records into one chunk for each stored part: values, keys and headers.
+
+    Tombstones get no chunk of values. Raise one of UNWRITABLE if the records cannot be written to one file.
+    """
     values = [record.value for record in records]
     chunks = {}
     if None not in values:
@@ -55,17 +54,18 @@ def chunks_of(records: Sequence[SinkRecord], formats: Mapping[str, FileFormat]) 
     if "keys" in formats:
         chunks["keys"] = formats["keys"].chunk([record.key for record in records], _schema(records, "key_schema"))
     if "headers" in formats:
-        headers = [[_header(*each) for each in record.headers] for record in records]
+        headers = [[_header(*header) for header in record.headers] for record in records]
         chunks["headers"] = formats["headers"].chunk(headers, _HEADERS)
     return chunks
 
 
 def by_file(records: Sequence[SinkRecord], formats: Mapping[str, FileFormat]) -> list[list[SinkRecord]]:
-    """Sort records with conflicting types into files, keeping their order. Raises one of UNWRITABLE.
+    """Split records with conflicting types into groups that each fit one file, keeping their order.
 
-    This is much faster than a chunk for each record, because it finds the shape once for each outline.
+    Records with the same field names and types are encoded together, which is much faster than encoding each record
+    alone. Raise one of UNWRITABLE if the encoding fails.
     """
-    outlines = [(id(each.value_schema), _outline(each.value), _outline(each.key)) for each in records]
+    outlines = [(id(record.value_schema), _outline(record.value), _outline(record.key)) for record in records]
     alike: dict[Any, list[SinkRecord]] = {}
     for outline, record in zip(outlines, records, strict=True):
         alike.setdefault(outline, []).append(record)
@@ -78,6 +78,7 @@ def by_file(records: Sequence[SinkRecord], formats: Mapping[str, FileFormat]) ->
 
 
 def _outline(value: Any) -> Any:
+    """Return a hashable summary of a value's field names and types."""
     if type(value) is dict:
         return tuple(value), tuple(map(_outline, value.values()))
     if type(value) is int:
@@ -91,18 +92,19 @@ def _place(
     formats: Mapping[str, FileFormat],
     is_open: Callable[[int], bool] = lambda _: True,
 ) -> int:
-    """The index of the file for these chunks, which is widened or added."""
+    """Return the index of a file that can hold the chunks, widening or adding an entry of `files`."""
     shapes = {part: chunk.shape for part, chunk in chunks.items()}
     for index in range(max(0, len(files) - _CANDIDATES), len(files)):
         if files[index].keys() == shapes.keys() and is_open(index):
             with suppress(Mixed):
-                files[index] = {part: formats[part].joined(files[index][part], each) for part, each in shapes.items()}
+                files[index] = {part: formats[part].joined(files[index][part], shape) for part, shape in shapes.items()}
                 return index
     files.append(shapes)
     return len(files) - 1
 
 
 def _schema(records: Sequence[SinkRecord], attribute: str) -> Schema | None:
+    """Return the key or value schema that all the records share. Raise Mixed if their schemas differ."""
     schemas: list[Schema | None] = list(map(attrgetter(attribute), records))
     if schemas.count(schemas[0]) < len(schemas):
         raise Mixed
@@ -110,6 +112,7 @@ def _schema(records: Sequence[SinkRecord], attribute: str) -> Schema | None:
 
 
 def _header(name: str, content: bytes | None) -> dict[str, str | None]:
+    """Return a header as a dict. Content that is not UTF-8 goes into the field `base64`."""
     try:
         return {"key": name, "value": None if content is None else content.decode()}
     except UnicodeDecodeError:
@@ -126,12 +129,12 @@ class _OpenFile:
 
 
 class PartitionBuffer:
-    """The records since the last commit. `due_s` is when they must be committed, in seconds since 1970."""
+    """Holds a partition's records since the last commit. `due_s` is the Unix time of the next commit."""
 
     def __init__(self, formats: Mapping[str, FileFormat]) -> None:
         self._formats = formats
         self._files: dict[tuple[str, str], list[_OpenFile]] = {}
-        self._shapes: dict[tuple[str, str], list[Shapes]] = {}  # of those files
+        self._shapes: dict[tuple[str, str], list[Shapes]] = {}  # in the same order as `_files`
         self.open_files = 0
         self.size = 0
         self.records = 0
@@ -148,6 +151,7 @@ class PartitionBuffer:
         self.records += piece.records
 
     def _file_for(self, piece: Piece) -> _OpenFile:
+        """Return an open file that can take the piece's records, opening a new file if necessary."""
         files = self._files.setdefault(piece.directory, [])
         shapes = self._shapes.setdefault(piece.directory, [])
         # The records of a file are in the order of their offsets.
@@ -158,6 +162,7 @@ class PartitionBuffer:
         return files[index]
 
     def files(self, tags: Mapping[str, str] | None) -> list[File]:
+        """Return the buffered records as finished files. If `tags` is None, the files get no tags at all."""
         return [
             self._closed(directory[0], file, shapes, tags)
             for directory, files in self._files.items()
@@ -165,9 +170,10 @@ class PartitionBuffer:
         ]
 
     def _closed(self, topic: str, file: _OpenFile, shapes: Shapes, tags: Mapping[str, str] | None) -> File:
+        """Return the finished contents and the tags of an open file."""
         contents = {}
         for part, shape in shapes.items():
             form = self._formats[part]
             contents[_INFIXES[part] + form.extension] = form.file(form.completed(shape, topic), file.chunks[part])
-        own = {"startOffset": str(file.first), "endOffset": str(file.last), "recordCount": str(file.records)}
-        return File(file.stem, contents, {} if tags is None else {**tags, **own})
+        offset_tags = {"startOffset": str(file.first), "endOffset": str(file.last), "recordCount": str(file.records)}
+        return File(file.stem, contents, {} if tags is None else {**tags, **offset_tags})

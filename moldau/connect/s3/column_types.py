@@ -1,23 +1,9 @@
-"""For values without a schema, a Parquet column gets a type that keeps every value.
+"""Infers Parquet column types for values without a schema, and builds their Arrow arrays.
 
-| Values | Result |
-|---|---|
-| A new field | A new column, null in the file's other rows. Beyond 1,000 columns, another file begins. |
-| A field that is null in a whole file | A column of the type that the task last wrote for it, or else no column |
-| Objects and arrays | Structs and lists |
-| Integers and fractions in one field | Doubles, if that changes no number |
-| Other conflicting types in one field | Separate files, so that each value keeps its type |
-| Records whose field names differ only in case | Separate files, because query engines ignore the case |
-| A number that neither int64 nor double can hold | Text, with all its digits |
-| An array of mixed types, an object that is always empty | JSON text |
-| A value that is not an object | The column `value` |
-
-An array or object may have no value inside in a whole file, as with `[]` or `{"a": null}`. It gets the type that the
-task last wrote for it. Without such a type, `parquet.empty.fields` decides:
-
-- `keep` uses Parquet's null type inside. DuckDB combines that with any type if you set `union_by_name = true`, but
-  other engines may read it as INT32.
-- `omit` leaves out the column, so the field reads as null.
+A column's type must keep every value unchanged. Integers and fractions share a column of doubles if no number is
+rounded. Other conflicting types raise Mixed, so that the records go to separate files. A number that neither int64 nor
+double can hold is stored as text. Other values without a Parquet type, such as an array of mixed types, are stored as
+JSON text.
 """
 
 from __future__ import annotations
@@ -55,7 +41,10 @@ _WIDER = {frozenset({"int", "long"}): "long", frozenset({"int", "double"}): "dou
 
 
 class ColumnType(NamedTuple):
-    """`name` is a key of `_ARROW`, digits, json, struct or list. A list has the one field `item`."""
+    """The inferred type of a column.
+
+    `name` is a key of `_ARROW`, or "digits", "json", "struct" or "list". A list has a single field, `item`.
+    """
 
     name: str
     fields: dict[str, ColumnType] = {}
@@ -68,28 +57,33 @@ DIGITS = ColumnType("digits")
 
 
 def inferred(values: Sequence[Any], depth: int = 0) -> ColumnType:
-    """Raises Mixed, but not for a single value: what has no type is JSON text. Raises TypeError and ValueError."""
-    found = NULL
+    """Return a column type that can hold all the values. Raise Mixed if their types conflict.
+
+    A single value never raises Mixed, because it can be stored as JSON text. Raise TypeError or ValueError for a value
+    that cannot be encoded.
+    """
+    common = NULL
     classes = set(map(type, values))
     for kind in classes:
-        own = values if len(classes) == 1 else [each for each in values if type(each) is kind]
+        instances = values if len(classes) == 1 else [value for value in values if type(value) is kind]
         try:
-            one = _of_class(kind, own, depth)
+            class_type = _of_class(kind, instances, depth)
         except Mixed:
             if len(values) > 1:
                 raise
-            one = JSON
-        if one is JSON or one is DIGITS:
-            plain_json(own)  # fails now, when the record can still be rejected
-        found = joined(found, one)
-    return found
+            class_type = JSON
+        if class_type is JSON or class_type is DIGITS:
+            plain_json(instances)  # fails now, when the record can still be rejected
+        common = joined(common, class_type)
+    return common
 
 
 def _of_class(kind: type, values: Sequence[Any], depth: int) -> ColumnType:
+    """Return the column type for values that all have the Python class `kind`, or raise Mixed."""
     if kind is int:
         largest = max(max(values), -min(values) - 1)
         if largest >> 63:
-            return _alone(DIGITS, values) if any(each.bit_length() < 64 for each in values) else DIGITS
+            return _alone(DIGITS, values) if any(value.bit_length() < 64 for value in values) else DIGITS
         return ColumnType("int" if largest < _EXACT_IN_DOUBLE else "long")
     if kind in (Decimal, msgspec.Raw):
         if all(map(_is_double, values)):
@@ -97,7 +91,7 @@ def _of_class(kind: type, values: Sequence[Any], depth: int) -> ColumnType:
         return _alone(DIGITS if kind is Decimal or bytes(values[0])[:1] in b"-0123456789" else JSON, values)
     if kind is str:
         "".join(values).encode()  # raises for a lone surrogate
-    if kind in (datetime, time) and any((each.tzinfo is None) is (kind is datetime) for each in values):
+    if kind in (datetime, time) and any((value.tzinfo is None) is (kind is datetime) for value in values):
         return _alone(JSON, values)
     if kind in _NAMES:
         return ColumnType(_NAMES[kind])
@@ -111,23 +105,29 @@ def _of_class(kind: type, values: Sequence[Any], depth: int) -> ColumnType:
     "".join(names).encode()
     if (repeats := _case_repeats(names)) and repeats > max(map(_case_repeats, values)):
         raise Mixed
-    return _nested("struct", {name: inferred([each.get(name) for each in values], depth + 1) for name in names})
+    return _nested("struct", {name: inferred([value.get(name) for value in values], depth + 1) for name in names})
 
 
 def _alone(kind: ColumnType, values: Sequence[Any]) -> ColumnType:
-    """Others among several values may have a better type."""
+    """Return the fallback type `kind` for a single value.
+
+    Raise Mixed for several values, because some of them may fit a better type.
+    """
     if len(values) > 1:
         raise Mixed
     return kind
 
 
 def _case_repeats(names: Collection[str]) -> int:
-    """Query engines ignore the case of names, and reject or confuse two such columns of one file."""
+    """Count the names that differ from an earlier name only in case.
+
+    Query engines ignore case, so they reject or confuse two such columns in one file.
+    """
     return len(names) - len(set(map(str.lower, names)))
 
 
 def _is_double(number: Decimal | msgspec.Raw) -> bool:
-    """Whether a double prints as the same number, as for 12.50."""
+    """Return whether the number keeps its value when printed as a double, as 12.50 does."""
     try:
         exact = number if isinstance(number, Decimal) else Decimal(bytes(number).decode())
         return Decimal(repr(float(exact))) == exact
@@ -136,11 +136,12 @@ def _is_double(number: Decimal | msgspec.Raw) -> bool:
 
 
 def _nested(name: str, fields: dict[str, ColumnType]) -> ColumnType:
-    return ColumnType(name, fields, max(1, sum(each.columns for each in fields.values())))
+    """Return a struct or list type with these fields, and count its leaf columns."""
+    return ColumnType(name, fields, max(1, sum(field.columns for field in fields.values())))
 
 
 def joined(first: ColumnType, second: ColumnType) -> ColumnType:
-    """The type for the values of both. Raises Mixed."""
+    """Return a type that can hold the values of both types. Raise Mixed if there is none."""
     if first == second or second.name == "null":
         return first
     if first.name == "null":
@@ -149,17 +150,20 @@ def joined(first: ColumnType, second: ColumnType) -> ColumnType:
         if wider := _WIDER.get(frozenset({first.name, second.name})):
             return ColumnType(wider)
         raise Mixed
-    fields = first.fields | {name: joined(first.fields.get(name, NULL), each) for name, each in second.fields.items()}
+    fields = first.fields | {name: joined(first.fields.get(name, NULL), kind) for name, kind in second.fields.items()}
     if _case_repeats(fields) > max(_case_repeats(first.fields), _case_repeats(second.fields)):
         raise Mixed
-    found = _nested(first.name, fields)
-    if found.columns > max(_COLUMNS_MAX, first.columns):
+    merged = _nested(first.name, fields)
+    if merged.columns > max(_COLUMNS_MAX, first.columns):
         raise Mixed
-    return found
+    return merged
 
 
 def updated(known: ColumnType, new: ColumnType) -> ColumnType:
-    """The latest type of each field. Beyond the limit of columns, only the fields of `new` stay."""
+    """Merge `new` into `known`, so that each field has its latest type.
+
+    If the result would have too many columns, return only `new`.
+    """
     if new.name == "null":
         return known
     if new.name != known.name or not (new.fields or known.fields):
@@ -170,7 +174,7 @@ def updated(known: ColumnType, new: ColumnType) -> ColumnType:
 
 
 def without_nulls(kind: ColumnType, known: ColumnType) -> ColumnType:
-    """Give a field that is always null its `known` type, or else leave it out.
+    """Give each field that is always null its type from `known`. Drop the field if it has no known type.
 
     Parquet stores the null type as INT32, which many readers cannot combine with the field's type in other files. It
     stays only where a list or an object would otherwise have no column at all.
@@ -185,7 +189,7 @@ def without_nulls(kind: ColumnType, known: ColumnType) -> ColumnType:
 
 
 def valueless_paths(kind: ColumnType, prefix: str = "") -> list[str]:
-    """The lists and objects that `without_nulls` had to leave with the null type inside."""
+    """Return the paths of the lists and objects that contain only the null type."""
     paths = []
     for name, field in kind.fields.items():
         if field.name != "null":
@@ -194,29 +198,31 @@ def valueless_paths(kind: ColumnType, prefix: str = "") -> list[str]:
 
 
 def without_valueless(kind: ColumnType) -> ColumnType:
-    """Leave those out, unless no column would remain."""
+    """Remove the fields that contain only the null type. Keep them if no column would remain."""
     fields = {name: without_valueless(field) for name, field in kind.fields.items() if _has_values(field)}
     return _nested(kind.name, fields) if fields else kind
 
 
 def _has_values(kind: ColumnType) -> bool:
+    """Return whether any leaf of the type is not the null type."""
     return any(map(_has_values, kind.fields.values())) if kind.fields else kind.name != "null"
 
 
 def array(values: Sequence[Any], kind: ColumnType) -> pa.Array:
+    """Convert the values to an Arrow array of the inferred type."""
     if kind.name == "double" and {Decimal, msgspec.Raw} & set(map(type, values)):
         values = [
-            each if each is None else float(bytes(each) if type(each) is msgspec.Raw else each) for each in values
+            value if value is None else float(bytes(value) if type(value) is msgspec.Raw else value) for value in values
         ]
     if kind.name in _ARROW:
         return pa.array(values, _ARROW[kind.name])
-    if not kind.fields:  # Parquet has no struct without fields either
-        texts = pa.array([None if each is None else plain_json(each).decode() for each in values], pa.string())
+    if not kind.fields:  # stored as text; this includes empty structs, which Parquet lacks
+        texts = pa.array([None if value is None else plain_json(value).decode() for value in values], pa.string())
         is_json = kind != DIGITS and hasattr(pa, "json_")
         return pa.ExtensionArray.from_storage(pa.json_(), texts) if is_json else texts
-    nulls = pa.array([each is None for each in values], pa.bool_())
+    nulls = pa.array([value is None for value in values], pa.bool_())
     if kind.name == "list":
-        lists = [each or () for each in values]
+        lists = [value or () for value in values]
         offsets = pa.array([0, *accumulate(map(len, lists))], pa.int32())
         return pa.ListArray.from_arrays(
             offsets, array(list(chain.from_iterable(lists)), kind.fields["item"]), mask=nulls
@@ -225,5 +231,6 @@ def array(values: Sequence[Any], kind: ColumnType) -> pa.Array:
 
 
 def field_arrays(values: Sequence[Any], kind: ColumnType) -> list[pa.Array]:
-    rows = [each or {} for each in values]
-    return [array([row.get(name) for row in rows], each) for name, each in kind.fields.items()]
+    """Return one Arrow array for each field of a struct type."""
+    rows = [value or {} for value in values]
+    return [array([row.get(name) for row in rows], field) for name, field in kind.fields.items()]

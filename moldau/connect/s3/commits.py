@@ -1,17 +1,4 @@
-"""Files are committed together with their offset, so readers see each record in exactly one final file.
-
-The offset is in the commit record, `COMMITS_DIR/TOPICS_DIR/CONNECTOR/TOPIC/PARTITION/commit`. Without that object, a
-partition resumes at the consumer group's offset. In a versioned bucket, expire the noncurrent versions there.
-
-- A file costs five requests, and a commit costs two more. The store must have read-after-write consistency.
-- A frozen task that wakes after a rebalance cannot commit. Without conditional writes it can, if it froze between
-  checking and writing the commit record. Crashes still repeat nothing.
-- An existing object is never overwritten. A different file with the same name gets the suffix `-1`.
-- A topic that was deleted and created again is read from its start, and its files get the suffix `-g1`. If it was
-  restored from remote storage, or has lost records that the sink has stored, the task fails until you set its offsets.
-
-Implementation:
-Stores the files of a topic partition together with its offset, so that each record is in exactly one file.
+"""Commits the files of a topic partition together with its offset, so each record is in exactly one file.
 
     DIRECTORY/commit                the commit record, in JSON
     DIRECTORY/staged/EPOCH-UNIQUE   a file that readers do not see yet
@@ -19,12 +6,15 @@ Stores the files of a topic partition together with its offset, so that each rec
 A commit has three steps, each of which can be repeated:
 
 1. Upload the files under `staged/`.
-2. Replace the commit record, on the condition that it is unchanged. It has the new offset and the files' final keys.
-3. Copy each file to its key, and then delete the staged ones.
+2. Replace the commit record if it is unchanged. The new record has the offset and the files' final keys.
+3. Copy each file to its final key, and then delete the staged files.
 
-A task that gets the partition first increments the epoch in the record, so step 2 of its predecessor fails from then
-on. It repeats step 3 for the files in the record. Other staged files of earlier epochs can no longer be committed, and
-it deletes them. Nothing depends on a record getting the same directory or file when it is read again.
+A task that gets the partition first increments the epoch in the record, which makes step 2 fail for the previous task.
+The new task then repeats step 3 for the files in the record, and deletes the other staged files of earlier epochs. A
+Kafka record that is read again may safely go to another directory or file.
+
+The store must have read-after-write consistency. Without conditional writes, a task that freezes between checking and
+writing the commit record can still commit after a rebalance.
 """
 
 from __future__ import annotations
@@ -60,7 +50,10 @@ class Fenced(MoldauError):
 
 
 class File(NamedTuple):
-    """The objects of the same records: values, keys and headers. The key of each is `stem` and its extension."""
+    """The objects that hold the values, keys and headers of a group of records.
+
+    The key of each object is `stem` followed by an extension.
+    """
 
     stem: str
     contents: Mapping[str, bytes]  # by extension
@@ -82,7 +75,7 @@ class CommitRecord(msgspec.Struct, frozen=True):
     offset: int | None = None  # the next to read; None: the consumer group's
     altered: bool = False  # a user chose the offset, so it is valid for any topic id
     objects: tuple[StagedObject, ...] = ()
-    last_record: LastRecord | None = None  # as the topic had it; it counts only if it is the one before `offset`
+    last_record: LastRecord | None = None  # as read from the topic; valid only if it is just before `offset`
 
 
 @dataclass
@@ -97,7 +90,10 @@ class Commit:
 
 
 class PartitionCommits:
-    """Methods raise StoreUnavailable, after which the same call can be repeated, and StoreRejected."""
+    """Commits the files and the offset of one topic partition.
+
+    Methods can raise StoreRejected or StoreUnavailable. After StoreUnavailable, the same call can be repeated.
+    """
 
     def __init__(self, bucket: Bucket, directory: str, workers: Workers, *, conditional: bool) -> None:
         self._bucket = bucket
@@ -110,9 +106,12 @@ class PartitionCommits:
         self.record = CommitRecord(_VERSION)
 
     def claim(self, topic_id: str | None, check_restart: Callable[[int], None] = lambda _: None) -> None:
-        """Fence other tasks, and complete their last commit. `check_restart` gets another topic's offset."""
-        found = self._bucket.get(self._key)
-        self.record = record = CommitRecord(_VERSION) if found is None else self._decoded(found.content)
+        """Take over the partition: fence other tasks, and complete their last commit.
+
+        If the topic was created again, `check_restart` is called with the old topic's offset, and may raise.
+        """
+        stored = self._bucket.get(self._key)
+        self.record = record = CommitRecord(_VERSION) if stored is None else self._decoded(stored.content)
         if topic_id and record.topic_id not in (None, topic_id):
             if record.offset is not None and not record.altered:
                 check_restart(record.offset)
@@ -127,9 +126,9 @@ class PartitionCommits:
             raise StoreUnavailable(f"the store does not list {self._key}, which was just written")
         staged = {key.rpartition("/")[2] for key in keys if key.startswith(f"{self._staging}/")}
         # A staged file that could not be deleted is already published. Object Lock would retain each further copy.
-        left = [each for each in record.objects if each.name in staged]
-        self._workers.map(self._publish_if_missing, left)
-        # This task may have been frozen since its write: files of later epochs are not its to delete.
+        leftovers = [entry for entry in record.objects if entry.name in staged]
+        self._workers.map(self._publish_if_missing, leftovers)
+        # This task may have been frozen since its write, so it must not delete the files of later epochs.
         abandoned = [name for name in sorted(staged) if _epoch(name) < self.record.epoch]
         self._delete(abandoned)
 
@@ -140,7 +139,7 @@ class PartitionCommits:
 
     @property
     def fingerprint(self) -> str | None:
-        """That of the record before the offset. A commit that ends inside a batch has none."""
+        """The fingerprint of the last committed record, or None if the commit ended inside a batch."""
         last = self.record.last_record
         return last.fingerprint if last is not None and last.offset + 1 == self.record.offset else None
 
@@ -149,7 +148,7 @@ class PartitionCommits:
         self._write(replace(self.record, token=uuid.uuid4().hex, last_record=LastRecord(offset - 1, LOST)))
 
     def store(self, commit: Commit) -> None:
-        """Raises Fenced."""
+        """Upload, record and publish the commit's files. Raise Fenced if another task owns the partition."""
         if commit.record is None:
             objects = self._stage(commit.files)
             record = replace(self.record, offset=commit.offset, objects=objects, last_record=commit.last_record)
@@ -165,6 +164,7 @@ class PartitionCommits:
         self._delete([staged.name for staged in commit.record.objects])
 
     def _stage(self, files: Sequence[File]) -> tuple[StagedObject, ...]:
+        """Upload the files to the staging directory, and return the staged objects."""
         # One message may have become records for several files in the same directory.
         by_stem: dict[str, list[File]] = {}
         for file in files:
@@ -172,18 +172,22 @@ class PartitionCommits:
         return tuple(itertools.chain.from_iterable(self._workers.map(self._stage_namesakes, list(by_stem.values()))))
 
     def _stage_namesakes(self, files: Sequence[File]) -> list[StagedObject]:
-        """An existing object is never overwritten: the file gets a suffix, unless that object is identical."""
+        """Stage files that would have the same name, and give each a free final key.
+
+        An existing object is never overwritten. A file is skipped if the existing object is identical, and otherwise
+        gets a suffix.
+        """
         generation = f"-g{self.record.generation}" if self.record.generation else ""
         suffixes = (f"{generation}-{number}" if number else generation for number in itertools.count())
         staged = []
         for file in files:
             for suffix in suffixes:
-                contents = {file.stem + suffix + extension: each for extension, each in file.contents.items()}
+                contents = {file.stem + suffix + extension: body for extension, body in file.contents.items()}
                 sizes = {key: self._bucket.size(key) for key in contents}
                 if all(size is None for size in sizes.values()):
                     staged += [self._upload(key, content, file.tags) for key, content in contents.items()]
                     break
-                if all(sizes[key] == len(each) and self._content(key) == each for key, each in contents.items()):
+                if all(sizes[key] == len(body) and self._content(key) == body for key, body in contents.items()):
                     break
         return staged
 
@@ -194,12 +198,16 @@ class PartitionCommits:
         return StagedObject(name, key, len(content))
 
     def _write(self, record: CommitRecord) -> None:
-        """The read finds a write whose response was lost. It also fences where the store ignores conditions."""
-        found = self._bucket.get(self._key)
-        token = "" if found is None else self._decoded(found.content).token
+        """Replace the commit record. Raise Fenced or Conflict if another task has changed it.
+
+        Reading the record first detects an earlier write whose response was lost. The read also fences this task if the
+        store ignores conditions.
+        """
+        stored = self._bucket.get(self._key)
+        token = "" if stored is None else self._decoded(stored.content).token
         if token == self.record.token:
             if self._conditional:
-                self._bucket.replace(self._key, msgspec.json.encode(record), found)
+                self._bucket.replace(self._key, msgspec.json.encode(record), stored)
             else:
                 self._bucket.put(self._key, msgspec.json.encode(record))
         elif token != record.token:
@@ -209,6 +217,7 @@ class PartitionCommits:
         self.record = record
 
     def _publish(self, staged: StagedObject) -> None:
+        """Copy a staged object to its final key, and check that the copy is complete."""
         source = f"{self._staging}/{staged.name}"
         was_copied = self._bucket.copy(source, staged.key)
         # S3 may report a failed copy in the body of a response with the status 200.
@@ -230,14 +239,14 @@ class PartitionCommits:
             self._warnings.warn("%s. Staged files stay, and each start of the task tries to delete them", error)
 
     def _discard(self, objects: Sequence[StagedObject]) -> None:
-        """Delete a fenced task's files, unless its commit did succeed and the successor still has to copy them."""
+        """Delete a fenced task's staged files. Keep committed files, which the next task still has to copy."""
         content = self._content(self._key)
         committed = set(self._decoded(content).objects) if content else set()
         self._delete([staged.name for staged in objects if staged not in committed])
 
     def _content(self, key: str) -> bytes | None:
-        found = self._bucket.get(key)
-        return None if found is None else found.content
+        stored = self._bucket.get(key)
+        return None if stored is None else stored.content
 
     def _decoded(self, content: bytes) -> CommitRecord:
         try:
@@ -250,5 +259,6 @@ class PartitionCommits:
 
 
 def _epoch(name: str) -> float:
+    """Return the epoch in a staged file's name, or infinity if the name has none."""
     epoch = name.partition("-")[0]
     return int(epoch) if epoch.isdecimal() else float("inf")

@@ -1,9 +1,7 @@
-"""A failed request to the store is either retried or fails the task.
+"""The errors that the S3 sink raises for failed requests.
 
-Timeouts, lost connections, 5xx and 429 are retried without a limit. Meanwhile the task stays in its group, reads
-nothing, and shows the error in its status. Other errors, such as a missing permission or a proxy's 404, fail the task.
-
-A stop cannot cancel a request to a silent store, and then takes `task.shutdown.graceful.timeout.ms`.
+Timeouts, lost connections, 5xx and 429 raise StoreUnavailable, which is retried without a limit. Other failures raise
+StoreRejected, which fails the task.
 """
 
 from __future__ import annotations

@@ -1,11 +1,4 @@
-"""`JsonFormat` and `ByteArrayFormat` need no schema.
-
-`JsonFormat` writes one value per line, as `JsonConverter` does. Numbers without a schema keep their digits.
-`ByteArrayFormat` is for `ByteArrayConverter` and `StringConverter`.
-
-Implementation:
-What a file format does, and the formats that need no schema: JSON lines and bytes.
-"""
+"""Defines the interface of the S3 sink's file formats, and implements JSON lines and raw bytes."""
 
 from __future__ import annotations
 
@@ -31,40 +24,44 @@ class Mixed(ValueError):
 
 
 class Chunk(NamedTuple):
-    """Values in a compact form, and what a file must be like to hold them."""
+    """A group of encoded values. `shape` is the schema or type that a file needs to hold them."""
 
     shape: Any
     content: bytes
 
 
 class FileFormat(Protocol):
+    """Encodes values into chunks, and assembles chunks into a file."""
+
     extension: str
 
     def chunk(self, values: Sequence[Any], schema: Schema | None) -> Chunk:
-        """Raises ValueError. If there are several values, each may still be valid by itself."""
+        """Encode the values for one file. Raise ValueError if a value is invalid or the values conflict."""
 
     def joined(self, first: Any, second: Any) -> Any:
-        """The shape of a file for chunks of both shapes. Raises Mixed."""
+        """Return the shape (schema) of a file that can hold chunks of both shapes, or raise Mixed."""
         if first != second:
             raise Mixed
         return first
 
     def completed(self, shape: Any, topic: str) -> Any:
-        """The shape in which a file of this topic is written, once it has all its chunks."""
+        """Return the final shape (schema) for a file of this topic, once the file has all its chunks."""
         del topic
         return shape
 
     def file(self, shape: Any, chunks: Sequence[bytes]) -> bytes:
-        """The same chunks give the same bytes."""
+        """Return the content of a file with these chunks. The same chunks always give the same bytes."""
 
 
 def plain_json(value: Any) -> bytes:
-    """The JSON of a value without a schema. Decimals are numbers, times are ISO 8601, and bytes are base64."""
+    """Encode a value without a schema as JSON, with decimals as numbers, ISO 8601 times and base64 bytes."""
     content = _ENCODER.encode(value)
     return _ENCODER.encode(with_non_finite_as_text(value)) if b"null" in content else content
 
 
 class _Concatenated(FileFormat):
+    """A format whose files are the concatenated chunks, optionally compressed with gzip."""
+
     def __init__(self, settings: S3Settings, extension: str) -> None:
         self._is_gzip = settings.compression == "gzip"
         self._level = settings.compression_level
@@ -83,7 +80,7 @@ class JsonLines(_Concatenated):
 
     def chunk(self, values: Sequence[Any], schema: Schema | None) -> Chunk:
         if schema is not None:
-            return Chunk(None, b"".join(to_json(each, self._numeric, schema) + b"\n" for each in values))
+            return Chunk(None, b"".join(to_json(value, self._numeric, schema) + b"\n" for value in values))
         values = list(values)  # `encode_lines` never frees its iterator over another kind of sequence
         content = _ENCODER.encode_lines(values)
         return Chunk(None, _ENCODER.encode_lines(with_non_finite_as_text(values)) if b"null" in content else content)
@@ -93,7 +90,7 @@ class Bytes(_Concatenated):
     def __init__(self, settings: S3Settings) -> None:
         super().__init__(settings, settings.bytes_extension)
         separator = _ESCAPE.sub(
-            lambda found: chr(int(found[1], 16)) if found[1] else _ESCAPED.get(found[2], found[2]),
+            lambda match: chr(int(match[1], 16)) if match[1] else _ESCAPED.get(match[2], match[2]),
             settings.bytes_separator,
         )
         self._separator = separator.encode(errors="replace")
@@ -102,5 +99,5 @@ class Bytes(_Concatenated):
         del schema
         if not {bytes, str, type(None)}.issuperset(map(type, values)):
             raise ValueError("ByteArrayFormat writes only bytes and text; use ByteArrayConverter or StringConverter")
-        contents = (each.encode() if type(each) is str else each or b"" for each in values)
+        contents = (value.encode() if type(value) is str else value or b"" for value in values)
         return Chunk(None, self._separator.join(contents) + self._separator)

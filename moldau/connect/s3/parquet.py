@@ -1,8 +1,7 @@
-"""`ParquetFormat` takes its columns from the Connect schema, and each schema has its own files.
+"""Writes Parquet files for the S3 sink.
 
-All columns are nullable, and a missing field is the same as a null. A decimal has up to 38 digits, and a decimal
-without a fixed scale is text. Without a schema, or if the schema's types cannot hold a record, the columns follow the
-values.
+The columns come from the Connect schema and are all nullable. Each schema gets its own files. If a record has no schema
+or does not fit its schema, the columns are inferred from its values.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ logger = logging.getLogger("moldau.connect")
 
 _VALUE = "value"  # the column of values that are not objects
 _TOPICS_MAX = 1000
-# Values are Python objects only for this many bytes of chunks at a time.
+# Limits on how much of a file is unpickled into Python objects at a time.
 _SLICE_BYTES = 1 << 20
 _SLICE_CELLS = 1 << 20
 _ROW_GROUP_BYTES = 32 << 20
@@ -49,7 +48,11 @@ _INFIXES = {"none": "", "gzip": ".gz", "brotli": ".br"}
 
 
 class Parquet(FileFormat):
-    """A shape is an Arrow type or a `ColumnType`. A chunk is a pickled list, which never leaves this process."""
+    """The format of Parquet files.
+
+    The shape of a chunk is an Arrow type or a `ColumnType`. Its content is a pickled list, which never leaves this
+    process.
+    """
 
     def __init__(self, settings: S3Settings) -> None:
         self._codec = settings.parquet_codec.replace("uncompressed", "none")
@@ -62,6 +65,7 @@ class Parquet(FileFormat):
         self._known: dict[str, ColumnType] = {}  # by topic: the latest type of each field in earlier files
 
     def chunk(self, values: Sequence[Any], schema: Schema | None) -> Chunk:
+        """Determine the Parquet type of the values, and pickle them until their file is written."""
         if schema is not None:
             try:
                 convert, arrow_type = self._mappers.get(schema), self._arrow_types.get(schema)
@@ -69,7 +73,7 @@ class Parquet(FileFormat):
                 pa.array(rows, arrow_type)
                 return Chunk(arrow_type, pickle.dumps(rows))
             except (ValueError, TypeError, ArithmeticError, pa.ArrowException):
-                # A value that its type cannot hold, such as the timestamp "infinity", is written like one without.
+                # A value that does not fit its type, such as the timestamp "infinity", is written without its schema.
                 if len(values) > 1:
                     raise Mixed from None
         return Chunk(column_types.inferred(values), pickle.dumps(values))
@@ -82,6 +86,7 @@ class Parquet(FileFormat):
         return first
 
     def completed(self, shape: Any, topic: str) -> Any:
+        """Return a file's final column types. An all-null field gets its type from the topic's earlier files."""
         if not isinstance(shape, ColumnType):
             return shape
         known = self._known.pop(topic, column_types.NULL)
@@ -99,6 +104,7 @@ class Parquet(FileFormat):
         return column_types.without_valueless(shape) if self._omits_valueless else shape
 
     def file(self, shape: Any, chunks: Sequence[bytes]) -> bytes:
+        """Return a Parquet file with the chunks' values. `shape` has the column types."""
         output = pa.BufferOutputStream()
         with pq.ParquetWriter(output, _table([], shape).schema, compression=self._codec, store_schema=False) as writer:
             tables, size = [], 0
@@ -115,6 +121,7 @@ class Parquet(FileFormat):
 
 
 def _slices(chunks: Sequence[bytes], rows_max: int | None) -> Iterator[list[Any]]:
+    """Unpickle the chunks, and yield their values in lists of limited size."""
     values: list[Any] = []
     size = 0
     for chunk in chunks:
@@ -128,6 +135,7 @@ def _slices(chunks: Sequence[bytes], rows_max: int | None) -> Iterator[list[Any]
 
 
 def _table(values: list[Any], shape: Any) -> pa.Table:
+    """Convert values to an Arrow table, with a column for each field or the single column `value`."""
     if not isinstance(shape, ColumnType):
         column = pa.array(values, shape)
         if pa.types.is_struct(shape):
@@ -139,6 +147,8 @@ def _table(values: list[Any], shape: Any) -> pa.Table:
 
 
 class _Values(ValueMapper):
+    """Converts Connect values for Arrow. Unions stay structs, and maps become lists of pairs."""
+
     def union(self, schema: Schema) -> None:
         del schema
 
@@ -148,14 +158,14 @@ class _Values(ValueMapper):
 
 
 def _arrow_type(schema: Schema | None) -> pa.DataType:
-    """Raises ValueError."""
+    """Return the Arrow type for a Connect schema. Raise ValueError if Parquet cannot represent it."""
     if schema is None:
         return pa.string()
     match schema.type:
         case "struct":
             if not schema.fields:
                 raise ValueError("Parquet has no struct without fields")
-            return pa.struct([(name, _arrow_type(each)) for name, each in schema.fields.items()])
+            return pa.struct([(name, _arrow_type(field)) for name, field in schema.fields.items()])
         case "array":
             return pa.list_(_arrow_type(schema.items))
         case "map":

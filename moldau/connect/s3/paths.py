@@ -1,19 +1,7 @@
-"""An object's key is `TOPICS_DIR/TOPIC/DIRECTORY/TOPIC+PARTITION+OFFSET`, as with Confluent's partitioners.
+"""Chooses the directory and the object key for each record, as Confluent's partitioners do.
 
-| `partitioner.class` | Directory |
-|---|---|
-| `DefaultPartitioner` | `partition=0` |
-| `FieldPartitioner` | `NAME=VALUE` for each field in `partition.field.name`; `a.b` is a nested field |
-| `DailyPartitioner`, `HourlyPartitioner` | `year=2026/month=03/day=14`, and `/hour=09` |
-| `TimeBasedPartitioner` | `path.format`, for the start of each `partition.duration.ms` (by default, a second) |
-
-- Field values are percent-encoded. A null or missing value is `__HIVE_DEFAULT_PARTITION__`. A value above 160 encoded
-  characters is truncated and ends with a hash, but the file keeps the whole value.
-- `path.format` has Joda-Time's letters `yYxwMdDeEHkKhmsa`. The year is the ISO week year if the pattern has `ww`, and
-  otherwise the calendar year.
-- A record without a valid time is a bad record, to which `errors.tolerance` applies.
-- If a transform changes the topic, the directory has the new name and the file has the original name.
-- In DuckDB, a directory such as `year=2026` hides a field of that name, unless you set `hive_partitioning = false`.
+A key has the form `TOPICS_DIR/TOPIC/DIRECTORY/TOPIC+PARTITION+OFFSET`. Depending on `partitioner.class`, DIRECTORY
+comes from the record's partition, fields or time. Times are formatted with Joda-Time patterns.
 """
 
 from __future__ import annotations
@@ -65,7 +53,10 @@ _NUMBERS: dict[str, Callable[[datetime], int]] = {
 
 
 def escaped(text: str, longest: int = _VALUE_MAX) -> str:
-    """Percent-encoded, as Hive, Spark and DuckDB read it. Long text is cut, and ends with a hash of all of it."""
+    """Percent-encode text for a directory name, in the form that Hive, Spark and DuckDB read.
+
+    A result longer than `longest` is truncated, and ends with a hash of the whole text.
+    """
     content = text.encode(errors="surrogatepass")
     safe = quote(content, safe="") if text.strip(".") else text.replace(".", "%2E")
     if len(safe) <= longest:
@@ -77,15 +68,15 @@ def escaped(text: str, longest: int = _VALUE_MAX) -> str:
 
 
 def joined(*parts: str) -> str:
-    """A key without empty directories."""
+    """Join the parts into an object key, leaving out empty directory names."""
     return "/".join(filter(None, "/".join(parts).split("/")))
 
 
 class Paths:
-    """Methods raise ValueError for a record that has no directory."""
+    """Computes the directories and keys of records. Methods raise ValueError for an unsuitable record."""
 
     def __init__(self, settings: S3Settings) -> None:
-        """Raises BadSettings."""
+        """Prepare the configured partitioner. Raise BadSettings if its settings are invalid."""
         self._settings = settings
         self._reminders = LogLimiter(logging.getLogger("moldau.connect"), interval_ms=60_000)
         self._kind = settings.partitioner.removesuffix("Partitioner")
@@ -102,6 +93,7 @@ class Paths:
         self._check_keys()
 
     def _period(self) -> tuple[int, list[Callable[[datetime], str]]]:
+        """Return the time span of a directory in ms, and the functions that format the parts of its name."""
         settings, daily = self._settings, ["'year'=YYYY", "'month'=MM", "'day'=dd"]
         duration_ms, pattern = {
             "Daily": (DAY_MS, self._delimiter.join(daily)),
@@ -117,6 +109,7 @@ class Paths:
         return max(duration_ms, 1000), [_formatter(token, is_english, is_week_year) for token in tokens]
 
     def _check_keys(self) -> None:
+        """Raise BadSettings if a setting would make object keys invalid."""
         settings = self._settings
         texts = {
             "topics.dir": settings.topics_dir,
@@ -134,7 +127,11 @@ class Paths:
             raise BadSettings(dict.fromkeys(bad, why))
 
     def times(self, records: Sequence[SinkRecord], now_ms: int) -> Sequence[int]:
-        """The time of each record, if the settings use it. A tombstone has no field, and counts as the earliest."""
+        """Return the time of each record in ms, as `timestamp.extractor` defines it.
+
+        If the settings do not use the time, all records get `now_ms`. If the time comes from a field, a tombstone gets
+        0.
+        """
         if self._settings.extractor == "Wallclock" or not (self._is_timed or self._settings.rotate_ms > 0):
             return [now_ms] * len(records)
         if self._settings.extractor == "Record":
@@ -143,12 +140,15 @@ class Paths:
                 raise ValueError("it has no timestamp, which timestamp.extractor=Record requires")
         else:
             name = self._settings.timestamp_field
-            times = [0 if each.value is None else self._millis(_field(each.value, name), name) for each in records]
+            times = [
+                0 if record.value is None else self._millis(_field(record.value, name), name) for record in records
+            ]
         if min(times) < _FIRST_MS or max(times) > _LAST_MS:
             raise ValueError("its time, in milliseconds since 1970, is not within the years 1 to 9999")
         return times
 
     def _millis(self, value: Any, name: str) -> int:
+        """Convert the value of the timestamp field `name` to milliseconds since 1970."""
         if type(value) is int:
             if _SECONDS.start <= value < _SECONDS.stop:
                 self._reminders.warn(_IN_SECONDS, name, value)
@@ -165,31 +165,33 @@ class Paths:
         return (at.replace(tzinfo=at.tzinfo or self._zone) - _EPOCH) // _MS
 
     def partitions(self, records: Sequence[SinkRecord], times: Sequence[int]) -> list[str]:
-        """The directory of each record below its topic's. The records are from one topic partition."""
+        """Return each record's directory below the topic directory. The records are from one partition."""
         if self._is_timed:
-            found = [self._of_second(each // 1000) for each in times]
+            paths = [self._of_second(at_ms // 1000) for at_ms in times]
         elif self._kind == "Field":
-            found = [self._field_directory(each.value) if each.value is not None else "" for each in records]
+            paths = [self._field_directory(record.value) if record.value is not None else "" for record in records]
         else:
-            found = [f"partition={records[0].partition}"] * len(records)
+            paths = [f"partition={records[0].partition}"] * len(records)
         if self._settings.null_values != "write":
-            return found
+            return paths
         tombstones = self._settings.tombstone_directory
-        return [tombstones if each.value is None else path for each, path in zip(records, found, strict=True)]
+        return [tombstones if record.value is None else path for record, path in zip(records, paths, strict=True)]
 
     def _time_directory(self, second: int) -> str:
-        """Periods are counted in local time, so that a day begins at midnight."""
+        """Return the directory for a Unix time. Periods follow local time, so a day begins at midnight."""
         local_ms = self._local_ms(second * 1000)
         start = _EPOCH + max(local_ms - local_ms % self._duration_ms, _FIRST_MS) * _MS
         return "".join(part(start) for part in self._pattern)
 
     def _local_ms(self, millis: int) -> int:
+        """Add the configured zone's UTC offset to a time in milliseconds."""
         return millis + ((_EPOCH + millis * _MS).astimezone(self._zone).utcoffset() or timedelta()) // _MS
 
     def _field_directory(self, value: Any) -> str:
         return self._delimiter.join(f"{key}={self._text(_field(value, name), name)}" for name, key in self._fields)
 
     def _text(self, value: Any, name: str) -> str:
+        """Return the value of the partition field `name` as text for a directory name."""
         if isinstance(value, str):
             return self._escaped(value) if len(value) <= _VALUE_MAX else escaped(value)
         if isinstance(value, dict | list | bytes):
@@ -197,7 +199,10 @@ class Paths:
         return NULL if value is None else str(value).lower() if isinstance(value, bool) else escaped(str(value))
 
     def stem(self, topic: str, partition: str, origin: TopicPartition, offset: int) -> str:
-        """A key without its extension. The name has the original topic: transforms may route several into one."""
+        """Return the object key, without extension, for a file that starts at `offset`.
+
+        The file name has the original topic, because transforms may route several topics into one.
+        """
         settings = self._settings
         name = settings.file_delimiter.join([origin.topic, str(origin.partition), f"{offset:0{settings.offset_width}}"])
         stem = joined(self._delimiter.join(filter(None, [settings.topics_dir, escaped(topic, 249), partition, name])))
@@ -206,14 +211,14 @@ class Paths:
         return stem
 
     def next_scheduled_ms(self, now_ms: int) -> int:
-        """The next multiple of rotate.schedule.interval.ms since midnight. The schedule begins again each day."""
+        """Return the next rotation time: a multiple of `rotate.schedule.interval.ms` after local midnight."""
         period_ms, of_day = self._settings.schedule_ms, self._local_ms(now_ms) % DAY_MS
         wait_ms = period_ms - of_day % period_ms
         return now_ms + (min(wait_ms, DAY_MS - of_day) if period_ms <= DAY_MS else wait_ms)
 
 
 def _field(value: Any, name: str) -> Any:
-    """A field by its name, or else by a path with dots. None if it is missing."""
+    """Return the field with this name or dotted path, or None if it is missing."""
     if not isinstance(value, dict):
         raise ValueError(f"its value is not an object, so it has no field {name}")
     if name in value:
@@ -224,7 +229,10 @@ def _field(value: Any, name: str) -> Any:
 
 
 def _formatter(token: re.Match[str], is_english: bool, is_week_year: bool | None) -> Callable[[datetime], str]:
-    """For one part of a Joda-Time pattern. Where `is_week_year` is None, only x is the week year."""
+    """Return a function that formats a time for one token of a Joda-Time pattern.
+
+    `is_week_year` says whether the year letters mean the ISO week year. If it is None, only `x` has that meaning.
+    """
     if token[0] == "'":
         raise BadSettings({"path.format": "a single quote is not closed"})
     if not token[1]:

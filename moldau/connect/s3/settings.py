@@ -1,16 +1,6 @@
-"""Each setting of Confluent's S3 sink is implemented, has no effect on the records, or is rejected.
+"""Declares and validates the settings of the S3 sink.
 
-Classes may be named without their package. A file does not end when a record belongs to another directory.
-
-These settings have no effect: `s3.part.*`, `retry.backoff.ms`, `s3.retry.backoff.ms`, `s3.elastic.buffer.*`,
-`s3.http.send.expect.continue`, `shutdown.timeout.ms`, `max.write.duration.ms`, `max.files.scan.limit`,
-`enable.conditional.writes`, `rotate.file.on.partition.change`, `partitioner.max.open.files`, `allow.optional.map.keys`,
-`schema.generator.class`, and those for schema caches, Hive's addresses and licenses. Nor has
-`s3.object.behavior.on.tagging.error`: tags are part of the upload, which fails with them.
-
-These are rejected: `schema.compatibility` other than `NONE`, `hive.integration`, `s3.wan.mode`,
-`s3.schema.partition.affix.type`, `report.null.values.to.dlq`, `csfle.enabled`, and other Java classes. Credentials
-providers are accepted only for the default chain, the environment, a web identity, a container or an instance.
+Each setting of Confluent's S3 sink is implemented, ignored because it does not affect the records, or rejected.
 """
 
 from __future__ import annotations
@@ -23,7 +13,7 @@ from moldau.connect.connector import Connector
 from moldau.connect.settings import BadSettings, Secret, Setting, collecting
 
 _FORMATS = ("JsonFormat", "ParquetFormat", "AvroFormat", "ByteArrayFormat")
-_PARTITIONERS = [f"{each}Partitioner" for each in ("Default", "Field", "TimeBased", "Hourly", "Daily")]
+_PARTITIONERS = [f"{kind}Partitioner" for kind in ("Default", "Field", "TimeBased", "Hourly", "Daily")]
 _ACLS = (
     *("private", "public-read", "public-read-write", "authenticated-read", "aws-exec-read"),
     *("bucket-owner-read", "bucket-owner-full-control", "log-delivery-write"),
@@ -35,7 +25,7 @@ _PROVIDERS = (
     *("InstanceProfileCredentialsProvider", "EC2ContainerCredentialsProviderWrapper"),
 )
 
-# A class of Confluent's may be given with its package.
+# Settings that name a Confluent class, with or without its package.
 _CLASSES = ("format.class", "keys.format.class", "headers.format.class", "partitioner.class", "timestamp.extractor")
 _PACKAGE = re.compile(r"io\.confluent\.connect\.(s3\.format\.\w+|storage\.partitioner)\.(TimeBasedPartitioner\$)?")
 
@@ -75,7 +65,7 @@ _PROVIDER_ADVICE = (
 
 
 class S3Settings(Connector):
-    """An empty value means the default, as in Confluent's connector."""
+    """The settings of the S3 sink. An empty value means the default, as in Confluent's connector."""
 
     bucket = Setting("s3.bucket.name", str, doc="The bucket, which must exist.")
     region = Setting("s3.region", str, None, doc="The bucket's region. The default is AWS_REGION, or us-east-1.")
@@ -264,7 +254,8 @@ class S3Settings(Connector):
     open_files = Setting("buffer.max.files", int, 1000, least=1, doc="The number of a task's open files.")
 
     def __init__(self, name: str, settings: Mapping[str, str]) -> None:
-        own: dict[str, str] = {}
+        """Normalize Confluent's settings and parse them. Raise BadSettings with all problems at once."""
+        normalized: dict[str, str] = {}
         problems: dict[str, str] = {}
         for key, value in settings.items():
             if key in _WITHOUT_EFFECT or (not value.strip() and key not in ("topics.dir", _SEPARATOR)):
@@ -272,17 +263,18 @@ class S3Settings(Connector):
             if key in _FIXED or key.startswith(_PROVIDER):
                 problems |= _unsupported(key, value.strip())
             elif key == _SEPARATOR:  # parsing would trim it
-                own[key] = re.sub(r"\s", lambda found: f"\\u{ord(found[0]):04x}", value)
+                normalized[key] = re.sub(r"\s", lambda match: f"\\u{ord(match[0]):04x}", value)
             elif key in _CLASSES:
-                own[key] = _PACKAGE.sub("", value.strip()).removesuffix("TimestampExtractor")
+                normalized[key] = _PACKAGE.sub("", value.strip()).removesuffix("TimestampExtractor")
             else:
-                own[key] = value
+                normalized[key] = value
         with collecting(problems):
-            super().__init__(name, own)
+            super().__init__(name, normalized)
         if problems:
             raise BadSettings(problems)
 
     def check(self) -> None:
+        """Raise BadSettings if settings are malformed or contradict each other."""
         rules = {
             "s3.bucket.name": (re.fullmatch(r"[\w.-]+", self.bucket), "it must be a bucket's name, without a path"),
             "store.url": (_is_url(self.url), "it must begin with http:// or https://"),
@@ -298,7 +290,7 @@ class S3Settings(Connector):
                 "it cannot be combined with KMS",
             ),
             "s3.object.tagging.key.value.pairs": (
-                len(self.tags) <= 7 and all(":" in each for each in self.tags),
+                len(self.tags) <= 7 and all(":" in tag for tag in self.tags),
                 "give at most 7 tags, as KEY:VALUE",
             ),
             "behavior.on.null.values": (
@@ -325,12 +317,13 @@ _SEPARATOR = S3Settings.bytes_separator.name
 
 
 def _unsupported(name: str, value: str) -> dict[str, str]:
+    """Return `{name: problem}` if Moldau does not support this value of the setting, and otherwise `{}`."""
     if name.startswith(_PROVIDER):
         return (
             {} if name == f"{_PROVIDER}class" and value.rpartition(".")[2] in _PROVIDERS else {name: _PROVIDER_ADVICE}
         )
     values, advice = _FIXED[name]
-    if value.lower() in (each.lower() for each in values):
+    if value.lower() in (allowed.lower() for allowed in values):
         return {}
     return {name: f"Moldau supports only {' and '.join(values)}; {advice}"}
 

@@ -1,11 +1,5 @@
-"""`S3Sink` writes each record to S3 exactly once, with the settings and object names of Confluent's connector.
+"""Writes each record to S3 exactly once, with the settings and object names of Confluent's connector.
 
-Its other name is `io.confluent.connect.s3.S3SinkConnector`. To replace Confluent's connector, stop it and keep its
-name. The sink then resumes at the consumer group's offsets.
-
-The metrics are `objects`, `object_bytes`, `buffered_bytes`, `open_files` and `ignored_tombstones`.
-
-Implementation:
 `put` only buffers. `tick` and `flush` send the requests, and the worker repeats them while the store is unavailable.
 """
 
@@ -95,27 +89,32 @@ class S3Sink(S3Settings, BatchingSink, FingerprintingSink):
         return {place: offset for place in partitions if (offset := self._writers[place].stored) is not None}
 
     def stored_fingerprints(self) -> Mapping[TopicPartition, str]:
-        return {place: found for place, writer in self._writers.items() if (found := writer.commits.fingerprint)}
+        return {
+            place: fingerprint for place, writer in self._writers.items() if (fingerprint := writer.commits.fingerprint)
+        }
 
     def mark_lost(self, offsets: Offsets) -> None:
         for place, offset in offsets.items():
             self._writers[place].commits.mark_lost(offset)
 
     def _claim(self, place: TopicPartition) -> PartitionCommits:
+        """Take over a partition's commit record in the bucket, which fences other tasks."""
         directory = f"{self._directory}/{escaped(place.topic, 249)}/{place.partition}"
         commits = PartitionCommits(self._bucket, directory, self._by_object, conditional=self.conditional)
         commits.claim(self.topic_ids.get(place.topic), lambda offset: self.require_new_topic(place, offset))
         return commits
 
     def change_offsets(self, offsets: Mapping[TopicPartition, int | None] | None) -> None:
+        """Set the offsets in the bucket's commit records. None resets the offsets of all partitions."""
         if offsets is None:
             keys = [key[len(self._directory) + 1 :].split("/") for key in self._bucket.keys(self._directory)]
             offsets = {TopicPartition(unquote(key[0]), int(key[1])): None for key in keys if key[2:] == [RECORD]}
         self._by_partition.map(lambda change: self._claim(change[0]).alter(change[1]), list(offsets.items()))
 
     def put(self, records: Sequence[SinkRecord]) -> None:
-        if any(type(each.value) is msgspec.Raw for each in records):
-            records = [msgspec.structs.replace(each, value=parsed(each.value)) for each in records]
+        """Buffer the records. If some cannot be written, raise BadRecords and buffer nothing."""
+        if any(type(record.value) is msgspec.Raw for record in records):
+            records = [msgspec.structs.replace(record, value=parsed(record.value)) for record in records]
         reasons: dict[int, str] = {}  # by the record's identity
         groups: dict[tuple[str, int], list[SinkRecord]] = {}
         tombstones = 0
@@ -134,7 +133,9 @@ class S3Sink(S3Settings, BatchingSink, FingerprintingSink):
         writers = [self._writers[TopicPartition(*place)] for place in groups]
         plans = [writer.plan(group, now_ms, reject) for writer, group in zip(writers, groups.values(), strict=True)]
         if reasons:
-            raise BadRecords({index: reasons[id(each)] for index, each in enumerate(records) if id(each) in reasons})
+            raise BadRecords(
+                {index: reasons[id(record)] for index, record in enumerate(records) if id(record) in reasons}
+            )
         was_healthy, self._is_healthy = self._is_healthy, False
         for writer, runs in zip(writers, plans, strict=True):
             writer.last_record = self.last_records.get(writer.place)
@@ -146,11 +147,11 @@ class S3Sink(S3Settings, BatchingSink, FingerprintingSink):
             self.counts["ignored_tombstones"] += tombstones
 
     def _keep_limits(self) -> None:
-        """Close the files of the partitions that hold the most."""
+        """Close the files of the largest partitions until the buffers are within their limits."""
         for measure, limit in (("size", self.buffer_bytes), ("open_files", self.open_files)):
             held = [(getattr(writer.buffer, measure), writer) for writer in self._writers.values()]
             total = sum(amount for amount, _ in held)
-            for amount, writer in sorted(held, key=lambda each: -each[0]) if total > limit else ():
+            for amount, writer in sorted(held, key=lambda pair: -pair[0]) if total > limit else ():
                 writer.close_files()
                 total -= amount
                 if total <= limit:
@@ -164,6 +165,7 @@ class S3Sink(S3Settings, BatchingSink, FingerprintingSink):
         return self._store()
 
     def flush(self, written: Offsets) -> Offsets:
+        """Store the closed files, and return the offsets that are safe to commit."""
         writers = {place: self._writers[place] for place in written}
         for place, writer in writers.items():
             if (last := self.last_read.get(place)) is not None and last.offset + 1 == written[place]:
@@ -172,10 +174,12 @@ class S3Sink(S3Settings, BatchingSink, FingerprintingSink):
             if self.draining:
                 writer.close_files()
         self._store()
-        return {place: min(each.stored, written[place]) for place, each in writers.items() if each.stored is not None}
+        return {
+            place: min(writer.stored, written[place]) for place, writer in writers.items() if writer.stored is not None
+        }
 
     def _store(self) -> bool:
-        """Returns whether anything was stored."""
+        """Upload and commit the closed files of all partitions. Return whether there was anything to store."""
         self.gauges["buffered_bytes"] = sum(writer.buffer.size for writer in self._writers.values())
         self.gauges["open_files"] = sum(writer.buffer.open_files for writer in self._writers.values())
         due = [writer for writer in self._writers.values() if writer.has_closed_files]
@@ -185,13 +189,17 @@ class S3Sink(S3Settings, BatchingSink, FingerprintingSink):
         return bool(due)
 
     def _count(self, commit: Commit) -> None:
+        """Add a commit's objects to the metrics."""
         objects = commit.record.objects if commit.record else ()
         with self._counting:
             self.counts["objects"] += len(objects)
-            self.counts["object_bytes"] += sum(each.size for each in objects)
+            self.counts["object_bytes"] += sum(staged.size for staged in objects)
 
     def close(self, partitions: Sequence[TopicPartition]) -> None:
-        """Records are left if the task failed. Their topic may have been deleted, so this tries to store them."""
+        """Release the partitions, and try to store their buffered records first.
+
+        Records are still buffered if the task failed. If their topic was deleted, they cannot be read again.
+        """
         for writer in [self._writers.pop(place) for place in partitions if place in self._writers]:
             if self._is_healthy:  # neither a request nor `put` has failed halfway
                 try:

@@ -1,4 +1,4 @@
-"""Threads for requests that can be sent at the same time."""
+"""A thread pool that sends the S3 sink's requests in parallel."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ class Workers:
         self._pool = ThreadPoolExecutor(threads, "s3") if threads > 1 else None
 
     def map(self, function: Callable[[T], R], items: Sequence[T]) -> list[R]:
-        """After an error, no more calls begin. None is running when this returns or raises."""
+        """Call the function for all items in parallel, and return the results in order.
+
+        After an error, no more calls begin. All calls have ended when this method returns or raises.
+        """
         if self._pool is None or len(items) < 2:
             return [function(item) for item in items]
         futures = [self._pool.submit(function, item) for item in items]

@@ -1,4 +1,4 @@
-"""Takes the records of one topic partition from `put` to the bucket: into the buffer, then into commits."""
+"""Buffers the records of one topic partition, and groups them into commits to the bucket."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ Reject = Callable[[SinkRecord, str], None]
 
 
 class OffsetWentBack(MoldauError):
-    """A restart finds out whether the topic is a new one."""
+    """A partition continues before its stored offset. A restart checks whether the topic is new."""
 
 
 class Run(NamedTuple):
@@ -32,13 +32,16 @@ class Run(NamedTuple):
 
     pieces: list[Piece]
     first_ms: int
-    offset: int  # after them
+    offset: int  # the offset after the last record
     ends_commit: bool
 
 
 @dataclass
 class PartitionWriter:
-    """`stored` is the offset after the records that readers see; None if that is not known."""
+    """Buffers and commits the records of one topic partition.
+
+    `stored` is the offset after the last published record, or None if it is unknown.
+    """
 
     place: TopicPartition
     commits: PartitionCommits
@@ -47,14 +50,17 @@ class PartitionWriter:
     formats: Mapping[str, FileFormat]
 
     def __post_init__(self) -> None:
-        self._tags = dict(each.split(":", 1) for each in self.settings.tags) if self.settings.tagging else None
+        self._tags = dict(tag.split(":", 1) for tag in self.settings.tags) if self.settings.tagging else None
         self._closed: deque[Commit] = deque()
         self._offset = self.stored = self.commits.record.offset  # after the buffered records
         self.buffer = PartitionBuffer(self.formats)
         self.last_record: LastRecord | None = None  # of the latest batch
 
     def plan(self, records: Sequence[SinkRecord], now_ms: int, reject: Reject) -> list[Run]:
-        """Convert records without changing anything, so that the batch can still be rejected."""
+        """Encode the records and split them into runs, one for each commit. Call `reject` for bad records.
+
+        The buffer is not changed, so the batch can still be rejected.
+        """
         if self._offset is not None and records[0].offset < self._offset:
             raise OffsetWentBack(
                 f"{self.place.topic}-{self.place.partition} continues at offset {records[0].offset}, but is stored "
@@ -81,7 +87,10 @@ class PartitionWriter:
         return runs
 
     def _ends(self, records: Sequence[SinkRecord], times: Sequence[int]) -> list[int]:
-        """The indexes before which a commit ends. That is never between the records of one message."""
+        """Return the indexes of the records before which a commit must end, because of a size or time limit.
+
+        A commit never ends between records that came from the same Kafka message.
+        """
         size, span_ms = self.settings.flush_size, self.settings.rotate_ms
         count, first_ms = self.buffer.records, self.buffer.first_ms
         ends = []
@@ -99,6 +108,7 @@ class PartitionWriter:
         return [*ends, len(records)] if count >= size else ends
 
     def _pieces(self, records: Sequence[SinkRecord], directories: Sequence[str], reject: Reject) -> list[Piece]:
+        """Group the records by directory and encode them into pieces, each of which fits one file."""
         groups: dict[tuple[str, str], list[SinkRecord]] = {}
         for record, path in zip(records, directories, strict=True):
             groups.setdefault((record.topic, path), []).append(record)
@@ -114,12 +124,13 @@ class PartitionWriter:
         return pieces
 
     def _piece(self, directory: tuple[str, str], records: Sequence[SinkRecord]) -> Piece:
+        """Encode records for one file. Raise one of UNWRITABLE if they cannot be written together."""
         first, last = records[0].offset, records[-1].offset
         stem = self.paths.stem(*directory, self.place, first)
         return Piece(directory, stem, chunks_of(records, self.formats), first, last, len(records))
 
     def _split(self, directory: tuple[str, str], records: Sequence[SinkRecord], reject: Reject) -> list[Piece]:
-        """Halve the records until each part suits one file, or is a single bad record."""
+        """Encode the records, halving the group until each part fits one file. Reject bad records."""
         try:
             return [self._piece(directory, records)]
         except UNWRITABLE as error:
@@ -130,6 +141,7 @@ class PartitionWriter:
         return self._split(directory, records[:half], reject) + self._split(directory, records[half:], reject)
 
     def add(self, run: Run, now_ms: int) -> None:
+        """Add a run of encoded records to the buffer, and close the files if the run ends a commit."""
         if not self.buffer.records:
             self.buffer.first_ms, self.buffer.due_s = run.first_ms, self._due_ms(now_ms) / 1000
         for piece in run.pieces:
@@ -139,6 +151,7 @@ class PartitionWriter:
             self.close_files()
 
     def _due_ms(self, now_ms: int) -> int:
+        """Return the time at which a buffer that starts now must be committed."""
         settings = self.settings
         due = [now_ms + longest_open_ms(settings)]
         if settings.schedule_ms > 0:
@@ -154,13 +167,14 @@ class PartitionWriter:
             self._queue(files)
 
     def skip_to(self, offset: int) -> None:
-        """The messages before `offset` that the sink did not get were filtered out or are dead letters."""
+        """Advance the offset past messages that were filtered out or sent to the dead letter queue."""
         if offset > (self._offset or 0):
             self._offset = offset
             if not self.buffer.records:
                 self._queue([])
 
     def _queue(self, files: list[File]) -> None:
+        """Queue the files for a commit. They join the last queued commit if it has room and is not staged."""
         assert self._offset is not None
         last = self._closed[-1] if self._closed else None
         if last is not None and last.record is None and len(last.files) + len(files) <= _COMMIT_FILES:
@@ -173,7 +187,10 @@ class PartitionWriter:
         return bool(self._closed)
 
     def store(self, count: Callable[[Commit], None]) -> None:
-        """Raises StoreUnavailable, after which it continues where it was, StoreRejected and Fenced."""
+        """Store the queued commits in order, and call `count` for each.
+
+        Raise StoreRejected, Fenced or StoreUnavailable. After StoreUnavailable, the next call resumes the work.
+        """
         while self._closed:
             self.commits.store(self._closed[0])
             self.stored = self._closed[0].offset

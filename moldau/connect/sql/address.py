@@ -1,12 +1,6 @@
-"""`connection.url` selects the database. Every part of a URL is either used or rejected by name.
+"""Parses `connection.url`, a JDBC or SQLAlchemy URL, into the address of a database.
 
-| URL | database |
-|---|---|
-| `jdbc:postgresql://HOST:PORT/DATABASE?...` | PostgreSQL, with the parameters of its JDBC driver |
-| `postgresql://HOST:PORT/DATABASE?...` | PostgreSQL, with the parameters of libpq and `psql` |
-| `jdbc:mysql://HOST:PORT/DATABASE?...`, `jdbc:mariadb://...`, `mysql://...` | MySQL or MariaDB |
-| `DIALECT+DRIVER://...` | Any other database that has a SQLAlchemy dialect |
-| `jdbc:sqlite:PATH`, `sqlite:///PATH` | An SQLite file |
+Every part of a URL is either accepted or rejected with an error that names it.
 """
 
 from __future__ import annotations
@@ -25,7 +19,7 @@ from moldau.security.redaction import is_secret_name
 
 @dataclass(frozen=True)
 class PostgreSQLAddress:
-    """`parameters` are those of libpq, such as host and sslmode."""
+    """The address of a PostgreSQL database, as libpq parameters such as `host` and `sslmode`."""
 
     parameters: Mapping[str, str] = field(repr=False)
 
@@ -50,7 +44,7 @@ _LIBPQ = (
     " ssl_min_protocol_version target_session_attrs tcp_user_timeout user"
 )
 
-# Parameters of the JDBC driver that libpq has under the same name, and under another.
+# Parameters of the JDBC driver that libpq also has, under the same name or under another name.
 _SAME_NAME = ("options", "password", "sslcert", "sslkey", "sslmode", "sslpassword", "sslrootcert", "user")
 _RENAMED = {
     "ApplicationName": "application_name",
@@ -63,12 +57,12 @@ _RENAMED = {
 }
 # Parameters that request what is done anyway.
 _GRANTED = {("useSSL", "false"), ("stringtype", "unspecified")}
-# And those that only tune the Java driver.
+# Parameters that only tune the Java driver.
 _WITHOUT_EFFECT = (
     "assumeMinServerVersion autosave binaryTransfer defaultRowFetchSize loggerLevel logServerErrorDetail"
     " preferQueryMode preparedStatementCacheQueries preparedStatementCacheSizeMiB prepareThreshold"
     " reWriteBatchedInserts tcpKeepAlive tcpNoDelay"
-    " allowPublicKeyRetrieval autoReconnect characterEncoding serverTimezone useUnicode"  # MySQL's, which it ignores
+    " allowPublicKeyRetrieval autoReconnect characterEncoding serverTimezone useUnicode"  # for MySQL's driver
     " connectionTimeZone rewriteBatchedStatements"
 )
 _SERVER_TYPES = {
@@ -99,10 +93,10 @@ def parse_address(
     *,
     generic: bool = False,
 ) -> Address:
-    """Parse a URL, the separate login settings, and driver `properties`, which count as parameters of the URL.
+    """Return the database address for a URL, a login and driver `properties`, which act as URL parameters.
 
-    `generic`: a URL of SQLAlchemy gets the generic dialect even if there is a better one. Raises ValueError, whose
-    message contains no password.
+    With `generic`, a SQLAlchemy URL gets the generic dialect even if the database has its own. Raise ValueError for an
+    invalid URL. The message never contains the password.
     """
     text = url.removeprefix("jdbc:")
     jdbc = text != url
@@ -135,21 +129,24 @@ def parse_address(
 
 
 def _parameters(query: str, properties: Mapping[str, str] | None) -> dict[str, str]:
-    asked: dict[str, str] = {}
+    """Merge a URL's query parameters with the driver properties. Raise ValueError if they conflict."""
+    parameters: dict[str, str] = {}
     for name, value in [*parse_qsl(query.replace("&amp;", "&"), keep_blank_values=True), *(properties or {}).items()]:
-        if asked.setdefault(name, value) != value:
+        if parameters.setdefault(name, value) != value:
             raise ValueError(f"the parameter {name} is given twice")
-    return asked
+    return parameters
 
 
 def _with_login(parameters: dict[str, str], login: Mapping[str, str | None]) -> dict[str, str]:
-    for name, given in login.items():
-        if given is not None and parameters.setdefault(name, given) != given:
+    """Add the user and password to a URL's parameters. Raise ValueError if the URL has different ones."""
+    for name, value in login.items():
+        if value is not None and parameters.setdefault(name, value) != value:
             raise ValueError(f"the {name} is in both the URL and connection.{name}: remove one")
     return parameters
 
 
 def _generic(text: str, login: Mapping[str, str | None], properties: Mapping[str, str] | None) -> GenericAddress:
+    """Parse a SQLAlchemy URL. Raise ValueError if its dialect is missing or needs asyncio."""
     try:
         url = sa.make_url(text)
     except (sa.exc.ArgumentError, ValueError):
@@ -169,6 +166,7 @@ def _generic(text: str, login: Mapping[str, str | None], properties: Mapping[str
 def _postgresql(
     place: str, asked: Mapping[str, str], login: Mapping[str, str | None], *, jdbc: bool
 ) -> PostgreSQLAddress:
+    """Build a PostgreSQL address from a URL's server part (`place`), its parameters and the login."""
     parameters = _place(place, "5432")
     for name, value in (libpq_parameters(asked) if jdbc else asked).items():
         if name not in _LIBPQ.split():
@@ -178,7 +176,7 @@ def _postgresql(
 
 
 def _place(place: str, port: str) -> dict[str, str]:
-    """Login, hosts, ports and database: //USER:PASSWORD@HOST:PORT,HOST:PORT/DATABASE, each of them optional."""
+    """Parse `//USER:PASSWORD@HOST:PORT,HOST:PORT/DATABASE` into parameters. Every part is optional."""
     if not place.startswith("//"):
         return {"dbname": unquote(place.strip("/"))} if place.strip("/") else {}
     authority, _, database = place[2:].partition("/")
@@ -186,18 +184,18 @@ def _place(place: str, port: str) -> dict[str, str]:
     user, _, password = login.partition(":")
     hosts, ports = [], []
     for server in filter(None, servers.split(",")):
-        found = re.fullmatch(r"(\[[^\]]*\]|[^:]*)(?::([0-9]*))?", server)
-        if found is None:
+        match = re.fullmatch(r"(\[[^\]]*\]|[^:]*)(?::([0-9]*))?", server)
+        if match is None:
             raise ValueError("expected HOST or HOST:PORT after //; in a password, write : and @ as %3A, %40")
-        hosts.append(unquote(found[1].strip("[]")))
-        ports.append(found[2] or port)
+        hosts.append(unquote(match[1].strip("[]")))
+        ports.append(match[2] or port)
     parts = {"user": user, "password": password, "dbname": database}
     parameters = {name: unquote(value) for name, value in parts.items() if value}
     return parameters | ({"host": ",".join(hosts), "port": ",".join(ports)} if hosts else {})
 
 
 def libpq_parameters(asked: Mapping[str, str]) -> dict[str, str]:
-    """Translate the JDBC driver's parameters to libpq's. Raises ValueError."""
+    """Translate JDBC parameters to libpq parameters. Raise ValueError for an unsupported parameter."""
     parameters: dict[str, str] = {}
     for name, value in asked.items():
         if name in _SAME_NAME or name in _RENAMED:
@@ -224,6 +222,7 @@ def libpq_parameters(asked: Mapping[str, str]) -> dict[str, str]:
 
 
 def _sqlite(path: str, asked: Mapping[str, str], *, jdbc: bool) -> SQLiteAddress:
+    """Return the address of a SQLite file. Raise ValueError for parameters or an in-memory database."""
     if asked:
         raise ValueError(f"the parameter {next(iter(asked))} is not supported for SQLite")
     if not jdbc:

@@ -1,4 +1,4 @@
-"""The database interface of the SQL connectors, and what its dialects share: finding and creating tables."""
+"""Defines the database interface of the SQL connectors, with the code that all dialects share."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class TableName(NamedTuple):
 
 
 class QueryText(TableName):
-    """A SELECT in the place of a table's name."""
+    """A SELECT statement that is used instead of a table name."""
 
     def __str__(self) -> str:
         return "(query)"  # the text may be secret
@@ -63,27 +63,27 @@ class TableTraits(NamedTuple):
     has_checks: bool = True  # a row can be rejected for more than its types and NOT NULL
     defers: bool = False  # writing to it may leave a constraint to be checked at commit
     can_stage: bool = False  # the user may create temporary tables
-    unique: frozenset[frozenset[str]] = frozenset()  # the columns of unique indexes; none for one with expressions
+    unique: frozenset[frozenset[str]] = frozenset()  # the columns of each unique index; empty for expressions
     not_null: frozenset[str] = frozenset()
     required: frozenset[str] = frozenset()  # NOT NULL without a default
     numbered: frozenset[str] = frozenset()  # with a default from a sequence
-    comparable: frozenset[str] = frozenset()  # whose values are equal in the database exactly if they are in Python
+    comparable: frozenset[str] = frozenset()  # columns whose values compare in the database as in Python
     deferrable: frozenset[frozenset[str]] = frozenset()  # the columns of deferrable unique constraints and keys
     depends_on_order: bool = False  # it has a foreign key, is referred to by one, or has a deferrable unique constraint
-    cascades: frozenset[str] = frozenset()  # "delete" and "update" (not of the key), if they can change other tables
+    cascades: frozenset[str] = frozenset()  # which of "delete" and "update" (of non-keys) change other tables
     has_triggers: bool = False
     unwritable: str | None = None  # why no sink may write to it
     loose: frozenset[str] = frozenset()  # see `Database.loose_columns`
 
     def is_independent(self, keys: Sequence[str]) -> bool:
-        """Whether the order of changes with different keys makes no difference."""
+        """Return whether changes with different keys can be applied in any order."""
         if self.row_by_row or self.is_ordered or not self.numbered <= set(keys):
             return False
         return not keys or (self.comparable >= set(keys) and self.unique <= {frozenset(keys)})
 
 
 class SqlTable:
-    """A table's description, valid while the table has this `shape`."""
+    """The description of a table. It is valid until the table's fingerprint differs from `shape`."""
 
     def __init__(self, name: TableName, columns: Mapping[str, TypeEngine[Any]], shape: object = None) -> None:
         self.name = name
@@ -98,18 +98,22 @@ class SqlTable:
         self._folded = {column.casefold(): column for column in columns}
 
     def identities(self, keys: Sequence[str], rows: Iterable[Sequence[Any]]) -> list[Hashable]:
-        """Hashable keys from converted values of comparable columns, equal exactly if they identify the same row."""
+        """Return a hashable identity for each key in `rows`. Identities are equal if they mean the same row.
+
+        The values must already be converted for their columns, and the columns must be in `traits.comparable`.
+        """
         forms = [_identity_of(self.columns[key]) for key in keys]
         if not any(forms):
             return list(map(tuple, rows))
         return [tuple(to(value) if to else value for to, value in zip(forms, row, strict=True)) for row in rows]
 
     def column(self, field: str) -> str | None:
-        """The column for a field: an exact match, or else a case-insensitive one."""
+        """Return the column for a field name, or None. An exact match wins over a case-insensitive one."""
         return field if field in self.kinds else self._folded.get(field.casefold())
 
 
 def _identity_of(column: TypeEngine[Any]) -> Callable[[Any], Any] | None:
+    """Return a function that normalizes the column's values for comparison, or None if none is needed."""
     if isinstance(column, sa.Uuid):
         return lambda value: str(value).lower().strip("{}").replace("-", "")
     if kind_of(column) is ColumnKind.DECIMAL:
@@ -123,16 +127,20 @@ Column = sa.ColumnElement[Any]
 
 
 def unseen_writers() -> frozenset[str]:
-    """A substitute for `Database.writers`: as if a transaction began every second, and each lasted a fixed time."""
+    """Return made-up ids of running transactions, for a database that does not show the real ones.
+
+    A new id appears every second and stays for a fixed time. A caller that waits for these transactions therefore waits
+    for that time.
+    """
     second = int(time.monotonic())
-    return frozenset(f"second {each}" for each in range(second - _UNSEEN_WRITERS_S, second + 1))
+    return frozenset(f"second {start}" for start in range(second - _UNSEEN_WRITERS_S, second + 1))
 
 
 class Database(ABC):
     """One connection to a database."""
 
     data_errors: ClassVar[tuple[type[Exception], ...]]  # the driver's errors for invalid data
-    statement_errors: ClassVar[tuple[type[Exception], ...]]  # and for a statement that the user may not run
+    statement_errors: ClassVar[tuple[type[Exception], ...]]  # its errors for a statement that the user may not run
 
     has_schemas: ClassVar[bool] = True
     has_time_types: ClassVar[bool] = True
@@ -165,8 +173,8 @@ class Database(ABC):
 
     @contextmanager
     def savepoint(self) -> Iterator[None]:
-        """A part of a transaction, which a rejected row rolls back."""
-        self.execute("SAVEPOINT moldau_part")  # by the driver: SQLAlchemy's own takes several times as long
+        """Run the block in a savepoint, and roll back to the savepoint if the database rejects a row."""
+        self.execute("SAVEPOINT moldau_part")  # sent directly, because SQLAlchemy's savepoints are much slower
         try:
             yield
         except self.data_errors:
@@ -184,7 +192,7 @@ class Database(ABC):
         self._engine.dispose()
 
     def snapshot(self) -> AbstractContextManager[None]:
-        """A read-only transaction that sees the database as of its first statement."""
+        """Return a read-only transaction that sees the database as of its first statement."""
         return self.transaction()
 
     @property
@@ -193,24 +201,25 @@ class Database(ABC):
         return self.connection.connection.driver_connection
 
     def find(self, name: TableName) -> SqlTable | None:
-        """The table, or None if there is none."""
+        """Return the description of a table, or None if the table does not exist."""
         shape = self.shape(name)  # first, so that a concurrent change is detected
         inspector = sa.inspect(self.connection)
-        # Such columns are read and written as text. catch_warnings is not safe with the threads of other tasks.
+        # Columns of unknown types are read and written as text. The filter is global, because catch_warnings is not
+        # thread-safe.
         warnings.filterwarnings("ignore", "Did not recognize type", sa.exc.SAWarning)
         try:
-            found: list[ReflectedColumn] = inspector.get_columns(name.table, name.schema)
+            columns: list[ReflectedColumn] = inspector.get_columns(name.table, name.schema)
         except sa.exc.NoSuchTableError:
             return None
-        table = SqlTable(name, {str(column["name"]): column["type"] for column in found}, shape)
-        table.generated = frozenset(str(column["name"]) for column in found if "computed" in column)
-        identities = {str(column["name"]): column["identity"] for column in found if "identity" in column}
+        table = SqlTable(name, {str(column["name"]): column["type"] for column in columns}, shape)
+        table.generated = frozenset(str(column["name"]) for column in columns if "computed" in column)
+        identities = {str(column["name"]): column["identity"] for column in columns if "identity" in column}
         table.always_numbered = frozenset(column for column, identity in identities.items() if identity.get("always"))
         return table
 
     @abstractmethod
     def shape(self, name: TableName) -> object:
-        """A fingerprint that changes when the table's columns or their types change."""
+        """Return a fingerprint that changes when the table's columns or their types change."""
 
     @property
     def default_schema(self) -> str | None:
@@ -218,17 +227,17 @@ class Database(ABC):
 
     @property
     def catalog(self) -> str | None:
-        """The database's name, where it is a level above the schemas."""
+        """The database's name, or None if the dialect has no level above its schemas."""
         name: str | None = self._engine.url.database or getattr(getattr(self._driver, "info", None), "dbname", None)
         return None if self._engine.dialect.name == "sqlite" else name
 
     def schemas(self) -> list[str]:
-        """The schemas, except the system's."""
+        """Return the names of the schemas, without the system schemas."""
         names = sa.inspect(self.connection).get_schema_names()
         return [name for name in names if name.lower() not in ("information_schema", "sys")]
 
     def names_in(self, schema: str | None, types: Sequence[str]) -> list[str]:
-        """The names of a schema's tables of these JDBC table types."""
+        """Return the names of the schema's tables that have one of these JDBC table types."""
         inspector = sa.inspect(self.connection)
         names = inspector.get_table_names(schema) if {"TABLE", "PARTITIONED TABLE"} & set(types) else []
         if "VIEW" in types:
@@ -238,16 +247,16 @@ class Database(ABC):
         return names
 
     def ancestors(self) -> Mapping[TableName, Collection[TableName]]:
-        """For each partition, the partitioned tables whose queries also return its rows."""
+        """Map each table partition to the partitioned tables whose queries also return its rows."""
         return {}
 
     def nullable(self, name: TableName) -> frozenset[str]:
-        """The columns that may be NULL."""
-        found = sa.inspect(self.connection).get_columns(name.table, name.schema)
-        return frozenset(column["name"] for column in found if column["nullable"]) - set(self.primary_key(name))
+        """Return the columns that may be NULL."""
+        columns = sa.inspect(self.connection).get_columns(name.table, name.schema)
+        return frozenset(column["name"] for column in columns if column["nullable"]) - set(self.primary_key(name))
 
     def constrained(self, table: SqlTable, columns: Collection[str]) -> dict[str, str | None]:
-        """Those of these columns that have a default or admit only some values, with the text of their defaults."""
+        """Find the `columns` that have a default or a constraint. Map each to its default's text, or to None."""
         rules, result = " ".join([self._rules(table.name), *chain.from_iterable(table.traits.unique)]), {}
         for described in sa.inspect(self.connection).get_columns(table.name.table, table.name.schema):
             if (column := described["name"]) not in columns:
@@ -260,7 +269,7 @@ class Database(ABC):
         return result
 
     def _rules(self, name: TableName) -> str:
-        """A text with the table's checks, and the columns of its foreign keys and unique constraints."""
+        """Return one searchable text with the table's checks, foreign key columns and unique columns."""
         inspector = sa.inspect(self.connection)
         reads_checks = type(self._engine.dialect).get_check_constraints is not sa.Dialect.get_check_constraints
         described = inspector.get_check_constraints(name.table, name.schema) if reads_checks else []
@@ -276,7 +285,7 @@ class Database(ABC):
         return sa.inspect(self.connection).get_pk_constraint(name.table, name.schema)["constrained_columns"]
 
     def incrementing_key(self, name: TableName) -> str:
-        """The column of the primary key. Raises ValueError if it is not exactly one."""
+        """Return the primary key's column. Raise ValueError if the key does not have exactly one column."""
         columns = self.primary_key(name)
         if len(columns) != 1:
             raise ValueError(f"the primary key of {name} is not one column: set incrementing.column.name")
@@ -288,14 +297,14 @@ class Database(ABC):
         return self._engine.dialect.paramstyle in ("format", "pyformat")
 
     def identifier(self, name: str) -> str:
-        """A name for SQLAlchemy's constructs."""
+        """Return a name in the form that SQLAlchemy's expressions need, which by default is quoted."""
         return sa.quoted_name(name, True)
 
     def column(self, name: str) -> sa.ColumnClause[Any]:
         return sa.column(self.identifier(name))
 
     def clause(self, name: TableName) -> sa.TableClause:
-        """A table in a query."""
+        """Return a table or subquery for the FROM clause of a SQLAlchemy query."""
         if isinstance(name, QueryText):
             return sa.table(
                 sa.quoted_name(name.subquery.replace("%", "%%" if self.has_percent_parameters else "%"), False)
@@ -304,7 +313,7 @@ class Database(ABC):
         return sa.table(self.identifier(name.table), schema=schema)
 
     def writable(self, table: SqlTable, columns: Sequence[str]) -> sa.TableClause:
-        """A table with these columns, for SQLAlchemy's INSERT, UPDATE and DELETE."""
+        """Return a SQLAlchemy table with these columns, for INSERT, UPDATE and DELETE statements."""
         clause = self.clause(table.name)
         for name in columns:
             # The values of these kinds are text already, which their types would encode again.
@@ -353,13 +362,13 @@ class Database(ABC):
         return self.connection.scalar(rows.limit(1)) is not None
 
     def quote(self, name: str | TableName) -> str:
-        """A quoted identifier. Raises ValueError for an invalid one."""
+        """Return the name as a quoted identifier. Dialects raise ValueError for an invalid name."""
         if isinstance(name, TableName):
             return ".".join(self.quote(part) for part in name if part is not None)
         return '"' + name.replace('"', '""') + '"'
 
     def own_type(self, column: TypeEngine[Any]) -> TypeEngine[Any]:
-        """The type that a new column gets in this database."""
+        """Return the type that this database uses for a new column of the given generic type."""
         return column
 
     # For the source:
@@ -369,53 +378,62 @@ class Database(ABC):
 
     @abstractmethod
     def partition(self, name: TableName) -> Partition:
-        """A table's source partition, as in Confluent's JDBC source."""
+        """Return a table's source partition, in the format of Confluent's JDBC source."""
 
     def former_partitions(self, name: TableName) -> list[Partition]:
-        """Its source partitions in older versions of that source and its drivers."""
+        """Return the table's source partitions in older versions of Confluent's JDBC source and its drivers."""
         return [{"table": str(name)}]
 
     @abstractmethod
     def readable(self, table: SqlTable, column: str) -> sa.ColumnElement[Any]:
-        """A column in a query for records."""
+        """Return the expression with which the source selects a column."""
 
     @abstractmethod
     def field(self, column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema | list[Schema], Sequence[Any]]:
-        """The schema of a column, or one for each value if they differ, and its values for records."""
+        """Convert a column's values for records, and return their schema and the converted values.
+
+        If the values need different schemas, return a list with one schema for each value.
+        """
 
     def fixed_field(self, column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema, Sequence[Any]]:
-        """`field` with a schema that depends on the column alone. The converter rejects values that do not fit it."""
+        """Return a schema that depends only on the column's type, and the values converted for records.
+
+        The converter later rejects values that do not fit the schema.
+        """
         schema, values = self.field(column, values)
         return column_schema(column) if isinstance(schema, list) else schema, values
 
     def is_unique(self, table: SqlTable, column: str) -> bool:
-        """Whether no two rows can have the same value in a column. In a transaction."""
+        """Return whether the column's values are known to be unique. Call this method in a transaction."""
         return self.primary_key(table.name) == [column]
 
     def is_indexed(self, name: TableName, column: str) -> bool:
-        """Whether rows can be found by this column without a table scan."""
+        """Return whether rows can be found by this column without a table scan."""
         del name, column
         return True
 
     def within(
         self, select: Selected, column: Column, ranges: Sequence[tuple[int, int]], limit: int, *, indexed: bool = True
     ) -> Selected:
-        """The rows of `select` whose column is in these ranges, which are in order and do not overlap."""
+        """Limit `select` to rows whose column is in one of the ranges, which must be sorted and disjoint."""
         del indexed
         return select.where(sa.or_(*(column.between(*ends) for ends in ranges))).limit(limit)
 
     def writers(self, name: TableName, counting: str | None = None) -> frozenset[str]:
-        """The running transactions that write to this table, or have taken a number for its column `counting`."""
+        """Return the ids of the running transactions that write to this table.
+
+        Transactions that have taken a sequence number for the column `counting` are included.
+        """
         del name, counting
         return frozenset()
 
     def open_starts(self, column: TypeEngine[Any]) -> frozenset[datetime]:
-        """The values that the start times of the running transactions would have in a column of this type."""
+        """Return the start times of the running transactions, as a column of this type would store them."""
         del column
         return frozenset()
 
     def time_column(self, table: SqlTable, names: Sequence[str]) -> Column:
-        """The first of these columns that is not NULL. Raises ValueError if they have no times."""
+        """Return an expression for the first non-NULL column. Raise ValueError if one is not a timestamp."""
         for name in names:
             if self.has_time_types and table.kinds[name] not in (ColumnKind.TIMESTAMP, ColumnKind.LOCAL_TIMESTAMP):
                 raise ValueError(f"the column {name} of {table.name} is not a timestamp")
@@ -424,39 +442,41 @@ class Database(ABC):
 
     @abstractmethod
     def now(self, table: SqlTable, time: Column, column: TypeEngine[Any], delay_ms: int) -> Any:
-        """The time up to which no new transaction will write rows, minus the delay, for `is_before`."""
+        """Return the time up to which rows are safe to read, minus the delay, as an operand for `is_before`."""
 
     def written_offset(
         self, table: SqlTable, time: Column, column: TypeEngine[Any], now: datetime, offsets_s: Sequence[int]
     ) -> timedelta:
-        """Whether a column without a zone is written in UTC or at the server's offset. `now` is in UTC.
+        """Guess the UTC offset of a timestamp column without a zone: either zero or the server's offset.
 
-        It follows the later of the two clocks if it has a row that the earlier one cannot have written. Otherwise the
-        earlier one is safe, and holds back no row. `offsets_s` are those of an hour ago, of now, and of an hour later:
-        when summer time ends, rows may have the former offset, and the repeated hour must wait for its second pass.
+        The larger offset is chosen if the table has a row that would be in the future with the smaller offset.
+        Otherwise the smaller offset is safe, and delays no row. `now` is in UTC.
+
+        `offsets_s` has the server's offsets an hour ago, now, and in an hour. They differ when summer time ends: rows
+        may still have the old offset, and the repeated hour must not be read before its second pass.
         """
         written, lowest = timedelta(seconds=max(offsets_s[:2])), timedelta(seconds=min(offsets_s[1:]))
         if not written:
             return lowest
         earlier, later = sorted((timedelta(0), written))
-        ends = (self.time_operand(now + each, column) for each in (earlier + timedelta(minutes=1), later))
+        ends = (self.time_operand(now + shift, column) for shift in (earlier + timedelta(minutes=1), later))
         offset = later if self.has_rows(table.name, time.between(*ends)) else earlier
         return lowest if offset == written else timedelta(0)
 
     def jdbc_time(self, table: SqlTable, time: Column, column: TypeEngine[Any], at: datetime) -> Any:
-        """A time that Confluent's source has stored, for `time_operand`. In a transaction."""
+        """Convert a time from an offset of Confluent's source for `time_operand`. Call this in a transaction."""
         del table, time
         return at if getattr(column, "timezone", False) else at.replace(tzinfo=None)
 
     @abstractmethod
     def is_before(self, column: Column, now: Any) -> sa.ColumnElement[bool]:
-        """The condition that no future row can get a row's time."""
+        """Return the SQL condition that a row's time is so old that no future row can have the same time."""
 
     def time_operand(self, value: Any, column: TypeEngine[Any]) -> Any:
-        """A time as a query operand. `value` may come from a stored position."""
+        """Return a time as a query operand. `value` may be ISO 8601 text from a stored offset."""
         return sa.literal(datetime.fromisoformat(value) if isinstance(value, str) else value, column)
 
-    # For the sink. The result of each call is that of its rows applied one by one.
+    # For the sink. Each write has the same result as if its rows were applied one by one.
 
     family: ClassVar[str] = "generic"  # or postgresql, mysql, sqlite: it decides the types of new columns
     has_transactional_ddl: ClassVar[bool] = False
@@ -466,26 +486,26 @@ class Database(ABC):
         """Let later statements fail when they have waited this long for a table's lock."""
 
     def folded(self, name: str) -> str:
-        """The name that an unquoted one stands for."""
+        """Return the name that the database uses for an unquoted identifier."""
         dialect = self._engine.dialect
         # SQLAlchemy has names in lower case where the database folds them to upper case.
         if dialect.name == "postgresql" or dialect.requires_name_normalize:
-            return "".join(each.lower() if each.isascii() else each for each in name)
+            return "".join(char.lower() if char.isascii() else char for char in name)
         return name
 
     def is_transient(self, error: BaseException) -> bool:
-        """Whether the driver's error is a conflict with another transaction, after which this one may be repeated."""
-        return getattr(error, "sqlstate", None) in ("40001", "40P01", "42701")  # the last: it has added the same column
+        """Return whether the error is a conflict with another transaction, so that a retry may succeed."""
+        return getattr(error, "sqlstate", None) in ("40001", "40P01", "42701")  # 42701: both added the same column
 
     def has_unique_index(self, table: SqlTable, columns: frozenset[str]) -> bool:
-        """Whether the table has a unique index of exactly these columns."""
+        """Return whether the table has a unique index on exactly these columns."""
         return columns in table.traits.unique
 
     def hold(self, names: Sequence[str]) -> None:  # noqa: B027 - other databases end an idle transaction, or cannot
-        """Mark this transaction with these names, for `take_over`."""
+        """Mark this transaction with these names, so that another task's `take_over` can find and end it."""
 
     def take_over(self, names: Sequence[str]) -> None:  # noqa: B027
-        """End other transactions that hold one of these names, unless they end soon."""
+        """Wait briefly for other transactions that have called `hold` with one of these names, then end them."""
 
     def fill(self, table: SqlTable, column: str, value: Any) -> None:
         """Set a column in all rows."""
@@ -495,27 +515,30 @@ class Database(ABC):
     def lookup(
         self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], key: Sequence[Any]
     ) -> Sequence[Any] | None:
-        """A row's values in these columns, in a form that `fitted` takes for them; None if the key has no row."""
+        """Return these columns of the row with this key, in a form that can be written back, or None."""
         target = self.writable(table, list(dict.fromkeys([*columns, *keys])))
         same = [target.c[name] == value for name, value in zip(keys, key, strict=True)]
         return self.connection.execute(sa.select(*(target.c[name] for name in columns)).where(*same)).first()
 
     def fitted(self, table: SqlTable, column: str, values: Sequence[Any]) -> Sequence[Any]:
-        """Values for a column. Raises ValueError for one that does not fit, or that the column would change."""
+        """Convert values for a column. Raise ValueError if a value does not fit or the column would change it."""
         return convert(table.kinds[column], values)
 
     def takes_all(self, table: SqlTable, column: str, type_: type) -> bool:
-        """Return whether `fitted` is known to accept and keep every value of a type of `TypedTuples`."""
+        """Return whether the column is known to keep every value of this type, so `fitted` can be skipped.
+
+        `type_` is one of the types that `TypedTuples` supports.
+        """
         del table, column, type_
         return False
 
     def rounded(self, table: SqlTable, column: str, value: Any) -> Any:
-        """A value for which `fitted` raised ValueChanged, in a form that the column takes. Raises ValueError."""
+        """Convert a value that the column cannot store exactly. Raise ValueError if it does not fit at all."""
         return convert_inexactly(table.kinds[column], value)
 
     @abstractmethod
     def insert(self, table: SqlTable, columns: Sequence[str], rows: Rows) -> None:
-        """Add rows, whose values fit their columns' kinds."""
+        """Insert rows whose values are already converted for their columns."""
 
     @abstractmethod
     def upsert(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
@@ -523,7 +546,7 @@ class Database(ABC):
 
     @abstractmethod
     def update(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
-        """Update the rows with these keys, and skip the keys that have none. `columns` includes `keys`."""
+        """Update the rows with these keys, and skip keys without a row. `columns` includes `keys`."""
 
     @abstractmethod
     def delete(self, table: SqlTable, keys: Sequence[str], rows: Rows) -> None:
@@ -539,13 +562,13 @@ class Database(ABC):
         return table.kinds[column] is ColumnKind.JSON
 
     def loose_columns(self, table: SqlTable) -> Collection[str]:
-        """Return the text columns that are known to take several spellings, such as `a` and `A`, for one value."""
+        """Return the text columns that are known to treat different spellings, such as `a` and `A`, as equal."""
         return table.traits.loose
 
     def lookup_all(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> Rows:
-        """`lookup` for several distinct keys. The rows that exist are returned in any order."""
+        """Return these columns of the stored rows, in any order, for the distinct keys in `rows`."""
         return [stored for key in rows if (stored := self.lookup(table, columns, keys, key)) is not None]
 
     def delete_exactly(self, table: SqlTable, keys: Sequence[str], rows: Rows) -> None:
-        """Delete the rows with these keys, but keep one whose key is spelled otherwise, where the dialect can tell."""
+        """Delete the rows with these keys. A dialect that can compare exact spellings keeps `A` when given `a`."""
         self.delete(table, keys, rows)

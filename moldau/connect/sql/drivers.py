@@ -12,7 +12,10 @@ from moldau.core.base.extras import install_command
 
 
 def connect(address: Address, *, writes: bool, once: bool = False) -> Database:
-    """With `once`, no statement waits for a lock without a limit. Raises ConnectionError."""
+    """Connect to the database with the dialect for its address, or raise ConnectionError.
+
+    With `once`, every wait for a lock has a time limit.
+    """
     if isinstance(address, SQLiteAddress):
         return SQLite(address, writes=writes)
     if isinstance(address, GenericAddress):

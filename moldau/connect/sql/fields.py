@@ -1,14 +1,8 @@
-"""Column values become record fields with Kafka Connect's types.
+"""Converts the values of database columns to record fields with Kafka Connect's types.
 
-- Types that Kafka Connect lacks (`json`, `uuid`, enums and others) are read as strings. So are values that its types
-  cannot hold: `NaN`, `infinity`, years before 1 or after 9999, `24:00:00`, arrays with custom bounds. The sink stores
-  them unchanged. Values of `timestamp` without time zone are in `db.timezone`.
-- `numeric(p,s)` is a decimal with that precision and scale. `numeric` without them is a decimal with `scale=None`,
-  which keeps all digits, NaN and the infinities.
-- With a schema registry, the schema is named after the table and depends only on the declared column types. A row with
-  a value that its type cannot hold is then a bad record: `infinity`, an array with several dimensions, or in SQLite
-  text in an integer column or a number in a date column. To read such a column, cast it to text in a view. A SQLite
-  column without a type is a string.
+Types that Kafka Connect lacks, such as `json` and `uuid`, become strings. Values that Connect's types cannot hold, such
+as `infinity`, also become strings. With a schema registry, the schema depends only on the declared column types, so a
+row with such a value is a bad record.
 """
 
 from __future__ import annotations
@@ -41,7 +35,7 @@ _ITEMS = (ColumnKind.BOOLEAN, ColumnKind.INTEGER, ColumnKind.FLOAT, ColumnKind.T
 
 
 def is_read_as_text(column: TypeEngine[Any]) -> bool:
-    """Whether a column must be selected as text."""
+    """Return whether a column must be selected as text."""
     if isinstance(column, sa.ARRAY):
         return kind_of(column.item_type) not in _ITEMS
     if isinstance(column, sa.Time):
@@ -50,7 +44,7 @@ def is_read_as_text(column: TypeEngine[Any]) -> bool:
 
 
 def parsed_times(kind: ColumnKind, texts: Sequence[str | None]) -> list[Any]:
-    """Dates or times for PostgreSQL's texts. Those that Python does not have, such as infinity, stay text."""
+    """Parse PostgreSQL's dates or times. Values that Python cannot represent, such as infinity, stay text."""
     parse = date.fromisoformat if kind is ColumnKind.DATE else _time if kind is ColumnKind.TIME else _timestamp
 
     def parsed(text: str) -> Any:
@@ -63,6 +57,7 @@ def parsed_times(kind: ColumnKind, texts: Sequence[str | None]) -> list[Any]:
 
 
 def _time(text: str) -> time | str:
+    """Parse a time of day. 24:00:00 stays text, because Python cannot represent it."""
     return text if text.startswith("24") else time.fromisoformat(text)
 
 
@@ -72,9 +67,10 @@ def _timestamp(text: str) -> datetime:
 
 
 def field(column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema | list[Schema], Sequence[Any]]:
-    """The schema of a column, and its values for records.
+    """Convert a column's values for records, and return their schema and the converted values.
 
-    Where values need different schemas there is one for each: a record does not depend on the others of its batch.
+    If the values need different schemas, return one for each value. A record's schema thus never depends on the other
+    records of its batch.
     """
     kind = kind_of(column)
     if is_read_as_text(column):
@@ -90,7 +86,7 @@ def field(column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema | list
 
 
 def column_schema(column: TypeEngine[Any]) -> Schema:
-    """The schema of the values that fit the type of a column which is not read as text."""
+    """Return the Connect schema for a column's declared type. The column must not be one that is read as text."""
     if isinstance(column, sa.ARRAY):
         return Schema("array", optional=True, items=column_schema(column.item_type))
     kind = kind_of(column)
@@ -103,7 +99,10 @@ def column_schema(column: TypeEngine[Any]) -> Schema:
 
 
 def _decimal_schema(column: TypeEngine[Any]) -> Schema:
-    """PostgreSQL allows a negative scale, and one above the precision; Avro allows neither."""
+    """Return the schema of a decimal column, with a precision and scale that Avro accepts.
+
+    Unlike Avro, PostgreSQL allows a negative scale, and a scale above the precision.
+    """
     precision, scale = getattr(column, "precision", None), getattr(column, "scale", None) or 0
     if precision is None:
         return Schema("decimal", optional=True, scale=None)
@@ -112,13 +111,17 @@ def _decimal_schema(column: TypeEngine[Any]) -> Schema:
 
 
 def fixed_sqlite_field(column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema, Sequence[Any]]:
-    """The schema of the declared type, whatever the values are. A value that does not fit it is left unchanged."""
+    """Return the schema of a SQLite column's declared type, and the values converted to that type.
+
+    A value that does not fit the type is left unchanged.
+    """
     kind = kind_of(column)
     type_: SchemaType = {**_PLAIN, **_SQLITE_NUMBERS}[kind]
     wanted = _WRITTEN_AS_TEXT.get(kind) or _SQLITE_KINDS[type_]
 
     def fitted(value: Any) -> Any:
-        # Only text is a time: a number could be seconds, milliseconds or days. Only bytes are bytes.
+        # Only text is converted to a time, because a number could mean seconds, milliseconds or days. Text is never
+        # converted to a number or to bytes.
         if (kind in _WRITTEN_AS_TEXT) != isinstance(value, str) and type_ != "string":
             return value
         try:
@@ -130,17 +133,17 @@ def fixed_sqlite_field(column: TypeEngine[Any], values: Sequence[Any]) -> tuple[
 
 
 def sqlite_field(column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema, Sequence[Any]]:
-    """`field` for SQLite, where the values' own types take precedence over the column's."""
-    found = set(map(type, values)) - {type(None)}
+    """Return the schema and converted values of a SQLite column. The values' types override the column's."""
+    types = set(map(type, values)) - {type(None)}
     kind = kind_of(column)
-    if kind in _WRITTEN_AS_TEXT and found == {str}:
+    if kind in _WRITTEN_AS_TEXT and types == {str}:
         try:
             return Schema(_PLAIN[kind], optional=True), convert(_WRITTEN_AS_TEXT[kind], values)
         except ValueError:
             return Schema("string", optional=True), values
     if kind is ColumnKind.BOOLEAN and set(values) <= {0, 1, None}:
         return Schema("boolean", optional=True), [None if value is None else bool(value) for value in values]
-    if not found:
+    if not types:
         stored = {
             ColumnKind.INTEGER: "int64",
             ColumnKind.FLOAT: "double",
@@ -148,11 +151,11 @@ def sqlite_field(column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema
             ColumnKind.BYTES: "bytes",
         }
         return Schema(stored.get(kind, "string"), optional=True), values  # type: ignore[arg-type]
-    if found == {int, float} and all(abs(value) <= 2**53 for value in values if type(value) is int):
+    if types == {int, float} and all(abs(value) <= 2**53 for value in values if type(value) is int):
         return Schema("double", optional=True), convert(ColumnKind.FLOAT, values)
-    if len(found) > 1:
+    if len(types) > 1:
         return Schema("string", optional=True), convert(ColumnKind.TEXT, values)
-    return Schema(_STORED[found.pop()], optional=True), values
+    return Schema(_STORED[types.pop()], optional=True), values
 
 
 _WRITTEN_AS_TEXT = {

@@ -1,20 +1,7 @@
-"""The generic dialect reaches any other database through SQLAlchemy Core.
+"""The generic dialect, which uses SQLAlchemy Core for databases that have no dialect of their own.
 
-Install the driver in the worker's environment, and use SQLAlchemy's URL in place of the JDBC URL:
-
-| database | package | URL |
-|---|---|---|
-| SQL Server | `pymssql` | `mssql+pymssql://HOST:1433/DATABASE` |
-| Oracle | `oracledb` | `oracle+oracledb://HOST:1521/?service_name=SERVICE` |
-| Db2 | `ibm-db-sa` | `db2+ibm_db://HOST:50000/DATABASE` |
-
-This dialect has run only with the drivers of SQLite and PostgreSQL. It has these limits:
-
-- The sink does not write in bulk.
-- The source cannot see running transactions. It waits 10 s for a missing id, or `incrementing.gap.ms` if longer. The
-  timestamp modes use the worker's clock, and need `timestamp.delay.interval.ms` set to the longest transaction.
-- The column types of a `query` are inferred from its first 1,000 rows when the task starts. A column that is `NULL` in
-  all of them is read as a string.
+It does not write in bulk, and it cannot see running transactions. The source therefore waits a fixed time for a missing
+id, and uses the worker's clock in the timestamp modes.
 """
 
 from __future__ import annotations
@@ -51,7 +38,7 @@ class GenericDatabase(Database):
     compares_rows = False
 
     def __init__(self, address: GenericAddress) -> None:
-        """Raises ImportError without the driver."""
+        """Connect to the database. Raise ImportError if its driver is not installed."""
         engine = sa.create_engine(address.url, poolclass=sa.NullPool, hide_parameters=True)
         if engine.dialect.name == "sqlite":  # its driver begins no transaction for a savepoint or a query
             event.listen(engine, "begin", lambda connection: connection.exec_driver_sql("BEGIN"))
@@ -62,7 +49,7 @@ class GenericDatabase(Database):
             raise ConnectionError(f"cannot connect to {engine.dialect.name}: {error.orig}") from None
 
     def interrupt(self) -> None:
-        """The DB-API has no call for it, but many drivers have one of these."""
+        """Try to cancel the running statement. The DB-API has no method for this, but many drivers have one."""
         for name in ("cancel", "interrupt"):
             with suppress(AttributeError, self._engine.dialect.loaded_dbapi.Error):
                 getattr(self._driver, name)()
@@ -85,15 +72,19 @@ class GenericDatabase(Database):
         return dialect.identifier_preparer.quote(name).replace("%%" if self.has_percent_parameters else "%", "%")
 
     def identifier(self, name: str) -> str:
-        """SQLAlchemy quotes it if needed: it reports Oracle's ORDERS as orders, which must not be quoted."""
+        """Return the name unchanged, so that SQLAlchemy quotes it only if necessary.
+
+        SQLAlchemy reports Oracle's table ORDERS as `orders`, which must not be quoted.
+        """
         return name
 
     def shape(self, name: TableName) -> object:
+        """Return the names and types of the table's columns as its fingerprint, or None if it does not exist."""
         try:
-            found = sa.inspect(self.connection).get_columns(name.table, name.schema)
+            columns = sa.inspect(self.connection).get_columns(name.table, name.schema)
         except sa.exc.NoSuchTableError:
             return None
-        return [(column["name"], repr(column["type"])) for column in found]
+        return [(column["name"], repr(column["type"])) for column in columns]
 
     def create(self, name: TableName, columns: Mapping[str, TypeEngine[Any]], keys: Sequence[str]) -> None:
         texts = {key: sa.String(_KEY_CHARACTERS) for key in keys if isinstance(columns[key], sa.Text)}
@@ -111,7 +102,7 @@ class GenericDatabase(Database):
     def former_partitions(self, name: TableName) -> list[Partition]:
         # The JDBC drivers of Oracle and Db2 report no catalog, and names in upper case.
         short = f"{name.schema or self.default_schema}.{name.table}"
-        names: list[Partition] = [{"protocol": "1", "table": each} for each in (short, short.upper())]
+        names: list[Partition] = [{"protocol": "1", "table": table} for table in (short, short.upper())]
         return [*names, *super().former_partitions(name)]
 
     def readable(self, table: SqlTable, column: str) -> sa.ColumnElement[Any]:
@@ -119,12 +110,13 @@ class GenericDatabase(Database):
 
     def field(self, column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema | list[Schema], Sequence[Any]]:
         if is_read_as_text(column):
-            values = [None if each is None else _text(each) for each in values]
+            values = [None if value is None else _text(value) for value in values]
         elif kind_of(column) is ColumnKind.FLOAT:
-            values = [None if each is None else float(each) for each in values]
+            values = [None if value is None else float(value) for value in values]
         return field(column, values)
 
     def writers(self, name: TableName, counting: str | None = None) -> frozenset[str]:
+        """Warn that running transactions cannot be seen. For an incrementing column, return made-up ones."""
         del name
         self._warnings.warn(
             "polling %s can miss rows that commit late; set %s to the longest transaction",
@@ -136,7 +128,10 @@ class GenericDatabase(Database):
         return sa.type_coerce(super().time_column(table, names), table.columns[names[0]])
 
     def now(self, table: SqlTable, time: Column, column: TypeEngine[Any], delay_ms: int) -> datetime:
-        """By this machine's clock: SQL has no portable way to ask for the time in UTC."""
+        """Return the time up to which rows are safe to read.
+
+        The worker's clock is used, because SQL has no portable way to ask for the time in UTC.
+        """
         del table, time
         until = datetime.now(UTC) - timedelta(milliseconds=delay_ms) - _CLOCK_UNIT
         return until if getattr(column, "timezone", False) else until.replace(tzinfo=None)
@@ -146,6 +141,7 @@ class GenericDatabase(Database):
         return column <= latest
 
     def fitted(self, table: SqlTable, column: str, values: Sequence[Any]) -> Sequence[Any]:
+        """Convert values for a column. Raise ValueError if the column would not store a value exactly."""
         values = super().fitted(table, column, values)
         if self._engine.dialect.name == "sqlite":  # it ignores the limits that its types declare, and has its own
             require_sqlite_keeps(table.kinds[column], values)
@@ -164,9 +160,9 @@ class GenericDatabase(Database):
 
     def update(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
         target = self.writable(table, columns)
-        given = {name: sa.bindparam(f"moldau_{place}", type_=target.c[name].type) for place, name in enumerate(columns)}
-        if changes := {target.c[name]: value for name, value in given.items() if name not in keys}:
-            self._run_many(target.update().where(*(target.c[key] == given[key] for key in keys)).values(changes), rows)
+        binds = {name: sa.bindparam(f"moldau_{place}", type_=target.c[name].type) for place, name in enumerate(columns)}
+        if changes := {target.c[name]: value for name, value in binds.items() if name not in keys}:
+            self._run_many(target.update().where(*(target.c[key] == binds[key] for key in keys)).values(changes), rows)
 
     def upsert(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
         target = self.writable(table, columns)
@@ -199,7 +195,7 @@ def _text(value: Any) -> str:
 
 @contextmanager
 def _as_value_errors() -> Iterator[None]:
-    """SQLAlchemy wraps the error of a value that a column's type cannot convert."""
+    """Raise ValueError instead of SQLAlchemy's error if a column's type cannot convert a value."""
     try:
         yield
     except sa.exc.StatementError as error:

@@ -1,4 +1,4 @@
-"""The settings that the SQL source and sink share with Confluent's JDBC connectors: how to reach the database."""
+"""The connection settings that the SQL source and sink share with Confluent's JDBC connectors."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _DIALECTS = ("Db2", "MySql", "Oracle", "PostgreSql", "SapHana", "SqlServer", "Sq
 
 
 class JdbcSettings(Connector):
-    """Other settings that begin with `connection.` are properties of the driver, like the parameters of the URL."""
+    """The settings for reaching a database. Undeclared `connection.*` settings are driver properties."""
 
     url = Setting("connection.url", str, doc="The database: a JDBC URL such as jdbc:mysql://HOST/DB, or SQLAlchemy's.")
     user = Setting("connection.user", str, None, doc="The user who logs in.")
@@ -41,7 +41,7 @@ class JdbcSettings(Connector):
         "dialect.name",
         str,
         "",
-        allowed=["", _GENERIC, *(f"{each}DatabaseDialect" for each in _DIALECTS)],
+        allowed=["", _GENERIC, *(f"{name}DatabaseDialect" for name in _DIALECTS)],
         doc="Usually not needed, because connection.url selects the dialect. GenericDatabaseDialect forces the "
         "generic dialect for a URL of the form DIALECT+DRIVER://.",
     )
@@ -49,10 +49,10 @@ class JdbcSettings(Connector):
     backoff_ms = Setting("connection.backoff.ms", int, 10_000, least=0, doc="The wait between these attempts, in ms.")
 
     def __init__(self, name: str, settings: Mapping[str, str]) -> None:
-        extra = [each for each in settings.keys() - declared(type(self)).keys() if each.startswith(_PROPERTY)]
-        self._properties = {each.removeprefix(_PROPERTY): settings[each] for each in extra}
+        extra = [key for key in settings.keys() - declared(type(self)).keys() if key.startswith(_PROPERTY)]
+        self._properties = {key.removeprefix(_PROPERTY): settings[key] for key in extra}
         self.interrupted = threading.Event()  # `interrupt` sets it, to end a wait between attempts
-        super().__init__(name, {each: value for each, value in settings.items() if each not in extra})
+        super().__init__(name, {key: value for key, value in settings.items() if key not in extra})
         _ = self.zone  # raises BadSettings
 
     @cached_property
@@ -61,11 +61,11 @@ class JdbcSettings(Connector):
             return parse_zone(self.timezone_name)
 
     def address(self) -> Address:
-        """Raises ValueError."""
+        """Return the database's address. Raise ValueError if the connection settings are invalid."""
         return parse_address(self.url, self.user, self.password, self._properties, generic=self.dialect == _GENERIC)
 
     def open_database(self, *, writes: bool) -> Database:
-        """Raises ConnectionError after the last attempt."""
+        """Connect to the database, with retries. Raise ConnectionError if the last attempt fails."""
         for _ in range(self.attempts - 1):
             try:
                 return connect(self.address(), writes=writes, once=self.once)

@@ -1,8 +1,7 @@
-"""A value that its column would silently round or truncate is rejected, in any database.
+"""Checks that a column stores a value without silently rounding or truncating it, in any database.
 
-Examples are 1.234 for `numeric(10,2)`, 16777217 for `real`, milliseconds for `timestamp(0)`, nanoseconds, and a time of
-day for `date`. With `moldau.rounding=allow`, they are rounded and counted as `rounded_values`, with one warning for
-each column. NaN in SQLite is always rejected.
+Examples are 1.234 for `numeric(10,2)`, 16777217 for `real`, and milliseconds for `timestamp(0)`. Such values raise
+ValueChanged, which the sink catches if rounding is allowed.
 """
 
 from __future__ import annotations
@@ -30,14 +29,14 @@ def changed_value(declared: str, value: Any) -> ValueError:
 
 
 def require_fit(declared: str, fits: Callable[[Any], bool], values: Sequence[Any]) -> None:
-    """Raises ValueError."""
+    """Raise ValueChanged for the first non-null value that fails `fits`. `declared` names the column type."""
     for value in values:
         if value is not None and not fits(value):
             raise changed_value(declared, value)
 
 
 def require_type_keeps(declared: str, type_: TypeEngine[Any], values: Sequence[Any]) -> None:
-    """Check the limits that SQLAlchemy's type shows. Raises ValueError."""
+    """Raise ValueChanged if the type's precision, scale or length would change one of the values."""
     kind = kind_of(type_)
     if isinstance(type_, sa.REAL):
         require_fit(declared, fits_real, values)
@@ -45,9 +44,9 @@ def require_type_keeps(declared: str, type_: TypeEngine[Any], values: Sequence[A
         scale = getattr(type_, "scale", None) or 0
         require_fit(declared, lambda value: fits_scale(Decimal(value), scale), values)
     elif kind is ColumnKind.TEXT and (length := getattr(type_, "length", None)):
-        require_fit(declared, lambda value: len(value) <= length, values)  # spaces beyond it would be dropped
+        require_fit(declared, lambda value: len(value) <= length, values)  # excess spaces would be dropped
     elif kind in _TIMES:
-        # MySQL's types have `fsp`, and none means whole seconds.
+        # MySQL's types call the precision `fsp`, and default to whole seconds.
         digits = (type_.fsp or 0) if hasattr(type_, "fsp") else getattr(type_, "precision", None)
         if digits is not None and digits < 6:
             require_fit(declared, lambda value: fits_precision(value, digits), values)
@@ -56,7 +55,8 @@ def require_type_keeps(declared: str, type_: TypeEngine[Any], values: Sequence[A
 
 
 def fits_precision(value: time | datetime | str, digits: int) -> bool:
-    if isinstance(value, str):  # one that Python does not have
+    """Return whether a time has at most `digits` fractional digits in its seconds."""
+    if isinstance(value, str):  # a time that Python cannot represent
         return all(len(fraction.rstrip("0")) <= digits for fraction in _FRACTION.findall(value))
     return not value.microsecond % 10 ** (6 - digits)
 
@@ -69,6 +69,7 @@ def fits_scale(value: Decimal, scale: int) -> bool:
 
 
 def fits_real(value: float) -> bool:
+    """Return whether a 32-bit float keeps all the digits of this number."""
     try:
         (stored,) = _REAL.unpack(_REAL.pack(value))
     except OverflowError:

@@ -1,17 +1,7 @@
-"""A URL of MySQL or MariaDB names one host, and takes the parameters of their JDBC drivers and of PyMySQL.
+"""Translates the parameters of a MySQL or MariaDB URL into connection options for PyMySQL.
 
-- `sslMode`, `useSSL`, `requireSSL`, `verifyServerCertificate` and `trustServerCertificate` work as in JDBC, but
-  `useSSL=true` never falls back to plain text. By default, TLS is used if the server offers it.
-- `enabledTLSProtocols`, `tlsVersions` and `enabledSslProtocolSuites` allow `TLSv1.2`, `TLSv1.3` or both. Older versions
-  in the list are never used. The list does not make TLS required.
-- `ssl_ca` or `serverSslCert`, `ssl_cert` and `ssl_key` name PEM files. Java key stores are not supported.
-- `zeroDateTimeBehavior` is `CONVERT_TO_NULL`, `ROUND` or `EXCEPTION`. By default, `0000-00-00` is read as a string.
-- `transformedBitIsBoolean=true` reads `TINYINT(1)` and `BIT(1)` as booleans.
-- `yearIsDateType`, `sessionVariables`, `connectTimeout` and `socketTimeout` work as in JDBC.
-- `characterEncoding` must be UTF-8, because sessions use utf8mb4.
-- `serverTimezone` and `connectionTimeZone` have no effect; set `db.timezone`. Sessions use UTC, also for `NOW()`.
-- `allowPublicKeyRetrieval`, `tinyInt1isBit`, `rewriteBatchedStatements`, `autoReconnect`, statement caches and similar
-  parameters have no effect.
+A URL names one host, and may have parameters of either JDBC driver or of PyMySQL. Unlike in JDBC, `useSSL=true` never
+falls back to plain text. Sessions always use utf8mb4 and UTC.
 """
 
 from __future__ import annotations
@@ -26,7 +16,10 @@ from moldau.connect.mysql_tls import VERSION_PARAMETERS, parse_tls_versions
 
 @dataclass(frozen=True)
 class MySQLAddress:
-    """`parameters` are arguments of `pymysql.connect`; `tls_files` are ca, cert, key and its password."""
+    """The address and options of a MySQL connection.
+
+    `parameters` are arguments of `pymysql.connect`. `tls_files` can have the keys `ca`, `cert`, `key` and `password`.
+    """
 
     parameters: Mapping[str, Any] = field(repr=False)
     ssl_mode: str = "preferred"
@@ -45,7 +38,7 @@ _TEXTS = {
     "localSocket": "unix_socket",
     "localSocketAddress": "bind_address",
 }
-_TIMEOUTS = {  # with the units in a second
+_TIMEOUTS = {  # PyMySQL's name, and the number of units per second
     "connectTimeout": ("connect_timeout", 1000),
     "socketTimeout": ("read_timeout", 1000),
     "connect_timeout": ("connect_timeout", 1),
@@ -67,10 +60,11 @@ _SSL_MODES = {
     "verify-full": "verify_identity",
 }
 _ZERO_DATES = {"converttonull": "null", "convert_to_null": "null", "round": "round", "exception": "exception"}
-_UTF8 = {each: each for each in ("utf8", "utf-8", "utf8mb4")}
+_UTF8 = {name: name for name in ("utf8", "utf-8", "utf8mb4")}
 _BOOLEANS = {"true": True, "yes": True, "": True, "false": False, "no": False}
-# They tune the Java driver, or ask for what is done anyway. Confluent's connectors pass db.timezone with every value,
-# which overrides the driver's zone, and read TINYINT(1) as int8 whether or not the driver calls it a bit.
+# These parameters tune the Java driver, or ask for what is done anyway. The zone parameters have no effect in
+# Confluent's connectors either, because db.timezone overrides them. Those connectors also read TINYINT(1) as int8,
+# whatever tinyInt1isBit says.
 _WITHOUT_EFFECT = (
     "allowMultiQueries allowLoadLocalInfile allowPublicKeyRetrieval autoReconnect autoReconnectForPools"
     " cacheCallableStmts cachePrepStmts cacheResultSetMetadata cacheServerConfiguration connectionAttributes"
@@ -86,22 +80,26 @@ _WITHOUT_EFFECT = (
 
 
 def mysql_address(place: Mapping[str, str], asked: Mapping[str, str], *, mariadb: bool) -> MySQLAddress:
-    """`place` has the URL's login, host, port and dbname; `mariadb`: it is for MariaDB's driver. Raises ValueError."""
+    """Build a MySQL address from the parts of a URL. Raise ValueError for an unsupported parameter.
+
+    `place` has the login, host, port and dbname, and `asked` has the URL's parameters. `mariadb` says that the URL was
+    written for MariaDB's JDBC driver.
+    """
     if "," in place.get("host", ""):
         raise ValueError("several hosts are not supported for MySQL: name one server, or a proxy")
     parameters: dict[str, Any] = {"database" if name == "dbname" else name: value for name, value in place.items()}
     parameters["port"] = int(place.get("port", 3306))
     left = {name: value for name, value in asked.items() if name not in _WITHOUT_EFFECT.split()}
-    parameters |= {own: left.pop(name) for name, own in _TEXTS.items() if name in left}
-    for name, (own, units) in _TIMEOUTS.items():
+    parameters |= {argument: left.pop(name) for name, argument in _TEXTS.items() if name in left}
+    for name, (argument, units) in _TIMEOUTS.items():
         if not (text := left.pop(name, "0")).isdecimal():
             raise ValueError(f"the parameter {name}={text} is not a whole number")
         if int(text):
-            parameters[own] = int(text) / units
+            parameters[argument] = int(text) / units
     for name in ("characterEncoding", "characterSetResults", "charset"):
         _choice(left, name, _UTF8, None)
     _choice(left, "createDatabaseIfNotExist", _BOOLEANS, None)  # a missing database is an error with its name
-    files = {own: left.pop(name) for name, own in _TLS_FILES.items() if name in left}
+    files = {role: left.pop(name) for name, role in _TLS_FILES.items() if name in left}
     address = MySQLAddress(
         parameters,
         _ssl_mode(left, files, mariadb=mariadb),
@@ -121,7 +119,7 @@ def mysql_address(place: Mapping[str, str], asked: Mapping[str, str], *, mariadb
 
 
 def _choice(left: dict[str, str], name: str, choices: Mapping[str, Any], default: Any) -> Any:
-    """Remove a parameter, and return what its value stands for."""
+    """Remove a parameter from `left`, and return its entry in `choices`, or `default` if it is absent."""
     if name not in left:
         return default
     value = left.pop(name)
@@ -131,6 +129,7 @@ def _choice(left: dict[str, str], name: str, choices: Mapping[str, Any], default
 
 
 def _tls_versions(left: dict[str, str]) -> tuple[TLSVersion, ...]:
+    """Remove the TLS version parameters from `left`, and return the versions that they allow."""
     lists = {name: parse_tls_versions(left.pop(name)) for name in VERSION_PARAMETERS if name in left}
     if len(set(lists.values())) > 1:
         raise ValueError(f"the parameters {' and '.join(lists)} name different TLS versions: remove one")
@@ -138,7 +137,10 @@ def _tls_versions(left: dict[str, str]) -> tuple[TLSVersion, ...]:
 
 
 def _ssl_mode(left: dict[str, str], files: Mapping[str, str], *, mariadb: bool) -> str:
-    """sslMode overrides the older parameters. With useSSL, only MariaDB's driver verifies the server by default."""
+    """Remove the TLS parameters from `left`, and return the SSL mode that they select.
+
+    `sslMode` overrides the older parameters. With `useSSL`, only MariaDB's driver verifies the server by default.
+    """
     uses = _choice(left, "useSSL", _BOOLEANS, _choice(left, "useSsl", _BOOLEANS, None))
     requires = _choice(left, "requireSSL", _BOOLEANS, False)
     verifies = _choice(left, "verifyServerCertificate", _BOOLEANS, None)

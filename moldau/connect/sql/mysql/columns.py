@@ -1,20 +1,7 @@
-"""The columns of MySQL and MariaDB become these fields.
+"""Maps the column types of MySQL and MariaDB to SQLAlchemy types, and their values to record fields.
 
-| Column | Field |
-|---|---|
-| integers | the smallest type that holds them; `TINYINT(1)` is `int8` |
-| `BIGINT UNSIGNED` from 2^63 | decimal |
-| `BIT(n)` | `int8` up to 7 bits, else `int64` |
-| `TIMESTAMP`, `DATETIME` | timestamp; only `DATETIME` depends on `db.timezone` |
-| `YEAR` | date, or `int16` with `yearIsDateType=false` |
-| `TIME` outside a day, zero dates | string; see the URL parameter `zeroDateTimeBehavior` |
-| `JSON`, `ENUM`, `SET`, `UUID`, `INET6` | string |
-| binary and spatial types | bytes |
-
-Implementation:
-The types of MySQL's columns, and the record fields for their values.
-
-Types are SQLAlchemy's, chosen so that `kind_of` is right: every binary type is LargeBinary, TIMESTAMP has a zone.
+The SQLAlchemy types are chosen so that `kind_of` classifies them correctly. Every binary type is LargeBinary, and
+TIMESTAMP has a zone.
 """
 
 from __future__ import annotations
@@ -44,7 +31,7 @@ _INTEGERS: dict[str, Any] = {
     "int": mysql.INTEGER,
     "bigint": mysql.BIGINT,
 }
-# Signed and unsigned.
+# The schema types for a signed and for an unsigned column.
 _INTEGER_SCHEMAS: dict[type, tuple[SchemaType, SchemaType]] = {
     mysql.TINYINT: ("int8", "int16"),
     mysql.SMALLINT: ("int16", "int32"),
@@ -57,10 +44,10 @@ _DAY = timedelta(days=1)
 
 
 def declared_type(declared: str) -> TypeEngine[Any]:
-    """The type for a text of SHOW COLUMNS, such as `decimal(10,2) unsigned`."""
-    found = _DECLARED.match(declared)
-    assert found is not None
-    name, size, scale = found[1].lower(), int(found[2]) if found[2] else None, int(found[3]) if found[3] else None
+    """Return the SQLAlchemy type for a type from SHOW COLUMNS, such as `decimal(10,2) unsigned`."""
+    match = _DECLARED.match(declared)
+    assert match is not None
+    name, size, scale = match[1].lower(), int(match[2]) if match[2] else None, int(match[3]) if match[3] else None
     if name in _INTEGERS:
         integer: TypeEngine[Any] = _INTEGERS[name](size, unsigned="unsigned" in declared)
         return integer
@@ -82,7 +69,7 @@ def declared_type(declared: str) -> TypeEngine[Any]:
 
 
 def schema_of(column: TypeEngine[Any], address: MySQLAddress) -> Schema:
-    """The schema of the values that Kafka Connect has a type for."""
+    """Return the Connect schema for the ordinary values of a MySQL column."""
     if isinstance(column, mysql.TINYINT) and column.display_width == 1 and address.has_booleans:
         return Schema("boolean", optional=True)
     if type(column) in _INTEGER_SCHEMAS:
@@ -99,36 +86,41 @@ def schema_of(column: TypeEngine[Any], address: MySQLAddress) -> Schema:
 def field(
     column: TypeEngine[Any], values: Sequence[Any], address: MySQLAddress
 ) -> tuple[Schema | list[Schema], Sequence[Any]]:
-    """`Database.field` for PyMySQL's values. A zero date and a TIME outside a day become text."""
+    """Convert a column's values from PyMySQL for records, and return their schema and the new values.
+
+    Zero dates and TIME values outside a day become text, and integers from 2^63 become decimals. In these cases the
+    result has a list with one schema for each value.
+    """
     schema = schema_of(column, address)
     if isinstance(column, mysql.BIT):
-        values = [int.from_bytes(each) if isinstance(each, bytes) else each for each in values]
+        values = [int.from_bytes(value) if isinstance(value, bytes) else value for value in values]
     if schema.type == "boolean":
-        return schema, [None if each is None else bool(each) for each in values]
+        return schema, [None if value is None else bool(value) for value in values]
     if schema.type == "float":
-        return schema, [each and mysql_float(each) for each in values]
+        return schema, [value and mysql_float(value) for value in values]
     if schema.type == "int64" and max(filter(None, values), default=0) >= 2**63:
-        values = [Decimal(each) if each and each >= 2**63 else each for each in values]
-        return [_UNSIGNED_64 if isinstance(each, Decimal) else schema for each in values], values
+        values = [Decimal(value) if value and value >= 2**63 else value for value in values]
+        return [_UNSIGNED_64 if isinstance(value, Decimal) else schema for value in values], values
     if schema.type == "time":
-        values = [None if each is None else _time(each) for each in values]
+        values = [None if value is None else _time(value) for value in values]
     elif schema.type in ("date", "timestamp"):
         if isinstance(column, mysql.YEAR):
-            values = [None if each is None else date(each, 1, 1) if each else "0000" for each in values]
+            values = [None if year is None else date(year, 1, 1) if year else "0000" for year in values]
         if str in map(type, values):
             least = date.min if schema.type == "date" else datetime.min
-            values = [_zero_date(each, least, address) if isinstance(each, str) else each for each in values]
+            values = [_zero_date(value, least, address) if isinstance(value, str) else value for value in values]
         if schema.type == "timestamp":
-            values = [each.replace(tzinfo=UTC) if isinstance(each, datetime) else each for each in values]
+            values = [value.replace(tzinfo=UTC) if isinstance(value, datetime) else value for value in values]
     else:
         return schema, values
     if str in map(type, values):
-        return [_TEXT if isinstance(each, str) else schema for each in values], values
+        return [_TEXT if isinstance(value, str) else schema for value in values], values
     return schema, values
 
 
 def _zero_date(text: str, least: date, address: MySQLAddress) -> date | str | None:
-    if address.zero_dates == "text" or text.strip("0-:. "):  # only a part of it is zero
+    """Apply `zeroDateTimeBehavior` to a date such as 0000-00-00. `least` is the date to round to."""
+    if address.zero_dates == "text" or text.strip("0-:. "):  # a partly zero date always stays text
         return text
     if address.zero_dates == "exception":
         raise ValueError(f"a row has the date {text}: set zeroDateTimeBehavior=CONVERT_TO_NULL in connection.url")
@@ -136,20 +128,22 @@ def _zero_date(text: str, least: date, address: MySQLAddress) -> date | str | No
 
 
 def _time(length: timedelta) -> Any:
+    """Convert a MySQL TIME to a time of day, or to text if it is negative or at least 24 hours."""
     if timedelta(0) <= length < _DAY:
         return (datetime.min + length).time()
     return clock_text(length // timedelta(microseconds=1)).removesuffix(".000000")
 
 
 def result_columns(connection: Any, subquery: str) -> list[tuple[str, TypeEngine[Any]]]:
-    """The names and types of a query's columns."""
+    """Return the names and types of a query's columns."""
     with connection.cursor() as cursor:
         cursor.execute(f"SELECT * FROM {subquery} LIMIT 0")
         # The public description lacks the sign and the character set.
-        return [(each.name, declared_type(_declared(each))) for each in cursor._result.fields]
+        return [(column.name, declared_type(_declared(column))) for column in cursor._result.fields]
 
 
 def _declared(described: Any) -> str:
+    """Return the type of a result column in the notation of SHOW COLUMNS."""
     is_unsigned = bool(described.flags & _UNSIGNED_FLAG)
     name = _PROTOCOL_TYPES.get(described.type_code, "blob" if described.charsetnr == _BINARY_CHARSET else "text")
     if name == "decimal":  # the length includes the point and the sign

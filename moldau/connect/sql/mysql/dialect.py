@@ -41,9 +41,10 @@ class MySQL(MySQLWrites):
     data_errors = (ValueError, pymysql.DataError, pymysql.IntegrityError)
     statement_errors = (pymysql.OperationalError, pymysql.ProgrammingError)
     has_late_rows = True
-    compares_rows = False  # it has the syntax, but scans the whole index for it
+    compares_rows = False  # MySQL has the syntax, but scans the whole index for it
 
     def __init__(self, address: MySQLAddress, *, writes: bool = True, once: bool = False) -> None:
+        """Connect to the server and configure the session, or raise ConnectionError."""
         self._address = address
         self._writes = writes
         self._indexed: dict[tuple[TableName, str], bool] = {}
@@ -86,7 +87,7 @@ class MySQL(MySQLWrites):
         return "`" + name.replace("`", "``") + "`"
 
     def shape(self, name: TableName) -> tuple[tuple[Any, ...], ...] | None:
-        """The name, type and nullability of each column."""
+        """Return the name, type and nullability of each column, or None if the table does not exist."""
         try:
             return tuple(row[:3] for row in self.query(f"SHOW COLUMNS FROM {self.quote(name)}"))
         except pymysql.DatabaseError as error:
@@ -120,7 +121,7 @@ class MySQL(MySQLWrites):
 
     def names_in(self, schema: str | None, types: Sequence[str]) -> list[str]:
         schema = schema or self._database
-        wanted = [each for type_ in types for each in _TABLE_TYPES.get(type_, ())]
+        wanted = [kind for type_ in types for kind in _TABLE_TYPES.get(type_, ())]
         rows = self.query(f"SHOW FULL TABLES FROM {self.quote(schema)}") if schema else ()
         return [name for name, type_ in rows if type_ in wanted]
 
@@ -128,11 +129,11 @@ class MySQL(MySQLWrites):
         return frozenset(column for column, _, nullable in self.shape(name) or () if nullable == "YES")
 
     def _indexes(self, name: TableName) -> dict[str, tuple[bool, list[str]]]:
-        """Whether each index is unique, and its columns."""
-        found: dict[str, tuple[bool, list[str]]] = {}
+        """Map the name of each of the table's indexes to a pair: whether it is unique, and its columns."""
+        indexes: dict[str, tuple[bool, list[str]]] = {}
         for _, repeats, index, _, column, *_ in self.query(f"SHOW INDEX FROM {self.quote(name)}"):
-            found.setdefault(index, (not int(repeats), []))[1].append(column)
-        return found
+            indexes.setdefault(index, (not int(repeats), []))[1].append(column)
+        return indexes
 
     def primary_key(self, name: TableName) -> list[str]:
         return self._indexes(name).get("PRIMARY", (True, []))[1]
@@ -167,7 +168,10 @@ class MySQL(MySQLWrites):
         return columns.schema_of(column, self._address), self.field(column, values)[1]
 
     def writers(self, name: TableName, counting: str | None = None) -> frozenset[str]:
-        """Those of all tables: the server does not say which a transaction has written to."""
+        """Return the ids of all running write transactions, because MySQL does not show their tables.
+
+        Without the PROCESS privilege, warn once, and return made-up ids for an incrementing column.
+        """
         del name
         with self.transaction():
             try:
@@ -186,8 +190,9 @@ class MySQL(MySQLWrites):
         return unseen_writers() if counting else frozenset()
 
     def now(self, table: SqlTable, time: Column, column: TypeEngine[Any], delay_ms: int) -> datetime:
+        """Return the time up to which rows are safe to read, by the server's clock and in the column's zone."""
         [(now, *offsets_s)] = self.query(_CLOCK)
-        # Later rows are truncated to the same time.
+        # Stay one unit of the column's precision behind, because later rows are truncated to the current unit.
         unit = timedelta(microseconds=10 ** (6 - (getattr(column, "fsp", 0) or 0)))
         until: datetime = now - timedelta(milliseconds=delay_ms) - unit
         if getattr(column, "timezone", False):
@@ -195,7 +200,7 @@ class MySQL(MySQLWrites):
         return until + self.written_offset(table, time, column, now, offsets_s)
 
     def is_before(self, column: Column, now: Any) -> sa.ColumnElement[bool]:
-        # A zero date is no time, like NULL.
+        # The lower bound excludes zero dates, which mean "no time" as NULL does.
         return column.between(sa.literal(datetime.min), self.time_operand(now, sa.DateTime()))
 
     def time_operand(self, value: Any, column: TypeEngine[Any]) -> sa.ColumnElement[Any]:
@@ -205,7 +210,7 @@ class MySQL(MySQLWrites):
 
 
 def _tls(address: MySQLAddress) -> dict[str, Any]:
-    """The driver's arguments for TLS. Without any, it uses TLS if the server offers it."""
+    """Return PyMySQL's arguments for TLS. Without any, PyMySQL uses TLS if the server offers it."""
     if address.ssl_mode == "disabled":
         return {"ssl_disabled": True}
     files = address.tls_files

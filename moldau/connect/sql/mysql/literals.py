@@ -1,4 +1,7 @@
-"""Values for MySQL's columns, and as constants of a statement. Even a strict sql_mode lets the server change some."""
+"""Checks and converts values for MySQL's columns, and formats them as SQL literals.
+
+The checks are needed because the server silently changes some values even in a strict `sql_mode`.
+"""
 
 from __future__ import annotations
 
@@ -30,12 +33,15 @@ _OWN_TEXT = {
 
 
 def fitted(declared: str, type_: TypeEngine[Any], values: Sequence[Any]) -> Sequence[Any]:
-    """The values for a column, whose type SHOW COLUMNS gives as `declared`. Raises ValueError."""
+    """Convert values for a column. Raise ValueError if the column would not store a value exactly.
+
+    `declared` is the column's type as SHOW COLUMNS prints it.
+    """
     name, kind = declared.partition("(")[0], kind_of(type_)
     if name in ("bit", "year"):
-        return [None if each is None else _bits(each) if name == "bit" else _year(each) for each in values]
+        return [None if value is None else _bits(value) if name == "bit" else _year(value) for value in values]
     if kind in _OWN_TEXT and str in map(type, values):
-        values = [_temporal(kind, each) for each in values]
+        values = [_temporal(kind, value) for value in values]
     else:
         values = convert(kind, values)
     require_type_keeps(declared, type_, values)
@@ -50,27 +56,33 @@ def members_of(declared: str) -> list[str]:
 
 
 def _test(declared: str, name: str, type_: TypeEngine[Any]) -> Callable[[Any], bool] | None:
-    if name in ("enum", "set"):  # it would take another spelling, or a number, for one of its members
+    """Return a test of whether an ENUM, SET, BINARY or FLOAT(M,D) column keeps a value, or else None."""
+    if name in ("enum", "set"):  # MySQL would turn another spelling, or a number, into a member
         members = set(members_of(declared))
         return members.__contains__ if name == "enum" else lambda value: not value or members >= set(value.split(","))
-    if name == "binary":  # it would append zeros
+    if name == "binary":  # MySQL would pad a shorter value with zeros
         return lambda value: len(value) == getattr(type_, "length", 1)
-    if found := _FLOAT_SCALE.match(declared):
-        scale, is_single = int(found[1]), declared.startswith("float")
+    if match := _FLOAT_SCALE.match(declared):
+        scale, is_single = int(match[1]), declared.startswith("float")
         return lambda value: fits_scale(Decimal(repr(value)), scale) or (is_single and _is_stored_form(value, scale))
     return None
 
 
 def _is_stored_form(value: float, scale: int) -> bool:
-    """Whether a FLOAT(M,D) stores exactly this number. Capture gives 19.989999771118164 for its 19.99."""
+    """Return whether a FLOAT(M,D) column stores exactly this number.
+
+    For example, change capture reports a stored 19.99 as 19.989999771118164.
+    """
     return c_float(round(value, scale)).value == value
 
 
 def _temporal(kind: ColumnKind, value: Any) -> Any:
+    """Convert a date or time. Text that only MySQL can read, such as a zero date, is left unchanged."""
     return value if isinstance(value, str) and _OWN_TEXT[kind].fullmatch(value) else convert(kind, [value])[0]
 
 
 def _bits(value: Any) -> int:
+    """Convert bytes, binary digits or a number to the integer for a BIT column."""
     if isinstance(value, bytes):
         return int.from_bytes(value)
     number: int = int(value, 2) if isinstance(value, str) else convert(ColumnKind.INTEGER, [value])[0]
@@ -80,6 +92,7 @@ def _bits(value: Any) -> int:
 
 
 def _year(value: Any) -> int:
+    """Convert a value for a YEAR column. Raise ValueError for a year from 1 to 99."""
     if type(value) is date and (value.month, value.day) == (1, 1):
         value = value.year
     year: int = 0 if value == "0000" else convert(ColumnKind.INTEGER, [value])[0]
@@ -89,7 +102,10 @@ def _year(value: Any) -> int:
 
 
 def literal(value: Any) -> str:
-    """For a session in UTC and utf8mb4, without NO_BACKSLASH_ESCAPES. Raises ValueError."""
+    """Format a value as a MySQL literal. Raise ValueError for a number that MySQL cannot store.
+
+    The session must use UTC and utf8mb4, and must not have NO_BACKSLASH_ESCAPES.
+    """
     kind = type(value)
     if kind is str:
         return "'" + value.replace("\\", "\\\\").replace("'", "''") + "'"  # type: ignore[no-any-return]
@@ -104,7 +120,7 @@ def literal(value: Any) -> str:
     if isinstance(value, bytes):
         return f"x'{value.hex()}'"
     if isinstance(value, float) and math.isfinite(value):
-        return repr(value) if "e" in repr(value) else f"{value!r}e0"  # else it is a DECIMAL, of limited length
+        return repr(value) if "e" in repr(value) else f"{value!r}e0"  # without e0 it is a DECIMAL, of limited length
     if isinstance(value, Decimal) and value.is_finite() and abs(value.adjusted()) <= _DECIMAL_DIGITS:
         return format(value, "f")
     raise ValueError(f"MySQL cannot store {abbreviate_value(value)} in a column for numbers")

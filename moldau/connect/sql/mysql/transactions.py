@@ -1,17 +1,11 @@
-"""In MySQL and MariaDB, the user needs `GRANT PROCESS ON *.*` to see running transactions.
+"""Finds the running transactions and statements of a MySQL server that may still write a row.
 
-Without it, the source warns, waits 10 seconds for a missing id (or `incrementing.gap.ms`, if longer), and relies on
-`timestamp.delay.interval.ms`. The server does not say which tables a transaction writes to, so a long write to any
-table delays the timestamp modes.
+Transactions come from SHOW ENGINE INNODB STATUS, which needs the PROCESS privilege. `information_schema.innodb_trx` is
+only a fallback. The server refreshes that table only after nobody has read it for 100 ms, so it can be arbitrarily old
+while several tasks poll.
 
-Implementation:
-Finds the running transactions and statements of a MySQL server that may still write a row.
-
-Transactions come from SHOW ENGINE INNODB STATUS. information_schema.innodb_trx is a cache that the server refreshes
-only after 100 ms in which nobody read it, so it can be arbitrarily old while several tasks poll.
-
-A statement takes its time, and may take a number, before InnoDB knows its transaction. So it counts as a writer until
-it has ended, and so has the transaction that it began.
+A statement reads the clock, and may take an auto-increment number, before InnoDB knows its transaction. A statement
+therefore counts as a writer until both the statement and its transaction have ended.
 """
 
 from __future__ import annotations
@@ -33,28 +27,34 @@ _CACHED = "SELECT trx_id, trx_mysql_thread_id FROM information_schema.innodb_trx
 
 
 def transactions_in(status: str) -> dict[int, int | None]:
-    """The ids of the transactions that write, with their connections. A prepared one may have none."""
-    found: dict[int, int | None] = {}
+    """Parse InnoDB's status, and map the id of each write transaction to its connection id.
+
+    A prepared transaction may have no connection.
+    """
+    threads: dict[int, int | None] = {}
     for entry in status.split("\n---TRANSACTION ")[1:]:
         head, thread = _TRANSACTION.match(entry), _THREAD.search(entry)
         if head and 0 < int(head[1]) < _READ_ONLY_IDS:
-            found[int(head[1])] = int(thread[1]) if thread else None
-    return found
+            threads[int(head[1])] = int(thread[1]) if thread else None
+    return threads
 
 
 class ServerWriters:
-    """Names the writers so that a name lasts as long as its work. `query` runs a statement and returns its rows."""
+    """Tracks the server's writing statements and transactions, and gives each a stable name.
+
+    `query` runs a statement and returns its rows.
+    """
 
     def __init__(self, query: Callable[[str], Sequence[Sequence[Any]]], *, mariadb: bool) -> None:
         self._query = query
         self._statements = _STATEMENTS.format(identity="query_id" if mariadb else "CRC32(info)")
         self._before_transaction: dict[int, tuple[object, str]] = {}  # statement and name, by connection
-        self._inherited: dict[int, str] = {}  # the name of the statement that began it, by transaction
+        self._inherited: dict[int, str] = {}  # by transaction: the name of the statement that began it
         self._numbers = count()
 
     def current(self) -> frozenset[str]:
-        """Needs the PROCESS privilege."""
-        # In this order: a statement that has ended by the second query has left its transaction, or nothing.
+        """Return the names of the statements and transactions that may still write. This needs PROCESS rights."""
+        # Read the statements first. If one ends before the second query, that query sees its open transaction.
         rows = self._query(self._statements)
         statements = {thread: identity for thread, identity, text in rows if not _READS.match(text or "")}
         status = self._query("SHOW ENGINE INNODB STATUS")[0][-1]
@@ -64,7 +64,11 @@ class ServerWriters:
         return self.named(statements, transactions)
 
     def named(self, statements: Mapping[int, object], transactions: Mapping[int, int | None]) -> frozenset[str]:
-        """The names for one observation: statements by connection, and connections by transaction."""
+        """Return stable names for the running statements and transactions.
+
+        A transaction also keeps the name of the statement that began it. `statements` maps connections to statement
+        ids, and `transactions` maps transaction ids to connections.
+        """
         earlier, self._before_transaction = self._before_transaction, {}
         self._inherited = {number: name for number, name in self._inherited.items() if number in transactions}
         for number, thread in transactions.items():

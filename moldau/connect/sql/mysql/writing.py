@@ -1,22 +1,10 @@
-"""The sink writes to MySQL and MariaDB in a strict `sql_mode`, with these limits.
+"""Writes rows to MySQL and MariaDB, with many rows in each statement, up to `max_allowed_packet`.
 
-- A table whose engine has no transactions, such as MyISAM, fails the task, also if it is converted while the sink runs.
-- While the server does not respond, the task stays `RUNNING`, and its `trace` says that it waits. `socketTimeout` in
-  the URL makes it fail and reconnect instead.
-- New tables use InnoDB, `LONGTEXT`, `LONGBLOB`, `DATETIME(6)` and `DECIMAL(65)` with the schema's scale, or else 30.
-  Text keys share 768 characters and are compared exactly. In your own tables, the column's collation decides whether
-  `a`, `A` and `a ` are one key. So before you make a source's key case-sensitive, do that in the target: otherwise `A`
-  overwrites `a`, and a sink with `delete.enabled` warns. A captured delete of `a` keeps a row `A`, because the key may
-  have changed only its case.
-- Tables and columns are created before the batch's transaction, so they stay if the record is then rejected.
-- A record larger than `max_allowed_packet` is rejected. So are NaN and infinite numbers and dates.
-- `insert.mode=update` needs one statement per record. So does an upsert into a table with a second unique index.
+ON DUPLICATE KEY UPDATE reacts to any unique index, so it could overwrite the row of another key. It is used only if the
+key is the table's only unique index. Other tables are upserted row by row.
 
-Implementation:
-The statements that write rows to MySQL and MariaDB: many rows in each, up to max_allowed_packet.
-
-ON DUPLICATE KEY UPDATE acts on any unique index, and would overwrite another key's row. It is used only where the key
-is the table's one unique index. Other tables get a lookup and a statement for each row.
+A table whose engine has no transactions is rejected, because its rows cannot be committed together with the offsets.
+DDL cannot be rolled back, so tables and columns are created before the batch's transaction.
 """
 
 from __future__ import annotations
@@ -38,16 +26,16 @@ from moldau.connect.sql.mysql.literals import fitted, literal
 
 _STATEMENT_BYTES = 1 << 20  # larger statements are no faster
 _PACKET_MARGIN = 16
-_KEYS_PER_QUERY = 250  # of the longest keys, so many fit in the smallest default packet
-_KEY_BYTES, _FIXED_KEY_BYTES = 3072, 32  # InnoDB's longest key, and the most that a number or a time takes of it
-_FROZEN_S = 30  # the server ends a transaction that is idle this long; less than a successor's lock wait
+_KEYS_PER_QUERY = 250  # this many of the longest keys fit in the smallest default packet
+_KEY_BYTES, _FIXED_KEY_BYTES = 3072, 32  # InnoDB's longest key, and the most bytes of a number or time in a key
+_FROZEN_S = 30  # the server ends a transaction that is idle this long, before the next task's lock wait times out
 _COUNTER = re.compile(r" AUTO_INCREMENT=[0-9]+")
 _EXACT_COLLATION = re.compile(r"binary|.*_(nopad|0900)_bin")
 _TEXT = re.compile(r"(var)?char|(tiny|medium|long)?text")
 _COMPARABLE = re.compile(r"(tiny|small|medium|big)?int|decimal|date|timestamp|varbinary")
-# Also: a row or table is newer than the transaction's snapshot, or another task alters the table.
+# Errors worth a retry: a deadlock, a row or table that is newer than the snapshot, or a concurrent ALTER TABLE.
 _CONFLICTS = (ER.LOCK_DEADLOCK, 1020, 1412, ER.DUP_FIELDNAME, 1684)
-_CHANGED_VALUE = (1264, 1265, 1292, 1366)  # warnings that a value was stored as another
+_CHANGED_VALUE = (1264, 1265, 1292, 1366)  # warnings that the server has changed a value
 # Errors that one record causes. The driver reports most of them as OperationalError, like a lost connection.
 _BAD_RECORD = frozenset(
     {
@@ -77,12 +65,12 @@ WHERE unique_constraint_schema = COALESCE(%s, DATABASE()) AND referenced_table_n
 
 class _Description(NamedTuple):
     declared: Mapping[str, str]  # each column's type
-    definition: str | None  # of a table that is not a view
-    charsets: Mapping[str, str]  # of the text columns whose collation takes several spellings for one
+    definition: str | None  # from SHOW CREATE TABLE; None for a view
+    charsets: Mapping[str, str]  # of the text columns whose collation treats different spellings as equal
 
 
 class MySQLWrites(Database):
-    """The half of the dialect that the sink uses."""
+    """The part of the MySQL dialect that creates tables and writes rows for the sink."""
 
     family = "mysql"
     is_mariadb: bool
@@ -94,7 +82,7 @@ class MySQLWrites(Database):
 
     @cached_property
     def _written(self) -> dict[TableName, str | None]:
-        """The definitions that this transaction's statements relied on."""
+        """The tables that this transaction has written to, with the definitions that the writes assumed."""
         return {}
 
     @cached_property
@@ -103,18 +91,19 @@ class MySQLWrites(Database):
 
     @contextmanager
     def transaction(self) -> Iterator[None]:
+        """Run a transaction. Before the commit, raise TableChanged if a written table was altered."""
         if not self._writes:
             with super().transaction():
                 yield
             return
         self._written.clear()
-        self.execute(f"SET wait_timeout = {_FROZEN_S}")  # or a frozen task would keep its locks for hours
+        self.execute(f"SET wait_timeout = {_FROZEN_S}")  # otherwise a frozen task keeps its locks for hours
         driver = self.driver
         try:
             with super().transaction():
                 yield
-                for name, definition in self._written.items():  # its lock now keeps the table as it is
-                    # Rows that cannot be rolled back need their offsets. The next batch then rejects the table.
+                for name, definition in self._written.items():  # the transaction's locks now prevent changes
+                    # If the new engine cannot roll back, commit the offsets too. The next batch rejects the table.
                     if self._is_altered(name, definition) and self.query(_TABLE, tuple(name))[0][2] == "YES":
                         raise TableChanged(f"the table {name} was altered meanwhile")
         except sa.exc.InterfaceError as error:  # from the rollback on a closed connection, without any message
@@ -130,9 +119,13 @@ class MySQLWrites(Database):
         return isinstance(error, pymysql.OperationalError) and error.args[0] in _CONFLICTS
 
     def traits(self, name: TableName) -> TableTraits:
+        """Read the table's constraints, triggers and engine, which decide how batches may be written.
+
+        Also store the table's column types and definition for later statements.
+        """
         quoted = self.quote(name)
-        found = self.query(_TABLE, tuple(name))
-        table_type, engine, has_transactions = found[0] if found else ("VIEW", None, None)
+        rows = self.query(_TABLE, tuple(name))
+        table_type, engine, has_transactions = rows[0] if rows else ("VIEW", None, None)
         definition = None if table_type == "VIEW" else self._definition(name)  # first, to notice a concurrent change
         declared, not_null, required, numbered, comparable = {}, set(), set(), set(), set()
         charsets = {}
@@ -175,19 +168,22 @@ class MySQLWrites(Database):
         )
 
     def _unique(self, quoted: str) -> frozenset[frozenset[str]]:
+        """Return the columns of each unique index. An index on a prefix or an expression gives an empty set."""
         indexes: dict[str, list[str | None]] = {}
         for _, repeats, index, _, column, _, _, prefix, *_ in self.query(f"SHOW INDEX FROM {quoted}"):
             if not int(repeats):
                 indexes.setdefault(index, []).append(None if prefix else column)
-        return frozenset(frozenset(() if None in each else filter(None, each)) for each in indexes.values())
+        return frozenset(frozenset(() if None in columns else filter(None, columns)) for columns in indexes.values())
 
     def _definition(self, name: TableName) -> str:
+        """Return the table's CREATE TABLE statement, without its AUTO_INCREMENT counter."""
         return _COUNTER.sub("", self.query(f"SHOW CREATE TABLE {self.quote(name)}")[0][1])
 
     def _is_altered(self, name: TableName, definition: str | None) -> bool:
         return definition is not None and self._definition(name) != definition
 
     def _rules(self, name: TableName) -> str:
+        """Return one searchable text with the table's checks and foreign key columns."""
         # SQLAlchemy does not read the checks that MariaDB keeps with a column.
         return " ".join(re.findall(r"CHECK \(.*|FOREIGN KEY \([^)]*", self._definition(name)))
 
@@ -203,9 +199,10 @@ class MySQLWrites(Database):
         return mysql.LONGBLOB() if isinstance(column, sa.LargeBinary) else column
 
     def create(self, name: TableName, columns: Mapping[str, TypeEngine[Any]], keys: Sequence[str]) -> None:
+        """Create an InnoDB table. Its text and binary key columns share the maximum key length."""
         types = {column: self._type_text(type_) for column, type_ in columns.items()}
         long = [key for key in keys if isinstance(columns[key], sa.String | sa.LargeBinary | sa.JSON)]
-        # The default collations take "a", "A" and "a " for one key.
+        # The default collations treat "a", "A" and "a " as the same key.
         collation = "utf8mb4_nopad_bin" if self.is_mariadb else "utf8mb4_0900_bin"
         for key in long:
             room = (_KEY_BYTES - _FIXED_KEY_BYTES * (len(keys) - len(long))) // len(long)
@@ -254,10 +251,10 @@ class MySQLWrites(Database):
             self._update(table, columns, keys, row)
 
     def _update(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], row: Sequence[Any]) -> int:
-        """The number of rows with the key."""
+        """Update the row with this key, and return the number of rows that matched."""
         pairs = dict(zip(columns, self._pairs(columns, row), strict=True))
         same = " AND ".join(pairs[key] for key in keys)
-        # A key that the column's collation takes for the same one gets its new spelling.
+        # Also set the key columns, if the collation may have matched a different spelling.
         settled = table.traits.comparable | table.generated
         changes = [pair for column, pair in pairs.items() if column not in keys or column not in settled]
         return self._run(
@@ -277,7 +274,7 @@ class MySQLWrites(Database):
             type_ = table.columns[column]
             cast = "JSON" if isinstance(type_, sa.JSON) else "FLOAT" if isinstance(type_, sa.REAL) else None
             same.append(f"{name} <=> CAST({value} AS {cast})" if cast else f"{name} <=> {value}")
-            if _TEXT.match(self._described[table.name].declared[column]):  # its collation may take "a" for "A"
+            if _TEXT.match(self._described[table.name].declared[column]):  # its collation may ignore case
                 same.append(f"CAST(CONVERT({name} USING utf8mb4) AS BINARY) <=> {value}")
         return bool(self._run(f"DELETE FROM {self.quote(table.name)} WHERE {' AND '.join(same)} LIMIT 1", table))
 
@@ -290,6 +287,7 @@ class MySQLWrites(Database):
         return self._described[table.name].charsets
 
     def lookup_all(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> Rows:
+        """Return these columns of the stored rows, in any order, for the keys in `rows`."""
         stored: list[Sequence[Any]] = []
         for start in range(0, len(rows), _KEYS_PER_QUERY):
             part = rows[start : start + _KEYS_PER_QUERY]
@@ -306,6 +304,7 @@ class MySQLWrites(Database):
         return stored
 
     def delete_exactly(self, table: SqlTable, keys: Sequence[str], rows: Rows) -> None:
+        """Delete the rows whose keys have exactly this spelling, even if the collation ignores case."""
         charsets = self._described[table.name].charsets
         if charsets.keys().isdisjoint(keys):
             self.delete(table, keys, rows)
@@ -350,7 +349,7 @@ class MySQLWrites(Database):
         return f"INSERT INTO {self.quote(table.name)} ({self._names(columns)}) VALUES "
 
     def _run_many(self, table: SqlTable, start: str, items: Iterable[str], separator: str, end: str = "") -> None:
-        """Run as few statements with these items as the limits allow."""
+        """Join the items between `start` and `end`, and run them in as few statements as the limits allow."""
         room = min(self._packet_bytes, _STATEMENT_BYTES) - len((start + end).encode())
         part: list[str] = []
         size = 0
@@ -365,7 +364,10 @@ class MySQLWrites(Database):
             self._run(start + separator.join(part) + end, table)
 
     def _run(self, statement: str, table: SqlTable | None = None) -> int:
-        """The number of rows that it found. Raises ValueError where a record is at fault."""
+        """Run a statement and return the number of matched rows.
+
+        Raise ValueError if a record caused an error or a value was changed, and TableChanged if `table` was altered.
+        """
         if (size := len(statement.encode())) > self._packet_bytes:  # the server would close the connection
             raise ValueError(f"its statement has {size} bytes: raise the server's max_allowed_packet")
         if table is not None and table.name not in self._written:

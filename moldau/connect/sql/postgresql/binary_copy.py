@@ -1,6 +1,7 @@
-"""Writes the rows of a binary COPY without a Python call for each.
+"""Writes the rows of a binary COPY without a Python call for each row.
 
-It calls the row formatter that `Copy.write_row` calls. psycopg does not export it, so `write_row` is the fallback.
+It directly calls the row formatter behind `Copy.write_row`. That formatter is private to psycopg, so `write_row` is the
+fallback.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ _ROWS_PER_WRITE = 250
 
 
 def _row_formatter() -> Callable[..., object] | None:
+    """Return psycopg's private formatter of binary rows, or None if it is missing or has changed."""
     try:
         format_row: Callable[..., object] = import_module("psycopg._copy_base").format_row_binary
         format_row([None], Transformer(), sample := bytearray())
@@ -44,7 +46,7 @@ def write_each(copy: psycopg.Copy, rows: Rows) -> None:
 
 @contextmanager
 def binary_writer(copy: psycopg.Copy, types: Sequence[Any]) -> Iterator[Callable[[Rows], None]]:
-    """Yield the function that writes rows. `types` has the name of each column's type."""
+    """Yield a function that writes rows to a binary COPY. `types` has the name of each column's type."""
     if (format_row := _FORMAT_ROW) is None:
         copy.set_types(types)
         yield partial(write_each, copy)

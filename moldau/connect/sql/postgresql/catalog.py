@@ -25,8 +25,8 @@ WITH RECURSIVE family(oid) AS (
         WHERE ev_class = family.oid AND refclassid = 'pg_class'::regclass
     ) AS found(member)
 )"""
-# nextval locks its sequence until the end of the transaction, and so does writing with the table. The numbers of a
-# column without a sequence of its own may come from any sequence.
+# nextval locks its sequence, and a write locks its table, until the transaction ends. If a column has no sequence of
+# its own, its numbers may come from any sequence.
 _WRITERS = f"""{_FAMILY}, own(oid) AS (
     SELECT sequence FROM pg_attribute, LATERAL (
         SELECT refobjid FROM pg_attrdef JOIN pg_depend ON classid = 'pg_attrdef'::regclass AND objid = pg_attrdef.oid
@@ -44,8 +44,8 @@ AND pid IS DISTINCT FROM pg_backend_pid() AND (
     relation IN (SELECT oid FROM family UNION ALL SELECT oid FROM own)
     OR %(column)s::name IS NOT NULL AND NOT EXISTS (SELECT FROM own) AND relation IN (SELECT seqrelid FROM pg_sequence)
 )"""
-# A column without a zone may be written in UTC or in the connection's zone. Of sessions that the user may not see, the
-# start is NULL.
+# A column without a zone may be written in UTC or in the connection's zone. The start is NULL for sessions that the
+# user may not see.
 _STARTS = """
 SELECT xact_start::timestamptz({precision}), (xact_start AT TIME ZONE 'UTC')::timestamp({precision}),
     xact_start::timestamp({precision})
@@ -76,7 +76,7 @@ SELECT
     EXISTS (SELECT FROM pg_constraint WHERE condeferred)
 FROM pg_class WHERE oid = to_regclass(%(table)s)
 """
-# The actions a and r only reject a change.
+# The foreign key actions 'a' (NO ACTION) and 'r' (RESTRICT) do not cascade.
 _REPLICATION = f"""{_FAMILY}, rules AS (
     SELECT *, contype = 'f' AND confrelid IN (SELECT oid FROM family) AS is_referenced FROM pg_constraint
     WHERE conrelid IN (SELECT oid FROM family) OR confrelid IN (SELECT oid FROM family)
@@ -156,7 +156,7 @@ _BASE_TYPES: dict[str, TypeEngine[Any]] = {
     "jsonb": postgresql.JSONB(),
     "uuid": sa.Uuid(),
 }
-# Two converted values of these are equal in PostgreSQL exactly if they are in Python.
+# Converted values of these types are equal in PostgreSQL exactly if they are equal in Python.
 _COMPARABLE = frozenset(
     {"bool", "int2", "int4", "int8", "numeric", "text", "varchar", "bytea", "date", "timestamp", "timestamptz", "uuid"}
 )
@@ -165,41 +165,46 @@ Connection = psycopg.Connection[Any]
 
 
 def shape(connection: Connection, table: str) -> object:
-    """A fingerprint of a table's columns, indexes, triggers and constraints. `table` is already quoted."""
-    found = connection.execute(_SHAPE, (table,)).fetchone()
-    return None if found is None else found[0]
+    """Return a fingerprint of a table's columns, indexes, triggers and constraints. `table` is quoted."""
+    row = connection.execute(_SHAPE, (table,)).fetchone()
+    return None if row is None else row[0]
 
 
 def writers(connection: Connection, table: str, counting: str | None) -> frozenset[str]:
-    """The running transactions that write to a table, or have taken a number for its column `counting`."""
+    """Return the running transactions that write to a table or use the sequence of its column `counting`."""
     return frozenset(row[0] for row in connection.execute(_WRITERS, {"table": table, "column": counting}))
 
 
 def starts(connection: Connection, precision: int, has_zone: bool) -> set[datetime | None]:
-    """The start times of the other running transactions, as a timestamp column stores them. None for hidden ones."""
+    """Return the start times of the other running transactions, as a timestamp column would store them.
+
+    The set contains None if the user may not see some sessions.
+    """
     rows = connection.execute(_STARTS.format(precision=precision))
     return {start for row in rows for start in (row[:1] if has_zone else row[1:])}
 
 
 def is_unique(connection: Connection, table: str, column: str) -> bool:
-    """Whether no two rows that a query of the table finds can have the same value in a column."""
+    """Return whether an index makes the column unique across all rows that a query of the table returns."""
     return bool(connection.execute(_IS_UNIQUE, (table, column)).fetchall())
 
 
 def ancestors(connection: Connection) -> list[tuple[str, str, str, str]]:
-    """The schema and name of each partition, with those of each partitioned table above it."""
+    """Return (schema, name, ancestor's schema, ancestor's name) for every ancestor of each table partition."""
     return connection.execute(_ANCESTORS).fetchall()
 
 
 def describe(connection: Connection, table: str) -> tuple[TableTraits, dict[str, BaseType]]:
-    """The traits of a table that exists, and the types of its columns."""
-    asked = {"table": table}
-    [(is_view, row_by_row, is_ordered, has_checks, can_stage, any_deferred)] = connection.execute(_TABLE, asked)
-    indexes = connection.execute(_UNIQUE, asked).fetchall()
-    [(depends_on_order, on_delete, on_update, has_triggers)] = connection.execute(_REPLICATION, asked)
+    """Return the traits of an existing table, and the base types of its columns."""
+    arguments = {"table": table}
+    [(is_view, row_by_row, is_ordered, has_checks, can_stage, any_deferred)] = connection.execute(_TABLE, arguments)
+    indexes = connection.execute(_UNIQUE, arguments).fetchall()
+    [(depends_on_order, on_delete, on_update, has_triggers)] = connection.execute(_REPLICATION, arguments)
     types: dict[str, BaseType] = {}
     not_null, required, numbered, comparable, loose = set(), set(), set(), set(), set()
-    for name, base, modifier, is_array, declared, unlimited, *flags in connection.execute(_COLUMNS, asked).fetchall():
+    for name, base, modifier, is_array, declared, unlimited, *flags in connection.execute(
+        _COLUMNS, arguments
+    ).fetchall():
         is_not_null, in_domain, is_generated, has_default, has_sequence, is_deterministic = flags
         brackets = "[]" if is_array else ""
         types[name] = BaseType(base, modifier, is_array, declared + brackets, unlimited + brackets)
@@ -237,6 +242,6 @@ def describe(connection: Connection, table: str) -> tuple[TableTraits, dict[str,
 
 
 def underlying(type_: BaseType) -> TypeEngine[Any] | None:
-    """The base type of a domain, if values can be converted for it."""
-    found = _BASE_TYPES.get(type_.name)
-    return sa.ARRAY(found) if found is not None and type_.is_array else found
+    """Return the SQLAlchemy type for a domain's base type, or None if values cannot be converted for it."""
+    base = _BASE_TYPES.get(type_.name)
+    return sa.ARRAY(base) if base is not None and type_.is_array else base

@@ -1,7 +1,8 @@
 """The PostgreSQL dialect, on psycopg.
 
-Large batches use COPY: directly into the table, or into a temporary table from which one statement upserts or deletes.
-Small batches, and tables where that could change the result (`TableTraits`), get one statement per row, sent together.
+Large batches use COPY, either directly into the table, or into a temporary table from which one statement upserts or
+deletes. Small batches get one statement per row, and the statements are sent together. Tables for which a bulk write
+could change the result (see `TableTraits`) are also written that way.
 
 Nothing outlives a transaction (no prepared statement, temporary table or setting), so that poolers work.
 """
@@ -42,12 +43,13 @@ logger = logging.getLogger("moldau.connect")
 _LONGEST_NAME = 63  # bytes
 _COPY_ROWS = 8  # fewer rows are faster as statements
 _KEYS_PER_QUERY = 500
-_STAGE_ROWS = 100  # the same for a temporary table, which also leaves dead rows in the catalog
+_STAGE_ROWS = 100  # fewer rows are not worth a temporary table, which also leaves dead rows in the catalog
 _STAGING = "pg_temp.moldau_staging"
 _CHECK_DEFERRED = "SET CONSTRAINTS ALL IMMEDIATE;SET CONSTRAINTS ALL DEFERRED"
 _CANCEL_S = 5.0
 _DEFAULTS = {"fallback_application_name": "moldau", "client_encoding": "UTF8"}
-# A captured old row has only the length of an interval. Its months have 30.4375 days, and those of `epoch` have 30.
+# A captured old row has only the total length of an interval, with 30.4375 days per month. PostgreSQL's `epoch` counts
+# 30 days per month.
 _SECONDS = "extract(epoch FROM {0}) + extract(month FROM {0}) * 37800"
 _LIMIT_LOCK_WAITS = "SELECT set_config('lock_timeout', '{}ms', true) WHERE current_setting('lock_timeout') = '0'"
 # The server's or the user's settings could round floats, or print values in a form that another server misreads.
@@ -55,8 +57,8 @@ _SNAPSHOT = """
 SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY;
 SET LOCAL DateStyle = ISO; SET LOCAL IntervalStyle = postgres; SET LOCAL extra_float_digits = 3
 """
-# now() is the start of a transaction, which may write its first row later. One that is older holds nothing back:
-# the poller reads its rows when it has ended.
+# A row may get the start time of its transaction, so stay before the transactions of the last two seconds. Older
+# transactions do not hold the clock back, because the poller reads their rows after they end.
 _CLOCK = """
 SELECT least(clock_timestamp(), min(xact_start) - interval '1 microsecond') FROM pg_stat_activity
 WHERE datname = current_database() AND backend_type = 'client backend' AND pid <> pg_backend_pid()
@@ -124,6 +126,7 @@ class PostgreSQL(Database):
             self._driver.cancel_safe(timeout=_CANCEL_S)
 
     def finish(self) -> None:
+        """End the pending COPY or send the queued statements, and check that their tables were not altered."""
         copying, statements, written = self._copying, self._statements, self._written
         if not written:
             return
@@ -157,28 +160,30 @@ class PostgreSQL(Database):
 
     @contextmanager
     def _finished(self) -> Iterator[None]:
+        """Send the pending writes when the block ends, or discard them if the block raises."""
         try:
             yield
             self.finish()
         except BaseException as error:
             copying, self._copying, self._statements, self._written = self._copying, None, [], {}
-            if copying is not None:  # else there is no way to roll back
+            if copying is not None:  # a rollback is impossible while a COPY is open
                 copying.contexts.__exit__(type(error), error, error.__traceback__)
             raise
 
     def find(self, name: TableName) -> SqlTable | None:
-        found = super().find(name)
-        if found is None:
+        """Return the table's description with its traits and base types, or None if it does not exist."""
+        reflected = super().find(name)
+        if reflected is None:
             return None
         traits, types = catalog.describe(self.driver, self.quote(name))
-        columns = found.columns
+        columns = reflected.columns
         if self._writes:
             for column, type_ in columns.items():
                 if isinstance(type_.item_type if isinstance(type_, sa.ARRAY) else type_, DOMAIN):
                     columns[column] = catalog.underlying(types[column]) or type_
-        table = _PostgreSQLTable(name, columns, found.shape)
-        table.traits, table.types, table.generated = traits, types, found.generated
-        table.always_numbered = found.always_numbered
+        table = _PostgreSQLTable(name, columns, reflected.shape)
+        table.traits, table.types, table.generated = traits, types, reflected.generated
+        table.always_numbered = reflected.always_numbered
         return table
 
     def shape(self, name: TableName) -> object:
@@ -187,14 +192,14 @@ class PostgreSQL(Database):
     def _check_shape(self, table: SqlTable) -> None:
         """Raise TableChanged if the table was altered since it was described.
 
-        Call it while this transaction holds a lock on the table. Binary COPY rows carry no types: an integer's bytes
-        would go into a column that is now a float as a different number.
+        The transaction must hold a lock on the table. The check matters because binary COPY rows carry no types. If an
+        integer column had become a float, the same bytes would be stored as a different number.
         """
         if self.shape(table.name) != table.shape:
             raise TableChanged(f"the table {table.name} was altered meanwhile")
 
     def quote(self, name: str | TableName) -> str:
-        # PostgreSQL would truncate it, and two long names could collide.
+        # PostgreSQL would truncate a long name, so two names could collide.
         if isinstance(name, str) and not 0 < len(name.encode()) <= _LONGEST_NAME:
             raise ValueError(
                 f"PostgreSQL names must have 1 to {_LONGEST_NAME} bytes, and {name!r} has {len(name.encode())}"
@@ -227,31 +232,34 @@ class PostgreSQL(Database):
         return [without_database, *super().former_partitions(name)]
 
     def readable(self, table: SqlTable, column: str) -> sa.ColumnElement[Any]:
+        """Return the expression that selects a column, cast to text if the driver could lose its value."""
         clause, type_ = self.column(column), table.columns[column]
         # The driver fails on times that Python does not have, and drops the bounds of arrays.
         as_text = table.kinds[column] in _TEMPORAL or isinstance(type_, sa.ARRAY) or is_read_as_text(type_)
-        # Under another name: ORDER BY must mean the column, not its text.
+        # The cast gets another name, so that ORDER BY sorts by the column and not by its text.
         return sa.cast(clause, sa.Text).label(f"moldau_{list(table.columns).index(column)}") if as_text else clause
 
     def field(self, column: TypeEngine[Any], values: Sequence[Any]) -> tuple[Schema | list[Schema], Sequence[Any]]:
+        """Return a column's schema and its values for records, parsing the text of arrays and times."""
         if is_read_as_text(column):
             return field(column, values)
         if isinstance(column, sa.ARRAY):
             item = _binary(column.item_type, kind_of(column.item_type))
             loader = Transformer(self._driver).get_loader(psycopg.postgres.types[item or ""].array_oid, Format.TEXT)
             encoding = self._driver.info.encoding
-            values = [each if each is None or each[0] == "[" else loader.load(each.encode(encoding)) for each in values]
+            values = [text if text is None or text[0] == "[" else loader.load(text.encode(encoding)) for text in values]
         elif kind_of(column) in _TEMPORAL:
             values = parsed_times(kind_of(column), values)
         return field(column, values)
 
     def ancestors(self) -> Mapping[TableName, Collection[TableName]]:
+        """Map each table partition to the partitioned tables above it."""
         ancestors: dict[TableName, list[TableName]] = {}
         for row in catalog.ancestors(self.driver):
-            own, other = (
+            child, parent = (
                 TableName(None if part[0] == self.default_schema else part[0], part[1]) for part in (row[:2], row[2:])
             )
-            ancestors.setdefault(own, []).append(other)
+            ancestors.setdefault(child, []).append(parent)
         return ancestors
 
     def is_unique(self, table: SqlTable, column: str) -> bool:
@@ -263,28 +271,29 @@ class PostgreSQL(Database):
             table, quoted = self.quote(name), self.quote(column)
             with self.transaction():
                 self.execute("SET LOCAL enable_seqscan = off")
-                asked = f"EXPLAIN SELECT FROM {table} WHERE {quoted} = (SELECT {quoted} FROM {table} LIMIT 1)"
-                plan = self.driver.execute(asked).fetchall()
+                explain = f"EXPLAIN SELECT FROM {table} WHERE {quoted} = (SELECT {quoted} FROM {table} LIMIT 1)"
+                plan = self.driver.execute(explain).fetchall()
             self._indexed[name, column] = any("Index Cond" in line for (line,) in plan)
         return self._indexed[name, column]
 
     def within(
         self, select: Selected, column: Column, ranges: Sequence[tuple[int, int]], limit: int, *, indexed: bool = True
     ) -> Selected:
-        # Arrays, so that the statement is the same for any number of ranges.
+        """Limit `select` to rows whose column is in one of the ranges, which must be sorted and disjoint."""
+        # The ranges are passed as arrays, so that the statement is the same for any number of them.
         if not indexed:
             # One scan: a number is in a range exactly if more ranges have begun before it than have ended.
             number = sa.cast(column, sa.BigInteger)
             begun, over = (
-                sa.func.width_bucket(number, sa.cast(list(each), sa.ARRAY(sa.BigInteger)))
-                for each in zip(*((first, last + 1) for first, last in ranges), strict=True)
+                sa.func.width_bucket(number, sa.cast(list(bounds), sa.ARRAY(sa.BigInteger)))
+                for bounds in zip(*((first, last + 1) for first, last in ranges), strict=True)
             )
             return select.where(begun > over).limit(limit)
-        # The limit of each range has it looked up in the index: a plain join would compare each row with all ranges.
-        ends = [sa.cast(list(each), sa.ARRAY(sa.BigInteger)) for each in zip(*ranges, strict=True)]
+        # A LIMIT on each range forces an index lookup. A plain join would compare each row with all ranges.
+        ends = [sa.cast(list(bounds), sa.ARRAY(sa.BigInteger)) for bounds in zip(*ranges, strict=True)]
         gaps = sa.func.unnest(*ends).table_valued("first", "last", name="moldau_gaps").render_derived()
-        each = select.with_only_columns(column.label("number")).where(column.between(gaps.c.first, gaps.c.last))
-        late = each.limit(limit).correlate(gaps).lateral("moldau_late")
+        in_gap = select.with_only_columns(column.label("number")).where(column.between(gaps.c.first, gaps.c.last))
+        late = in_gap.limit(limit).correlate(gaps).lateral("moldau_late")
         numbers = sa.select(late.c.number).select_from(gaps.join(late, sa.true())).order_by(late.c.number).limit(limit)
         return select.where(column.in_(numbers)).limit(limit)
 
@@ -293,20 +302,22 @@ class PostgreSQL(Database):
             return catalog.writers(self.driver, self.quote(name), counting)
 
     def open_starts(self, column: TypeEngine[Any]) -> frozenset[datetime]:
+        """Return the start times of the running transactions. Warn if the user may not see all of them."""
         precision = getattr(column, "precision", None)
         with self.snapshot():
-            found = catalog.starts(
+            starts = catalog.starts(
                 self.driver, 6 if precision is None else precision, getattr(column, "timezone", False)
             )
-        if None in found:
+        if None in starts:
             self._warnings.warn(
                 "polling by time can miss rows, because %s cannot see when other users' transactions began; "
                 "run GRANT pg_read_all_stats TO %s, or set timestamp.delay.interval.ms to the longest transaction",
                 *[self.quote(self._driver.info.user)] * 2,
             )
-        return frozenset(filter(None, found))
+        return frozenset(filter(None, starts))
 
     def now(self, table: SqlTable, time: Column, column: TypeEngine[Any], delay_ms: int) -> datetime:
+        """Return the time up to which rows are safe to read, by the server's clock and in the column's zone."""
         [(now, latest, *offsets_s)] = self.driver.execute(
             f"SELECT ({_CLOCK}) AT TIME ZONE 'UTC', clock_timestamp() AT TIME ZONE 'UTC', {_OFFSETS}"
         ).fetchall()
@@ -323,6 +334,7 @@ class PostgreSQL(Database):
         return column <= latest
 
     def fitted(self, table: SqlTable, column: str, values: Sequence[Any]) -> Sequence[Any]:
+        """Convert values for a column. Raise ValueError if the column would not store a value exactly."""
         assert isinstance(table, _PostgreSQLTable)
         type_, base = table.columns[column], table.types[column]
         values = _converted(type_, table.kinds[column], values)
@@ -330,9 +342,9 @@ class PostgreSQL(Database):
             require_unchanged(base, values)
             return values
         if isinstance(type_, sa.ARRAY):
-            values = [_array(type_.item_type, base, each) if isinstance(each, list) else each for each in values]
-        texts = [None if each is None else input_text(each) for each in values]
-        self._require_same_text(base, [each for each in texts if each is not None])
+            values = [_array(type_.item_type, base, value) if isinstance(value, list) else value for value in values]
+        texts = [None if value is None else input_text(value) for value in values]
+        self._require_same_text(base, [text for text in texts if text is not None])
         return texts
 
     def takes_all(self, table: SqlTable, column: str, type_: type) -> bool:
@@ -344,7 +356,7 @@ class PostgreSQL(Database):
         return input_text(value) if is_text else super().rounded(table, column, value)
 
     def _require_same_text(self, type_: BaseType, texts: list[str]) -> None:
-        """Have the server compare values with what their column would store. Raises ValueError."""
+        """Raise ValueError if the column would round or truncate one of these texts. This may query the server."""
         if type_.name in ("interval", *_TIME_TYPES):
             for text in filter(_FINER_THAN_MICROSECONDS.search, texts):
                 raise changed_value(type_.declared, text)
@@ -357,8 +369,8 @@ class PostgreSQL(Database):
         else:
             return
         if texts:
-            asked = f"SELECT v FROM unnest(%s::text[]) AS v WHERE {differs} LIMIT 1"
-            for (text,) in self.driver.execute(asked, (texts,)):
+            query = f"SELECT v FROM unnest(%s::text[]) AS v WHERE {differs} LIMIT 1"
+            for (text,) in self.driver.execute(query, (texts,)):
                 raise changed_value(type_.declared, text)
 
     def insert(self, table: SqlTable, columns: Sequence[str], rows: Rows) -> None:
@@ -369,6 +381,7 @@ class PostgreSQL(Database):
         self._queue(table, [f"{into} VALUES ({', '.join(map(literal, row))})" for row in rows])
 
     def upsert(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
+        """Insert or update rows, in bulk if that gives the same result as writing them one by one."""
         traits, absent = table.traits, table.columns.keys() - set(columns)
         # INSERT checks the new row before it finds the conflict, so a partial row that exists needs an UPDATE.
         is_partial = bool(absent & traits.required or (absent and (traits.has_checks or traits.row_by_row)))
@@ -392,6 +405,7 @@ class PostgreSQL(Database):
     def _upsert_each(
         self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows, update_first: bool
     ) -> None:
+        """Queue an upsert for each row. With `update_first`, use an UPDATE followed by a conditional INSERT."""
         name, into, conflict = self.quote(table.name), self._into(table, columns), self._conflict(table, columns, keys)
         if not update_first:
             self._queue(table, [f"{into} VALUES ({', '.join(map(literal, row))}) {conflict}" for row in rows])
@@ -400,7 +414,9 @@ class PostgreSQL(Database):
         statements: list[str] = []
         for row in rows:
             values = list(map(literal, row))
-            pairs = {column: f"{each} = {value}" for column, each, value in zip(columns, names, values, strict=True)}
+            pairs = {
+                column: f"{quoted} = {value}" for column, quoted, value in zip(columns, names, values, strict=True)
+            }
             same = " AND ".join(pairs.pop(key) for key in keys)
             if pairs:
                 statements.append(f"UPDATE {name} SET {', '.join(pairs.values())} WHERE {same}")
@@ -417,6 +433,11 @@ class PostgreSQL(Database):
         update_first: bool,
         last_only: bool = False,
     ) -> None:
+        """Upsert rows in bulk through a temporary table.
+
+        `update_first` updates the existing rows before inserting the others. `last_only` writes only the last row of
+        each key.
+        """
         name, unique = self.quote(table.name), ", ".join(self._names(keys))
         select, statements = f"SELECT * FROM {_STAGING} AS staged", []
         if last_only:  # ctid is in insertion order
@@ -424,13 +445,14 @@ class PostgreSQL(Database):
         if update_first:
             same, others = self._same(keys), self._names([column for column in columns if column not in keys])
             if others:
-                assigned = ", ".join(f"{each} = staged.{each}" for each in others)
+                assigned = ", ".join(f"{column} = staged.{column}" for column in others)
                 statements.append(f"UPDATE {name} AS target SET {assigned} FROM {_STAGING} AS staged WHERE {same}")
             select += f" WHERE NOT EXISTS (SELECT FROM {name} AS target WHERE {same})"
         statements.append(f"{self._into(table, columns)} {select} {self._conflict(table, columns, keys)}")
         self._stage(table, columns, rows, statements)
 
     def update(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> None:
+        """Update existing rows. A large batch with distinct keys goes through a temporary table if possible."""
         name, others = self.quote(table.name), [column for column in columns if column not in keys]
         if not others:
             return
@@ -438,14 +460,15 @@ class PostgreSQL(Database):
             places = [columns.index(key) for key in keys]
             identities = table.identities(keys, ([row[place] for place in places] for row in rows))
             if len(set(identities)) == len(rows):
-                assigned = ", ".join(f"{each} = staged.{each}" for each in self._names(others))
+                assigned = ", ".join(f"{column} = staged.{column}" for column in self._names(others))
                 update = f"UPDATE {name} AS target SET {assigned} FROM {_STAGING} AS staged WHERE {self._same(keys)}"
                 self._stage(table, columns, rows, [update])
                 return
         names, statements = self._names(columns), []
         for row in rows:
             pairs = {
-                column: f"{each} = {literal(value)}" for column, each, value in zip(columns, names, row, strict=True)
+                column: f"{quoted} = {literal(value)}"
+                for column, quoted, value in zip(columns, names, row, strict=True)
             }
             same = " AND ".join(pairs.pop(key) for key in keys)
             statements.append(f"UPDATE {name} SET {', '.join(pairs.values())} WHERE {same}")
@@ -460,7 +483,7 @@ class PostgreSQL(Database):
         return next(iter(self.lookup_all(table, columns, keys, [key])), None)
 
     def lookup_all(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str], rows: Rows) -> Rows:
-        selected = [self.quote(each) + ("" if table.kinds[each] is ColumnKind.BYTES else "::text") for each in columns]
+        selected = [self.quote(name) + ("" if table.kinds[name] is ColumnKind.BYTES else "::text") for name in columns]
         select = f"SELECT {', '.join(selected)} FROM {self.quote(table.name)} WHERE ({', '.join(self._names(keys))}) IN"
         stored: list[Sequence[Any]] = []
         for start in range(0, len(rows), _KEYS_PER_QUERY):
@@ -475,10 +498,11 @@ class PostgreSQL(Database):
             self._stage(table, keys, rows, [delete])
             return
         names = self._names(keys)
-        conditions = ([f"{each} = {literal(value)}" for each, value in zip(names, row, strict=True)] for row in rows)
+        conditions = ([f"{key} = {literal(value)}" for key, value in zip(names, row, strict=True)] for row in rows)
         self._queue(table, [f"DELETE FROM {name} WHERE {' AND '.join(same)}" for same in conditions])
 
     def delete_one(self, table: SqlTable, columns: Sequence[str], row: Sequence[Any]) -> bool:
+        """Delete one row that has exactly these values. Return whether there was such a row."""
         assert isinstance(table, _PostgreSQLTable)
         name, same = self.quote(table.name), []
         for column, value in zip(columns, row, strict=True):
@@ -487,8 +511,8 @@ class PostgreSQL(Database):
             equals = f"{cast} = {literal(value)}::{table.types[column].declared}{cast}"
             condition = self.quote(column) + (" IS NULL" if value is None else equals)
             if value is not None and isinstance(table.columns[column], INTERVAL):
-                stored, given = map(_SECONDS.format, (self.quote(column), f"{literal(value)}::interval"))
-                condition = f"({condition} OR {stored} = {given})"
+                stored, wanted = map(_SECONDS.format, (self.quote(column), f"{literal(value)}::interval"))
+                condition = f"({condition} OR {stored} = {wanted})"
             same.append(condition)
         first = f"SELECT tableoid, ctid FROM {name} WHERE {' AND '.join(same)} LIMIT 1"
         return bool(self.driver.execute(f"DELETE FROM {name} WHERE (tableoid, ctid) = ({first})").rowcount)
@@ -497,6 +521,7 @@ class PostgreSQL(Database):
         return [self.quote(column) for column in columns]
 
     def _same(self, keys: Sequence[str]) -> str:
+        """Return the SQL condition that joins the target table and the temporary table on these keys."""
         return " AND ".join(f"target.{name} = staged.{name}" for name in self._names(keys))
 
     def _into(self, table: SqlTable, columns: Sequence[str]) -> str:
@@ -504,6 +529,7 @@ class PostgreSQL(Database):
         return f"INSERT INTO {self.quote(table.name)} ({names}) OVERRIDING SYSTEM VALUE"  # as COPY does
 
     def _conflict(self, table: SqlTable, columns: Sequence[str], keys: Sequence[str]) -> str:
+        """Return the ON CONFLICT clause for an upsert, or an empty string if the table allows none."""
         if not _can_conflict(table, keys):
             return ""
         others = self._names([column for column in columns if column not in keys])
@@ -511,26 +537,28 @@ class PostgreSQL(Database):
         return f"ON CONFLICT ({', '.join(self._names(keys))}) DO {action}"
 
     def _queue(self, table: SqlTable, statements: Sequence[str]) -> None:
+        """Queue statements for a table, which `finish` later sends together."""
         if self._copying is not None:
             self.finish()
-        if table.traits.defers:  # as if each record were committed, or the end of the batch would decide
+        if table.traits.defers:  # check after each record, so that the result does not depend on batching
             statements = [f"{statement};{_CHECK_DEFERRED}" for statement in statements]
         self._statements += statements
         self._written[table.name] = table
 
     def _stage(self, table: SqlTable, columns: Sequence[str], rows: Rows, statements: Sequence[str]) -> None:
-        """Run statements on a temporary table with these rows."""
+        """Copy the rows into a temporary table, and queue the statements that read from that table."""
         names = ", ".join(self._names(columns))
         self.execute(f"CREATE TEMPORARY TABLE {_STAGING} AS SELECT {names} FROM {self.quote(table.name)} WITH NO DATA")
         self._copy(_STAGING, table, columns, rows)
         self._queue(table, [*statements, f"DROP TABLE {_STAGING}"])
 
     def _copy(self, target: str, table: SqlTable, columns: Sequence[str], rows: Rows) -> None:
+        """Send rows to `target` with COPY, which stays open for more rows until `finish` is called."""
         statement = f"COPY {target} ({', '.join(self._names(columns))}) FROM STDIN"
         types = [_binary(table.columns[column], table.kinds[column]) for column in columns]
         times = [index for index, column in enumerate(columns) if table.kinds[column] in _TEMPORAL]
-        # Else as text, which the database reads for every type, and for times such as infinity.
-        is_binary = None not in types and not any(str in map(type, map(itemgetter(each), rows)) for each in times)
+        # The fallback is the text format, which works for every type and for times such as infinity.
+        is_binary = None not in types and not any(str in map(type, map(itemgetter(index), rows)) for index in times)
         if is_binary:
             for index, column in enumerate(columns):
                 if isinstance(table.columns[column], JSONB):
@@ -548,17 +576,21 @@ class PostgreSQL(Database):
 
 
 def _can_conflict(table: SqlTable, keys: Sequence[str]) -> bool:
-    """Whether INSERT can have ON CONFLICT, which does not take a deferrable constraint."""
+    """Return whether an INSERT can use ON CONFLICT, which is not used for views and deferrable keys."""
     return not table.traits.is_view and frozenset(keys) not in table.traits.deferrable
 
 
 def _can_be_replaced(table: SqlTable, columns: Sequence[str], rows: Rows) -> bool:
-    """Whether the table accepts every row that the temporary table does, so only a key's last row matters."""
+    """Return whether it is safe to write only the last row of each key.
+
+    It is safe if no constraint of the table could reject one of the skipped rows.
+    """
     not_null = (index for index, column in enumerate(columns) if column in table.traits.not_null)
     return not table.traits.has_checks and not any(None in map(itemgetter(index), rows) for index in not_null)
 
 
 def _converted(type_: TypeEngine[Any], kind: ColumnKind, values: Sequence[Any]) -> Sequence[Any]:
+    """Convert values for a column, and check the range of integers and the zone of times."""
     values = convert(kind, values)
     if kind is ColumnKind.INTEGER:
         bound = 2 ** (63 if isinstance(type_, sa.BigInteger) else 15 if isinstance(type_, sa.SmallInteger) else 31)
@@ -567,19 +599,19 @@ def _converted(type_: TypeEngine[Any], kind: ColumnKind, values: Sequence[Any]) 
             raise ValueError(f"the number is out of range for {type_}")
     if kind is ColumnKind.TIME:
         has_zone = getattr(type_, "timezone", False)
-        for each in values:
-            if not has_zone and isinstance(each, time) and each.utcoffset():
-                raise ValueError(f"a time column would drop the zone of {each}: use timetz")
-        if has_zone:  # else it would get the connection's zone
-            return [each.replace(tzinfo=UTC) if isinstance(each, time) and not each.tzinfo else each for each in values]
+        for value in values:
+            if not has_zone and isinstance(value, time) and value.utcoffset():
+                raise ValueError(f"a time column would drop the zone of {value}: use timetz")
+        if has_zone:  # otherwise a time would get the connection's zone
+            return [at.replace(tzinfo=UTC) if isinstance(at, time) and not at.tzinfo else at for at in values]
     return values
 
 
 def _array(item: TypeEngine[Any], base: BaseType, values: list[Any]) -> list[Any]:
-    """The items of an array, converted and checked like the values of a column."""
+    """Convert and check the items of an array, including nested arrays, like the values of a column."""
     kind = kind_of(item)
-    if any(isinstance(each, list) for each in values):
-        return [_array(item, base, each) if isinstance(each, list) else each for each in values]
+    if any(isinstance(value, list) for value in values):
+        return [_array(item, base, value) if isinstance(value, list) else value for value in values]
     if kind in (ColumnKind.JSON, ColumnKind.OTHER):
         return values
     converted = list(_converted(item, kind, values))
@@ -588,12 +620,12 @@ def _array(item: TypeEngine[Any], base: BaseType, values: list[Any]) -> list[Any
 
 
 def _jsonb(text: str | None) -> bytes | None:
-    """Its binary format: a version, and the text."""
+    """Encode JSON text in the binary format of jsonb: a version byte, followed by the text."""
     return None if text is None else b"\x01" + text.encode()
 
 
 def _binary(column: TypeEngine[Any], kind: ColumnKind) -> str | None:
-    """The type whose binary format a column takes. None where only its text is known."""
+    """Return the type name to use for a column in a binary COPY, or None if the column needs text."""
     if kind is ColumnKind.INTEGER:
         return (
             "int8" if isinstance(column, sa.BigInteger) else "int2" if isinstance(column, sa.SmallInteger) else "int4"

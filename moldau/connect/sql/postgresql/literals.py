@@ -1,4 +1,4 @@
-"""Converted values as PostgreSQL's input text, and as constants of a statement."""
+"""Formats values as PostgreSQL input text and as SQL literals."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from moldau.connect.sql.values import text_of
 
 
 def input_text(value: Any) -> str:
-    """The text that PostgreSQL reads as this value."""
+    """Return the text that PostgreSQL reads as this value."""
     if isinstance(value, list):
         return "{" + ",".join(map(_item, value)) + "}"
     if isinstance(value, bytes):
@@ -21,6 +21,7 @@ def input_text(value: Any) -> str:
 
 
 def _item(value: Any) -> str:
+    """Format a value as an item of a PostgreSQL array literal."""
     if value is None:
         return "NULL"
     if isinstance(value, list):
@@ -29,9 +30,9 @@ def _item(value: Any) -> str:
 
 
 def literal(value: Any) -> str:
-    """A constant without a type: it takes that of its column. Raises ValueError.
+    """Format a value as an untyped literal, which takes its column's type. Raise ValueError for a NUL.
 
-    An E string means the same whatever standard_conforming_strings is.
+    The E'...' form is used because its meaning does not depend on `standard_conforming_strings`.
     """
     if value is None:
         return "NULL"

@@ -18,23 +18,24 @@ _OCTAL_BYTE = re.compile(r"\\[23][0-7]{2}")  # how PostgreSQL prints a "char" th
 
 
 class BaseType(NamedTuple):
-    """A column's type with domains resolved. Of an array, `name` and `modifier` are those of its items."""
+    """A column's type with domains resolved. For an array, `name` and `modifier` describe the items."""
 
     name: str
     modifier: int  # -1: none
     is_array: bool
     declared: str  # in SQL, with the modifier
-    unlimited: str  # in SQL, without it
+    unlimited: str  # in SQL, without the modifier
 
 
 def require_unchanged(type_: BaseType, values: Sequence[Any]) -> None:
-    """Raises ValueError for a value that a column of this non-array type would change."""
+    """Raise ValueError if a column of this non-array type would change one of the values."""
     fits = _test(type_)
     if fits is not None:
         require_fit(type_.declared, fits, values)
 
 
 def _test(type_: BaseType) -> Callable[[Any], bool] | None:
+    """Return a test of whether the type stores a value unchanged, or None if no test is needed."""
     name, modifier = type_.name, type_.modifier
     if name == "float4":
         return fits_real

@@ -1,7 +1,7 @@
 """Ends the transaction of a sink task that froze while it was writing, so that its successor does not wait forever.
 
-No timeout of the server does that: the session may be in the middle of a COPY. Each batch takes a shared advisory lock
-per partition, which blocks nobody and only says whose transaction it is.
+Server timeouts do not help, because the session may be in the middle of a COPY. Each batch takes a shared advisory lock
+for each of its partitions. The locks block nobody, and only identify the transaction.
 """
 
 from __future__ import annotations
@@ -27,17 +27,19 @@ AND datname = current_database() AND usename = current_user AND pid <> pg_backen
 
 
 def _ids(schema: str, names: Sequence[str]) -> list[int]:
+    """Return the id of an advisory lock for each name."""
     return [int.from_bytes(hashlib.sha256(f"{schema} {name}".encode()).digest()[:8]) >> 1 for name in names]
 
 
 def hold(connection: Connection, schema: str, names: Sequence[str]) -> None:
+    """Mark the transaction with shared advisory locks for these names, so that a later task can find it."""
     connection.execute(_HOLD, (_ids(schema, names),))
 
 
 def end_holders(
     connection: Connection, transaction: Callable[[], AbstractContextManager[None]], schema: str, names: Sequence[str]
 ) -> None:
-    """Wait until no other transaction of this user holds one of the names, and end those that take too long."""
+    """Wait for this user's other transactions that have locked these names. End them after `GRACE_S`."""
     ids = _ids(schema, names)
     deadline = time.monotonic() + GRACE_S
     while time.monotonic() < deadline:

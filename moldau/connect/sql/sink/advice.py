@@ -1,4 +1,4 @@
-"""Classifies the errors of the drivers, and knows the next step for each kind."""
+"""Classifies the errors of database drivers, and tells the user how to fix each kind."""
 
 from __future__ import annotations
 
@@ -49,11 +49,12 @@ _MYSQL_DISCONNECTS = (1053, 1317, 1927, *range(2000, 2100), 4031)
 
 
 def _driver_error(error: BaseException) -> BaseException:
-    """The dialects raise ValueError from some of the driver's errors."""
+    """Return the driver's original error if a dialect has wrapped it in a ValueError."""
     return error.__cause__ if isinstance(error, ValueError) and error.__cause__ else error
 
 
 def _code(error: BaseException) -> object:
+    """Return MySQL's error number, PostgreSQL's SQLSTATE or SQLite's error name, or else None."""
     error = _driver_error(error)
     if error.args and type(error.args[0]) is int:
         return error.args[0]
@@ -76,7 +77,7 @@ def is_lock_timeout(error: BaseException) -> bool:
 
 
 def exceeds_server(error: BaseException) -> bool:
-    """Return whether the server cannot store a row's size, nesting, numbers or characters."""
+    """Return whether the error says that a row's size, nesting, numbers or characters cannot be stored."""
     return _code(error) in _SERVER_LIMITS
 
 
@@ -89,14 +90,17 @@ def general_advice(error: BaseException) -> str:
 
 
 def named_column(error: BaseException, columns: Collection[str]) -> str | None:
-    """Return the first of these columns that the error names."""
+    """Return the column that appears first in the error's message, or None."""
     line = first_line(error)
     matches = ((re.search(rf"""["'.]{re.escape(column)}(["'`]|$)""", line), column) for column in columns)
     return min(((match.start(), column) for match, column in matches if match), default=(0, None))[1]
 
 
 def _without_uniqueness(database: Database, name: TableName, index: str) -> str:
-    """MySQL does not drop an index that a foreign key needs, so a plain one takes its place."""
+    """Return the MySQL statement that replaces a unique index with a plain index.
+
+    The index is not just dropped, because a foreign key may need it.
+    """
     table, quoted = database.quote(name), database.quote(index)
     [(_, created, *_)] = database.query(f"SHOW CREATE TABLE {table}")
     definition = re.search(rf"UNIQUE KEY {re.escape(quoted)} (\(.*\))", created)
@@ -104,7 +108,10 @@ def _without_uniqueness(database: Database, name: TableName, index: str) -> str:
 
 
 def drop_statement(database: Database, name: TableName, error: BaseException) -> str | None:
-    """Return the statement that drops the violated foreign key or unique index. None for a primary key."""
+    """Return the statement that drops the violated foreign key or unique index.
+
+    Return None if the error is about the primary key, or if the constraint cannot be found.
+    """
     error, quote = _driver_error(error), database.quote
     diagnostics = getattr(error, "diag", None)
     if diagnostics is not None and diagnostics.constraint_name:
@@ -120,7 +127,7 @@ def drop_statement(database: Database, name: TableName, error: BaseException) ->
         if names[1]:
             return f"ALTER TABLE {quote(TableName(name.schema, names[1]))} DROP FOREIGN KEY {quote(names[2])}"
         return None if names[3] == "PRIMARY" else _without_uniqueness(database, name, names[3])
-    if database.family == "sqlite":  # its error names the columns, and an index of CREATE TABLE cannot be dropped
+    if database.family == "sqlite":  # SQLite names only columns, and cannot drop an index from CREATE TABLE
         indexes = """SELECT name FROM pragma_index_list(?) WHERE "unique" AND origin = 'c'"""
         for (index,) in database.driver.execute(indexes, (name.table,)).fetchall():
             columns = database.driver.execute("SELECT name FROM pragma_index_info(?)", (index,))

@@ -1,17 +1,8 @@
-"""Both SQL sinks write a batch's rows and offsets in one transaction, and find its bad records.
+"""The base of both SQL sinks, which writes a batch's rows and offsets in one transaction.
 
-- `errors.tolerance` applies to rejected records. A missing table, a missing privilege, an exhausted sequence or a lost
-  connection fails the task and skips no record. Ten rejected records in a row cause a warning with the database's
-  reason, because a missing partition looks like a bad record.
-- A batch has the same effect as its records applied one by one, so deferred constraints are checked after each record.
-  Batching affects only the inferred types of new columns, and the numbers that a sequence skips when a record is
-  rejected.
-- A record with the header `moldau.retraction` is never stored. With `delete.enabled=true` it deletes the row of its
-  key, if the key has `window_start` or the row still has the record's values. Values of JSON, array, enum and similar
-  columns never count as equal. Otherwise the row stays, and the sink warns and counts `skipped_retractions`. To store
-  retractions as rows, remove the header with `DropHeaders`.
-- Views, and tables with triggers, row-level security or a foreign key to themselves, need one statement per record.
-  This is slower than the `COPY` used for other tables.
+A batch has the same effect as its records applied one by one. If the database rejects a batch, the sink finds the bad
+records by bisection, in a transaction that is rolled back. Errors that no record causes, such as a missing privilege or
+an exhausted sequence, fail the task and skip no record.
 """
 
 from __future__ import annotations
@@ -53,9 +44,9 @@ logger = logging.getLogger("moldau.connect")
 T = TypeVar("T")
 
 _PLACE, _OFFSET = attrgetter("topic", "original_topic", "partition"), attrgetter("offset")
-_SEQUENCE_EXHAUSTED = "2200H"  # the standard counts it among the errors of data
+_SEQUENCE_EXHAUSTED = "2200H"  # the SQL standard classifies it as a data error
 _SUSPICIOUS_REJECTIONS = 10  # in a row
-_MIGRATIONS_MAX = 100  # of one table for one batch; a restart continues after them
+_MIGRATIONS_MAX = 100  # for one table in one batch; a restart continues with the rest
 _RETRY_LOCK_WAIT_MS = 250
 _WARNINGS = {
     "skipped_deletes": "skips deletes, because delete.enabled is false",
@@ -80,11 +71,11 @@ class _TrialEnded(Exception):
 
 
 class _Refitted(Exception):
-    """A batch was rejected and rolled back, and its log records will now be fitted to their tables."""
+    """Requests a retry of a rejected batch, in which log records are adjusted to fit their tables."""
 
 
 class BaseSqlSink(FingerprintingSink):
-    """A subclass declares the other settings, and translates them to `SinkOptions`."""
+    """A sink that writes records to SQL tables. Subclasses translate their settings to `SinkOptions`."""
 
     insert_mode = Setting(
         "insert.mode",
@@ -178,13 +169,14 @@ class BaseSqlSink(FingerprintingSink):
 
     @abstractmethod
     def _sink_options(self) -> SinkOptions:
-        """Valid only if the settings are."""
+        """Translate the connector's settings to options. The result is not validated."""
 
     @abstractmethod
     def _open_database(self) -> Database:
-        """Raises ConnectionError."""
+        """Connect to the target database, or raise ConnectionError."""
 
     def _option_problems(self, options: SinkOptions) -> dict[str, str]:
+        """Validate the options, and return the problems by setting name."""
         names, problems = options.names, {}
         if options.insert_mode != "insert" and options.pk_mode == "none":
             problems[names.pk_mode] = (
@@ -206,6 +198,7 @@ class BaseSqlSink(FingerprintingSink):
         return problems
 
     def start(self) -> None:
+        """Connect to the database, and set up the offsets table, the writer and the warnings."""
         options = replace(
             self._sink_options(),
             replica_mode=self.replica_mode,
@@ -242,7 +235,7 @@ class BaseSqlSink(FingerprintingSink):
         )
         self._moved = OmissionWarnings(f"they are in its column {UNFIT}", "cannot store some values of", effect="")
         self._reminders = LogLimiter(logger, interval_ms=60_000)
-        self._lock_wait_ms = 0  # the limit that the connection has
+        self._lock_wait_ms = 0  # the connection's current limit
         self._rejections = 0  # since the last commit
         self._rounded_columns: set[tuple[TableName, str]] = set()
 
@@ -273,11 +266,15 @@ class BaseSqlSink(FingerprintingSink):
             self._lock_wait_ms = wait_ms
 
     def _check_restart(self, place: TopicPartition, offset: int) -> None:
+        """Raise an error if it is unsafe to read a recreated topic from its start."""
         self.require_new_topic(place, offset)
         self._require_no_old_rows(place)
 
     def _require_no_old_rows(self, place: TopicPartition) -> None:
-        """A recreated topic repeats its offsets, so its records would replace the rows that have those as keys."""
+        """Raise UnusableTable if the records of a recreated topic would overwrite the old topic's rows.
+
+        That can happen with `pk.mode=kafka`, because the new topic repeats the offsets that serve as keys.
+        """
         options, tables = self._options, self._writer.tables
         if options.pk_mode != "kafka" or options.insert_mode == "insert" or tables.by_source:
             return
@@ -295,6 +292,7 @@ class BaseSqlSink(FingerprintingSink):
         return self._offsets.fingerprints
 
     def differences(self) -> str:
+        """Describe the known differences between the target tables and their sources."""
         return self._writer.rows.wrong.describe()
 
     def mark_lost(self, offsets: Offsets) -> None:
@@ -311,6 +309,7 @@ class BaseSqlSink(FingerprintingSink):
         self.begin_put(records)()
 
     def begin_put(self, records: Sequence[SinkRecord]) -> Callable[[], None]:
+        """Send the batch to the database, and return a function that completes its commit."""
         if not records:
             return lambda: None
         self._offsets.require_current(records)
@@ -342,7 +341,10 @@ class BaseSqlSink(FingerprintingSink):
         return self._database
 
     def _with_retries(self, step: Callable[[], None], again: Callable[[], None], retries: RetryPolicy) -> None:
-        """Retry after a deadlock, or a change of the table. Any other error fails the task, which is restarted."""
+        """Run `step`. After a deadlock, a similar conflict or a change of the table, retry by calling `again`.
+
+        Any other error is raised, with an explanation if one is known.
+        """
         while True:
             try:
                 return step()
@@ -367,6 +369,7 @@ class BaseSqlSink(FingerprintingSink):
                 step = again
 
     def _with_ddl(self, attempt: Callable[[], T]) -> T:
+        """Call `attempt` until it succeeds, running the schema changes that it requests with NeedsDdl."""
         migrations: Counter[TableName | None] = Counter()
         while True:
             try:
@@ -382,6 +385,8 @@ class BaseSqlSink(FingerprintingSink):
                 self._writer.tables.run(needed)
 
     def _send(self, records: Sequence[SinkRecord], after: Offsets) -> None:
+        """Write the records and their offsets in a new transaction, which stays open for `_commit`."""
+
         def attempt() -> ExitStack:
             with ExitStack() as transaction:
                 transaction.enter_context(self._db.transaction())
@@ -393,6 +398,7 @@ class BaseSqlSink(FingerprintingSink):
             self._unfinished = self._with_ddl(attempt)
 
     def _commit(self, records: Sequence[SinkRecord], after: Offsets) -> None:
+        """Commit the open transaction, then update the known offsets, the metrics and the warnings."""
         unfinished, self._unfinished = self._unfinished, None
         if unfinished is None:
             return
@@ -411,7 +417,11 @@ class BaseSqlSink(FingerprintingSink):
             self._offsets.note_age(is_new=self._options.is_new)
 
     def _warn_of_new_tables(self, records: Sequence[SinkRecord]) -> None:
-        """Call it before the known offsets move. Records that are routed, as by date, may need new tables any time."""
+        """Warn if a table was just created for a topic whose earlier records were already consumed.
+
+        Call this method before updating the known offsets. Routed records cause no warning, because routing, for
+        example by date, may need a new table at any time.
+        """
         tables = self._writer.tables
         created, tables.new_tables = tables.new_tables, set()
         if not created or tables.by_source:
@@ -428,6 +438,7 @@ class BaseSqlSink(FingerprintingSink):
                 )
 
     def _report_changed_values(self) -> None:
+        """Count the values that the last batch moved, omitted or rounded, and warn about them."""
         unfit = self._writer.rows.logs.unfit
         unfit.committed()
         for (table, field), count in unfit.moved.items():
@@ -452,6 +463,7 @@ class BaseSqlSink(FingerprintingSink):
                 )
 
     def _write(self, records: Sequence[SinkRecord]) -> None:
+        """Write the records. Raise data errors as the driver's own errors, without SQLAlchemy's wrapper."""
         try:
             self._writer.write(records)
         except sa.exc.DBAPIError as error:
@@ -483,14 +495,17 @@ class BaseSqlSink(FingerprintingSink):
             raise BadRecords(reasons) from None if self._options.hides_values else error
 
     def _note_rejections(self, reasons: Sequence[str]) -> None:
-        """A missing partition or a sequence behind its table looks like a bad record, but rejects all of them."""
+        """Count consecutive rejected records, and warn if there are suspiciously many.
+
+        A fault of the table, such as a missing partition or a lagging sequence, makes every record look bad.
+        """
         self._rejections += len(reasons)
         if self._rejections >= _SUSPICIOUS_REJECTIONS:
             message = "%s: the last %d records were all rejected, so the cause may not be in them: %s"
             self._reminders.warn(message, self.name, self._rejections, reasons[-1])
 
     def _rejected(self, records: Sequence[SinkRecord]) -> dict[int, str]:
-        """Why individual records are rejected, each tried after those before it. All is rolled back."""
+        """Find the bad records with trial writes that are rolled back. Return the reasons by record index."""
         # Most records are good, so bisect first.
         count = len(records)
         for parts in ([range(count)], [range(index, index + 1) for index in range(count)]):
@@ -499,7 +514,10 @@ class BaseSqlSink(FingerprintingSink):
         return reasons
 
     def _bisect(self, records: Sequence[SinkRecord], parts: Sequence[range]) -> dict[int, str]:
-        """Write ranges of the records, bisecting those that are rejected."""
+        """Try to write these ranges of the records, and return the reason for each rejected record by index.
+
+        A rejected range is halved until single records remain. The whole transaction is rolled back.
+        """
         reasons: dict[int, str] = {}
         left = list(reversed(parts))
         tables = self._writer.tables
@@ -516,7 +534,7 @@ class BaseSqlSink(FingerprintingSink):
                     if getattr(error, "sqlstate", None) == _SEQUENCE_EXHAUSTED:
                         advice = "give the column and its sequence a wider type. No record was skipped"
                         raise UnusableTable(f"{self._reason(error)}: {advice}") from None
-                    if tables.has_altered:  # that is rolled back; looking a table up costs more than the attempt
+                    if tables.has_altered:  # the DDL was rolled back; otherwise keep the cache, as lookups are slow
                         tables.forget()
                     if len(part) == 1 and self._writer.rows.logs.unfit.pack(records[part.start], error):
                         left.append(part)
@@ -531,6 +549,7 @@ class BaseSqlSink(FingerprintingSink):
         return reasons
 
     def _reason(self, error: Exception) -> str:
+        """Return the explanation of an error for the user. `trim.sensitive.log` hides its details."""
         if self._options.hides_values:
             table = self._writer.rows.errors.table
             place = "" if table is None else f" for the table {table}"
@@ -539,12 +558,12 @@ class BaseSqlSink(FingerprintingSink):
 
 
 def _of_driver(error: BaseException) -> BaseException:
-    """SQLAlchemy wraps the driver's errors of the statements that it runs, such as COMMIT."""
+    """Return the driver's original error if SQLAlchemy has wrapped it, as it does for a failed COMMIT."""
     return error.orig or error if isinstance(error, sa.exc.DBAPIError) else error
 
 
 def _after(records: Sequence[SinkRecord]) -> Offsets:
-    """The offsets after these records, in the partitions that they were read from."""
+    """Return the next offset after these records, for each partition that they were read from."""
     if isinstance(records, RowRecords):
         return records.after
     last = dict(zip(map(_PLACE, records), map(_OFFSET, records), strict=True))

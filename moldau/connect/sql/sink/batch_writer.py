@@ -1,23 +1,11 @@
-"""The sink applies the change events of Moldau's capture and of Debezium without a transform.
+"""Writes a batch of records: finds their tables, and turns change events into rows, deletes and truncates.
 
-- A create, read or update writes `after`, as `insert.mode` says.
-- A delete or a tombstone deletes the row. `JdbcSink` rejects it without `delete.enabled`.
-- A truncate deletes all earlier rows. That includes the rows of other source tables in the same target, with a warning.
-  Debezium's truncates are in order with other events only if the topic has one partition.
-- With `pk.mode=record_key`, a table without a key is copied to a table without one. An update or a delete removes one
-  row with all values of `before`. If there is none, the sink counts `unmatched_rows`, and is degraded until the
-  table's next snapshot. `moldau.keyless.tables=skip` leaves the table out.
-- Heartbeats, schema changes, transaction records and logical messages are skipped.
-- With `pk.mode=none`, an update of a table without a key adds a row. The sink warns and counts `appended_updates`. With
-  `truncate.enabled=true` the table is taken for a copy, and the task stops instead: give the source a key.
-- The placeholder for an unchanged large value leaves its column unchanged, also in flattened records. When a key
-  changes, such values move to the new row through the table `moldau_connect_key_changes`, which the sink creates.
-- With `moldau.envelopes=auto`, events are stored as rows instead if the table has the columns `op`, `source` and
-  `after`, if `fields.whitelist` names only the envelope's fields, or if the table is new and its key is not the row's.
-  Heartbeats and the like are stored in a table that has their fields.
+Change events come from Moldau's capture or from Debezium. They are normally applied to the table, and heartbeats and
+other metadata records are skipped. A table that logs changes stores the events themselves as rows instead.
 
-Implementation:
-Writes a batch of records: finds their tables, and turns Debezium's events into flat records and truncates.
+A source sends a placeholder for a large value that did not change. Such a field is left out of the write, so that its
+column keeps its value. In a table without a key, an update or a delete removes one row that has all the values of
+`before`.
 """
 
 from __future__ import annotations
@@ -49,6 +37,8 @@ _Events = Sequence[tuple[SinkRecord, EventKind | None]]
 
 
 class BatchWriter:
+    """Groups a batch by table, unwraps its change events, and passes the rows to `RowWriter`."""
+
     def __init__(self, database: Database, options: SinkOptions, connector: str, *, may_round: bool) -> None:
         self.tables = TargetTables(database, options)
         self.counts: Counter[str] = Counter()  # of the last `write`
@@ -60,7 +50,10 @@ class BatchWriter:
         self.gone = GoneRows(database, options, self.tables, self.rows, connector)
 
     def write(self, records: Sequence[SinkRecord]) -> None:
-        """Call it in a transaction. Raises the database's `data_errors` for a bad record, and NeedsDdl."""
+        """Write the records in the caller's transaction.
+
+        Raise one of the database's `data_errors` for a bad record, and NeedsDdl if a table must be changed first.
+        """
         self.rows.begin()
         self.counts.clear()
         if isinstance(records, RowRecords) and not may_be_events(records.rows.fields):
@@ -74,9 +67,10 @@ class BatchWriter:
                 self.gone.write(name, usable, partial(self._write_table, name), is_log=self._is_log(name, usable))
 
     def _without_lost_keys(self, name: TableName, records: list[SinkRecord]) -> list[SinkRecord]:
-        """Leave out the captured records without a key that are not copied.
+        """Filter out the captured records that cannot be copied because they have no key, and count them.
 
-        A source table that is between two keys is read again when it has the next.
+        A source table may lack a key only while its key is being replaced. Skipping its records is then safe, because
+        the source reads the table again once it has the new key.
         """
         options = self._options
         if options.pk_mode != "record_key" or None not in map(attrgetter("key"), records):
@@ -85,7 +79,7 @@ class BatchWriter:
             kept = [record for record in records if not _is_keyless(record)]
             self.counts["excluded_keyless_records"] += len(records) - len(kept)
             return kept
-        if not self._is_keyed(name, records[0]):  # a tombstone without a key only follows its delete
+        if not self._is_keyed(name, records[0]):  # a tombstone without a key only repeats its delete event
             return [record for record in records if record.value is not None or not _is_keyless(record)]
         if options.insert_mode == "insert":
             return records
@@ -104,13 +98,14 @@ class BatchWriter:
         return table.traits.is_view or bool(self.rows.primary_keys.of(table))
 
     def _is_log(self, name: TableName, records: Sequence[SinkRecord]) -> bool:
-        """Whether the table stores these change events as rows."""
+        """Return whether the records are change events that the table stores as rows instead of applying."""
         first = next((record for record in records if record.value is not None), None)
         if first is None or event_kind(first) is not EventKind.CHANGE:
             return False
         return self._is_stored(name, first, EventKind.CHANGE)
 
     def _write_table(self, name: TableName, records: Sequence[SinkRecord]) -> None:
+        """Write one table's records in order, each either as a plain row or as a change event to apply."""
         kinds = list(map(event_kind, records))
         if not any(kinds):
             self._write_flat(name, records)
@@ -125,18 +120,25 @@ class BatchWriter:
                 self._write_events(name, [(record, kind) for _, record, kind in run])
 
     def _by_table(self, records: Sequence[SinkRecord]) -> Iterator[tuple[TableName, list[SinkRecord]]]:
+        """Yield each run of consecutive records for the same table, with the table's name."""
         if not self.tables.by_source:
             for topic, of_topic in groupby(records, attrgetter("topic")):
                 yield self.tables.name_for(topic), list(of_topic)
             return
-        # A tombstone names no table, and the delete event before it has done its work.
-        named = [each for each in records if each.value is not None and event_kind(each) is not EventKind.METADATA]
+        # Skip tombstones. They name no table, and the preceding delete event has already removed the row.
+        named = [
+            record for record in records if record.value is not None and event_kind(record) is not EventKind.METADATA
+        ]
         for _, of_source in groupby(named, self.tables.name_parts):
             of_table = list(of_source)
             yield self.tables.name(of_table[0]), of_table
 
     def _is_stored(self, name: TableName, record: SinkRecord, kind: EventKind) -> bool:
-        """Whether such events are rows themselves, as in a table that logs changes."""
+        """Return whether events like this one are stored as rows, as in an audit table, rather than applied.
+
+        With `moldau.envelopes=auto`, the whitelist or the table's columns decide. For a new table, the key mode
+        decides.
+        """
         options, value = self._options, record.value
         if options.envelopes != "auto":
             return options.envelopes == "store"
@@ -146,12 +148,13 @@ class BatchWriter:
         if table is None:
             is_own_key = options.pk_mode == "record_value" and value.keys() >= set(options.pk_fields)
             return is_own_key or options.pk_mode in ("none", "kafka")
-        own = {field for field in value if table.column(field) is not None} - _row(value).keys()
+        envelope_columns = {field for field in value if table.column(field) is not None} - _row(value).keys()
         if kind is EventKind.METADATA:
-            return own >= {field for field, each in value.items() if each is not None}
-        return own >= {"op", "source"} and any(map(table.column, ("before", "after")))
+            return envelope_columns >= {field for field, content in value.items() if content is not None}
+        return envelope_columns >= {"op", "source"} and any(map(table.column, ("before", "after")))
 
     def _write_flat(self, name: TableName, records: Sequence[SinkRecord]) -> None:
+        """Write records whose values are plain rows, handling their tombstones and retractions."""
         options = self._options
         records = self.rows.follow(name, records, are_envelopes=False)
         if options.skips_disabled and not options.deletes:
@@ -165,6 +168,11 @@ class BatchWriter:
             self.rows.write(name, records)
 
     def _write_with_retractions(self, name: TableName, records: Sequence[SinkRecord]) -> None:
+        """Write records, some of which retract an earlier result of a stream program.
+
+        A retraction is never stored. It deletes its row if deletes are enabled and the row still holds the retracted
+        result. Otherwise it is counted as skipped.
+        """
         options = self._options
         pending: list[SinkRecord] = []
         for record in records:
@@ -182,7 +190,11 @@ class BatchWriter:
             self.rows.write(name, pending)
 
     def _without_placeholders(self, record: SinkRecord) -> SinkRecord:
-        """ExtractNewRecordState keeps them. A record not known to be Debezium's is only checked for the text."""
+        """Remove the fields that hold the placeholder for an unchanged value from a flattened record.
+
+        ExtractNewRecordState leaves placeholders in the row. A record without a Debezium schema is changed only if it
+        contains the placeholder's plain text.
+        """
         value, schema = record.value, record.value_schema
         if not isinstance(value, dict):
             return record
@@ -192,6 +204,10 @@ class BatchWriter:
         return record
 
     def _write_events(self, name: TableName, events: _Events) -> None:
+        """Apply change events to a table in order, as writes, deletes and truncates.
+
+        When a row's key changes, its unchanged large values are carried over to the new row.
+        """
         events, by_key = self._followed(name, events), self._options.pk_mode == "record_key"
         pending: list[SinkRecord] = []
 
@@ -237,14 +253,15 @@ class BatchWriter:
                 flat = structs.replace(record, value=_without(row, unchanged), value_schema=row_schema(record))
                 if lsn is not None and lsn not in paired:
                     write_pending()
-                    found = self._key_changes.take(name, lsn, flat, unchanged)
-                    if missing := len(unchanged) - len(found):
+                    carried = self._key_changes.take(name, lsn, flat, unchanged)
+                    if missing := len(unchanged) - len(carried):
                         self.rows.wrong.add(name, "unavailable_values", record, missing)
-                    flat = structs.replace(flat, value=flat.value | found)
+                    flat = structs.replace(flat, value=flat.value | carried)
             pending.append(flat)
         write_pending()
 
     def _require_keyless(self, name: TableName, event: SinkRecord) -> None:
+        """Raise ValueError if the table is written by key, so that an event without a key cannot be applied."""
         if self._is_keyed(name, event) or self._options.insert_mode == "update":
             raise ValueError(
                 f"it has no key, but {name} is written by key: capture its source again with message.key.columns, or "
@@ -252,7 +269,7 @@ class BatchWriter:
             )
 
     def _keyless_rows(self, event: SinkRecord, operation: str) -> Iterator[SinkRecord]:
-        """Yield the row that a change without a key deletes, and then the one that it inserts."""
+        """For a change event without a key, yield the row to delete and then the row to insert."""
         before, after = event.value.get("before") or {}, event.value.get("after")
         flat = structs.replace(event, value_schema=row_schema(event))
         if operation == "u" or (operation == "d" and self._is_enabled(self._options.deletes, "delete")):
@@ -265,7 +282,10 @@ class BatchWriter:
             yield structs.replace(flat, value=after or ())  # anything but a row is rejected
 
     def _note_keyless_update(self, name: TableName) -> None:
-        """An update becomes a second row. That is right for a table of changes, but not for one that is emptied."""
+        """Count an update that is appended as a second row because its table has no key.
+
+        Raise UnusableTable if truncates are enabled. The table is then meant as a copy, in which a second row is wrong.
+        """
         if self._options.truncates:
             raise UnusableTable(
                 f"the source of the table {name} has no key, so an update cannot replace its row. For a copy, give the "
@@ -276,6 +296,7 @@ class BatchWriter:
         self.counts["appended_updates"] += 1
 
     def _followed(self, name: TableName, events: _Events) -> _Events:
+        """Apply the source's schema changes to the table, and return the events with current column names."""
         records = [record for record, _ in events]
         if all(kind is EventKind.METADATA for _, kind in events):
             return events
@@ -283,18 +304,22 @@ class BatchWriter:
         return events if renamed is records else [(record, event_kind(record)) for record in renamed]
 
     def _complete_key_changes(self, events: _Events) -> set[object]:
-        """The LSNs of key changes that need no old values and are wholly in this batch, so they stay in the bulk."""
+        """Return the LSNs of the key changes that can be written as an ordinary delete and insert.
+
+        Both events of such a change are in this batch, and the new row needs no values from the old row.
+        """
         changes = [record for record, kind in events if kind is EventKind.CHANGE]
-        deletes = {_key_change_lsn(each, "d") for each in changes if each.value["op"] == "d"} - {None}
+        deletes = {_key_change_lsn(event, "d") for event in changes if event.value["op"] == "d"} - {None}
         return {
             lsn
-            for each in (changes if deletes else ())
-            if each.value["op"] != "d"
-            and (lsn := _key_change_lsn(each, each.value["op"])) in deletes
-            and not self._placeholder.fields(_row(each.value))
+            for event in (changes if deletes else ())
+            if event.value["op"] != "d"
+            and (lsn := _key_change_lsn(event, event.value["op"])) in deletes
+            and not self._placeholder.fields(_row(event.value))
         }
 
     def _is_enabled(self, is_enabled: bool, operation: str) -> bool:
+        """Return `is_enabled`. If the operation is disabled, count it as skipped or raise ValueError."""
         if not is_enabled:
             if not self._options.skips_disabled:
                 raise ValueError(f"it is a {operation}, which needs {operation}.enabled=true")
@@ -312,11 +337,15 @@ def _is_keyless(record: SinkRecord) -> bool:
 
 
 def _has_lost_key(record: SinkRecord) -> bool:
+    """Return whether a captured record has no key, and is part of a snapshot or will be followed by one."""
     return _is_keyless(record) and (find_mark(record.headers) is not None or AWAITS_SNAPSHOT in record.headers)
 
 
 def _with_flatness(events: _Events, stored: set[EventKind]) -> Iterator[tuple[bool, SinkRecord, EventKind | None]]:
-    """Whether each record is written as it is. A tombstone stays with the records before it."""
+    """Yield each event with a flag that says whether to write it as a plain row.
+
+    A tombstone gets the flag of the record before it.
+    """
     is_flat = True
     for record, kind in events:
         if record.value is not None:
@@ -325,7 +354,7 @@ def _with_flatness(events: _Events, stored: set[EventKind]) -> Iterator[tuple[bo
 
 
 def _key_change_lsn(record: SinkRecord, operation: str) -> object:
-    """None unless the event is one half of a key change in PostgreSQL."""
+    """Return the event's LSN if it is the delete or the create of a key change in PostgreSQL, or else None."""
     wanted = NEW_KEY if operation == "d" else OLD_KEY
     for name, value in record.headers:
         if name == wanted and value is not None:

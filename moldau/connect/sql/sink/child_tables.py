@@ -1,4 +1,7 @@
-"""Finds out whether a table's cascades reach copies, which get their own events, or tables that rely on them."""
+"""Classifies the child tables that a target table's cascading foreign keys can change.
+
+A child that is a copy of a captured table gets its own change events. Any other child depends on the cascades.
+"""
 
 from __future__ import annotations
 
@@ -25,13 +28,15 @@ AND (delete_rule NOT IN ('RESTRICT', 'NO ACTION') OR update_rule NOT IN ('RESTRI
 
 
 class Children(NamedTuple):
+    """A summary of the tables that a table's cascading foreign keys reach."""
+
     has_copies: bool
-    has_own: bool  # tables with rows that no captured record has written
-    lose_gone_rows: bool  # whether a snapshot would remove from each copy the rows that are gone
+    has_own: bool  # whether a child has rows but is not a copy of a captured table
+    lose_gone_rows: bool  # whether a snapshot would delete the rows that the source lacks, in every copy
 
 
 class ChildTables:
-    """Its methods run in the sink's transaction."""
+    """Looks up and caches the child tables that cascades reach. Methods run in the sink's transaction."""
 
     def __init__(self, database: Database, *, removes_older_rows: bool) -> None:
         self._removes_older_rows = removes_older_rows
@@ -40,10 +45,11 @@ class ChildTables:
         self._children: dict[TableName, Children] = {}
 
     def forget(self) -> None:
-        """Call it for each transaction: a child may have got its first rows."""
+        """Clear the cached results. Call this for each transaction, because an empty child may have got rows."""
         self._children.clear()
 
     def of(self, table: SqlTable) -> Children:
+        """Return a summary of the child tables that this table's cascades reach."""
         if table.name not in self._children:
             names = self._names_of(table)
             others = [name for name in names if not is_copy(self._db, name)]
@@ -53,16 +59,19 @@ class ChildTables:
         return self._children[table.name]
 
     def _loses_gone_rows(self, name: TableName) -> bool:
+        """Return whether a new snapshot would delete the table's rows that no longer exist in its source."""
         is_whole = is_whole_copy(self._db, name, may_have_older_rows=self._removes_older_rows)
         return is_whole and bool(self._db.primary_key(name))
 
     def _names_of(self, table: SqlTable) -> list[TableName]:
+        """Return the names of the tables whose foreign keys to this table cascade."""
         if table.name not in self._names or self._names[table.name][0] is not table:
             rows = self._db.connection.exec_driver_sql(_CHILDREN[self._db.family], tuple(table.name))
             self._names[table.name] = table, [TableName(*row) for row in rows]
         return self._names[table.name][1]
 
     def _may_have_rows(self, name: TableName) -> bool:
+        """Return whether the table has rows. Assume that it has if it cannot be read."""
         connection = self._db.connection  # waits for earlier statements, whose errors are not caught here
         try:
             with connection.begin_nested():

@@ -1,4 +1,7 @@
-"""Reports a column that accepts a captured field's values, although they mean something else in it."""
+"""Warns about a target column that accepts a captured field's values but changes their meaning.
+
+An example is a text column for numbers, which would be sorted as text.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,10 @@ _BASE64 = re.compile(r"(?![0-9]+$)([A-Za-z0-9+/=]{4})+")
 
 
 class ColumnMeanings:
-    """It mostly warns, because the user may have chosen the column. Its methods run in the sink's transaction."""
+    """Compares the types of target columns with their source fields, in the sink's transaction.
+
+    Most mismatches only cause a warning, because the user may have chosen the column's type.
+    """
 
     def __init__(self, database: Database, options: SinkOptions) -> None:
         self._db = database
@@ -33,7 +39,10 @@ class ColumnMeanings:
         self._checked: set[tuple[TableName, str, str, str | None]] = set()
 
     def check(self, table: SqlTable, schemas: Mapping[str, Schema], keys: Sequence[str], binary_mode: str) -> None:
-        """Look once at each type of each field. Raises UnusableTable if keys would no longer find their rows."""
+        """Warn once about each field whose column has a misleading type.
+
+        Raise UnusableTable if a key column holds Base64 from an earlier release, because changes would miss their rows.
+        """
         for field, schema in schemas.items():
             form = table.name, field, schema.type, schema.name
             if form in self._checked or (column := table.column(field)) is None:
@@ -53,11 +62,15 @@ class ColumnMeanings:
             self._checked.add(form)
 
     def _has_base64(self, table: SqlTable, column: str, schema: Schema) -> bool:
-        """Without the types in a header, JSON gave such text for decimals and bits."""
+        """Return whether the column holds Base64 text for a field of decimals or bits.
+
+        Earlier releases stored such text, because JSON records did not carry their types in a header.
+        """
         is_number = schema.type == "decimal" or schema.name == "io.debezium.data.Bits"
         return is_number and not self._options.is_new and bool(_BASE64.fullmatch(first_text(self._db, table, column)))
 
     def _advice(self, table: SqlTable, column: str, schema: Schema, binary_mode: str) -> str | None:
+        """Return the end of a warning with the effect of a type mismatch and its fix, or None if the type fits."""
         kind, wanted = table.kinds[column], debezium_types.new_column(schema, self._db.family, captured=True)
         if kind is ColumnKind.BYTES and schema.type == "string" and binary_mode == "bytes":
             effect = "text is decoded as Base64"
@@ -76,7 +89,10 @@ class ColumnMeanings:
         return f", so {effect}. Unless you want that, {replacement} Then {READ_AGAIN}"
 
     def _conversion(self, kind: ColumnKind, wanted: ColumnKind, schema: Schema) -> str | None:
-        """Only PostgreSQL has both types of each pair."""
+        """Return the SQL that follows `USING column` to convert the column in place, or None.
+
+        Only PostgreSQL needs this, because it distinguishes booleans from integers and has two timestamp types.
+        """
         if self._db.family != "postgresql":
             return None
         if (kind, wanted) == (ColumnKind.INTEGER, ColumnKind.BOOLEAN):

@@ -1,7 +1,6 @@
-"""`DebeziumJdbcSink` is the SQL sink with the settings and defaults of `io.debezium.connector.jdbc.JdbcSinkConnector`.
+"""The `DebeziumJdbcSink` connector: the SQL sink with the settings and defaults of Debezium's JDBC sink.
 
-It always applies change events. It skips deletes and truncates that are not enabled, and warns once. Dots in a topic's
-name become underscores in the table's name. `primary.key.mode=record_header` is not supported.
+Unlike `JdbcSink`, it always applies change events, and skips the deletes and truncates that are not enabled.
 """
 
 from __future__ import annotations
@@ -135,6 +134,7 @@ class DebeziumSqlSink(BaseSqlSink):
         super().start()
 
     def _given_name(self, name: str) -> str:
+        """Return the name under which the user has given a setting: its current name or its former one."""
         former = _FORMER_NAMES[name]
         return former if self.settings[name] is None and self.settings[former] is not None else name
 
@@ -170,6 +170,7 @@ class DebeziumSqlSink(BaseSqlSink):
 
 
 def _field_filter(included: Sequence[str], excluded: Sequence[str]) -> Callable[[str, str], bool] | None:
+    """Return a test of whether a topic's field is written, or None if both lists are empty."""
     entries = [entry.rpartition(":") for entry in included or excluded]
 
     @lru_cache(_FIELD_CACHE)

@@ -1,21 +1,7 @@
-"""The sink creates these columns for Debezium's types, and converts the values for them.
+"""Chooses column types for Debezium's logical types, and converts their values for the target columns.
 
-| Debezium's type | new column in PostgreSQL | elsewhere |
-|---|---|---|
-| dates, times and timestamps | `date`, `time`, `timestamp`, `timestamptz` | the same, without a zone |
-| `ZonedTime`, `Interval`, `Uuid` | `timetz`, `interval`, `uuid` | text |
-| `MicroDuration` | `interval` | `bigint` |
-| `Json` | `json`; `jsonb` if the source's type is propagated | `json`, or text |
-| decimals | `numeric` | `decimal`; in SQLite, text for more than 15 digits |
-| `Bits` | `varbit` | MySQL's `bit`, or text |
-| arrays | arrays | JSON |
-| `Point`, `Line`, `Circle` | `point`, `line`, `circle` | JSON |
-| other geometries | `jsonb` | JSON |
-| enums, `Xml`, `Ltree` | `text` | text |
-
-Your own columns may have the source's types, such as `hstore` or `polygon`. A column for numbers gets a time's number,
-and a text column gets bytes as Base64. MySQL's `TIME` can be negative or longer than a day, so create its column as
-`interval` in PostgreSQL.
+The conversion depends on the actual column, which the user may have created. For example, a numeric column gets a time
+as its raw number, and a text column gets bytes as Base64.
 """
 
 from __future__ import annotations
@@ -67,7 +53,7 @@ INSTANTS = {
     "microseconds": Schema("int64", name="moldau.connect.EpochMicros"),
     "nanoseconds": Schema("int64", name="moldau.connect.EpochNanos"),
 }
-# What the number is, and its unit in nanoseconds.
+# For each type that is encoded as a number: its meaning, and its unit in nanoseconds.
 _NUMBERS = {
     f"{_TIME}Date": ("date", _DAY_US * 1000),
     f"{_TIME}Time": ("time", 1_000_000),
@@ -117,7 +103,7 @@ _POSTGRESQL_COLUMNS: dict[str | None, TypeEngine[Any]] = {
     f"{_TIME}Interval": postgresql.INTERVAL(),
     f"{_TIME}MicroDuration": postgresql.INTERVAL(),
     f"{_TIME}NanoDuration": postgresql.INTERVAL(),
-    f"{_DATA}Json": postgresql.JSON(),  # it keeps the text, which jsonb would not for a source column of json
+    f"{_DATA}Json": postgresql.JSON(),  # unlike jsonb, it keeps the exact text of a json source column
     f"{_DATA}Uuid": sa.Uuid(),
     _BITS: postgresql.BIT(varying=True),
     _POINT: _Shape("point"),
@@ -127,13 +113,16 @@ _POSTGRESQL_COLUMNS: dict[str | None, TypeEngine[Any]] = {
 
 
 def new_column(schema: Schema, family: str, *, captured: bool) -> TypeEngine[Any]:
-    """The type of a new column in a family of databases. `captured`: the field is from an envelope."""
+    """Return the type of a new column for a field with this schema.
+
+    `family` is the kind of database, such as "postgresql". `captured` says that the field is from a change event.
+    """
     if family == "postgresql":
         if schema.parameters.get("__debezium.source.column.type", "").lower() == "jsonb":
             return postgresql.JSONB()
         if schema.name in _POSTGRESQL_COLUMNS:
             return _POSTGRESQL_COLUMNS[schema.name]
-        # JSON would have numbers for times, and Base64 for decimals.
+        # These arrays get an array column, because JSON would show times as numbers and decimals as Base64.
         has_encoded_items = schema.items is not None and (schema.items.name or "").startswith((_TIME, _DECIMAL))
         if (captured or has_encoded_items) and schema.type == "array" and schema.items is not None:
             item = new_column(schema.items, family, captured=True)
@@ -146,9 +135,9 @@ def new_column(schema: Schema, family: str, *, captured: bool) -> TypeEngine[Any
         is_wide = captured and schema.type == "decimal" and int(schema.parameters.get(PRECISION, 99)) > _SQLITE_DIGITS
         if is_wide or schema.name in (_DECIMAL, f"{_DATA}Json"):  # SQLite would turn their text into floats
             return sa.Text()
-    found = _COLUMNS.get(schema.name) or column_type(schema, ())
-    assert found is not None
-    return found
+    type_ = _COLUMNS.get(schema.name) or column_type(schema, ())
+    assert type_ is not None
+    return type_
 
 
 def reader(
@@ -160,10 +149,11 @@ def reader(
     is_flattened: bool = False,
     binary_mode: str = "bytes",
 ) -> Reader | None:
-    """What turns a field's values into a form that the column reads correctly, and raises ValueError.
+    """Return a function that converts a field's values for a column, or None if none is needed.
 
-    None if they have such a form. Readers return values of other types than their schema's unchanged.
-    `is_flattened`: the field is captured too, but no longer in an envelope. `binary_mode` is that of its source.
+    The function raises ValueError for an invalid value, and passes on a value that does not have the schema's type.
+    `captured` says that the field is in a change event, and `is_flattened` that it was extracted from one.
+    `binary_mode` is the source's encoding of bytes.
     """
     kind, name, is_captured = kind_of(column), schema.name or "", captured or is_flattened
     if schema.type == "array" and schema.items is not None:
@@ -201,7 +191,7 @@ def reader(
         return partial(_bits_value, None if as_number else _bit_length(schema))
     if schema.type == "boolean" and isinstance(column, postgresql.BIT):  # Debezium's type for a single bit
         return _only(bool, lambda value: str(int(value)))
-    if schema.type == "bytes" and kind is ColumnKind.TEXT and is_captured:  # as it is without a schema
+    if schema.type == "bytes" and kind is ColumnKind.TEXT and is_captured:  # the same as without a schema
         return _only(bytes, lambda value: base64.b64encode(value).decode())
     if name in _GEOMETRIES and kind is ColumnKind.BYTES:
         return _only(dict, _mysql_geometry if family == "mysql" else lambda value: _wkb(value)[0])
@@ -211,7 +201,11 @@ def reader(
 
 
 def has_constant_default(schema: Schema) -> bool:
-    """For a default such as now() or nextval(), Debezium reports the type's zero."""
+    """Return whether the schema has a default that is a real constant.
+
+    For a computed default such as now(), Debezium reports the zero value of the type. Zero times and UUIDs therefore do
+    not count.
+    """
     default = schema.default
     if schema.type in ("date", "time", "timestamp") or (schema.name or "").startswith(_TIME):
         return bool(default) and not str(default).startswith(("1970-01-01", "00:00:00"))
@@ -219,21 +213,27 @@ def has_constant_default(schema: Schema) -> bool:
 
 
 def _only(kind: type, read: Reader) -> Reader:
+    """Return a function that applies `read` to values of the type `kind`, and passes on all other values."""
     return lambda value: read(value) if type(value) is kind else value
 
 
 def _time_number(schema: Schema, value: Any) -> Any:
-    """Days or milliseconds, as in JSON. Without types, a sink has created a column for that number."""
+    """Convert a date or time to days or milliseconds, as in JSON.
+
+    A sink that received the field without its type has created a numeric column for it.
+    """
     return to_payload(value, False, schema) if isinstance(value, date | time) else value
 
 
 def _items(read: Reader, value: Any) -> Any:
+    """Apply `read` to each item of a list, including the items of nested lists."""
     if not isinstance(value, list):
         return value
-    return [_items(read, each) if isinstance(each, list) else read(each) for each in value]
+    return [_items(read, item) if isinstance(item, list) else read(item) for item in value]
 
 
 def _micros(name: str, unit_ns: int, value: int) -> int:
+    """Convert a number of time units to microseconds. Raise ValueError if nanoseconds would be lost."""
     micros, nanos = divmod(value * unit_ns, 1000)
     if nanos:
         raise ValueError(f"the {name} {value} has nanoseconds, and a column keeps only microseconds")
@@ -247,6 +247,10 @@ def _interval(name: str, meaning: str, unit_ns: int, value: int) -> str:
 
 
 def _temporal(name: str, meaning: str, unit_ns: int, value: Any) -> Any:
+    """Convert Debezium's number for a date, time or timestamp to a Python object.
+
+    A value that Python cannot represent, such as infinity, becomes text that the database reads.
+    """
     if type(value) is not int:
         return value
     if meaning == "duration":
@@ -269,11 +273,12 @@ def _temporal(name: str, meaning: str, unit_ns: int, value: Any) -> Any:
 
 
 def _far(year: int, rest: str) -> str:
-    """PostgreSQL's text for a year that Python does not have."""
+    """Return PostgreSQL's text for a date outside the years 1 to 9999. `rest` is the text after the year."""
     return f"{year}{rest}" if year > 0 else f"{1 - year:04}{rest} BC"
 
 
 def _iso_text(is_zoned: bool, value: str) -> str:
+    """Rewrite Debezium's ISO 8601 text, including infinities and distant years, for the database."""
     if value in _INFINITIES:
         return _INFINITIES[value]
     if far := _SIGNED_YEAR.fullmatch(value):
@@ -288,13 +293,13 @@ def _decimal(value: dict[str, Any]) -> Decimal:
 
 
 def _bit_length(schema: Schema) -> int:
-    """0 if it is not known: Debezium gives the largest integer for a varying length."""
+    """Return the length of a Bits field, or 0 if it is unknown. Debezium marks a varying length as 2^31 - 1."""
     length = schema.parameters.get("length", "")
     return int(length) if length.isdecimal() and int(length) < 2**31 - 1 else 0
 
 
 def _bits_value(length: int | None, value: Any) -> Any:
-    """A number if `length` is None, and otherwise text."""
+    """Convert Debezium's little-endian bits to binary digits, or to a number if `length` is None."""
     if not isinstance(value, bytes):
         return value
     number = int.from_bytes(value, "little")
@@ -305,6 +310,7 @@ def _bits_value(length: int | None, value: Any) -> Any:
 
 
 def _wkb(value: dict[str, Any]) -> tuple[bytes, int]:
+    """Return a geometry's well-known binary (WKB) and SRID. Raise ValueError if they are invalid."""
     wkb, srid = value.get("wkb"), value.get("srid") or 0
     if not isinstance(wkb, bytes) or len(wkb) < 5 or type(srid) is not int or not 0 <= srid < 2**32:
         raise ValueError(f"{abbreviate_value(value)} is not a geometry")
@@ -317,6 +323,7 @@ def _mysql_geometry(value: dict[str, Any]) -> bytes:
 
 
 def _extended_wkb(value: dict[str, Any]) -> str:
+    """Return a geometry as the hex text of PostGIS's extended WKB, which includes the SRID."""
     wkb, srid = _wkb(value)
     order = "<" if wkb[0] else ">"
     (type_,) = struct.unpack_from(f"{order}I", wkb, 1)
@@ -326,7 +333,7 @@ def _extended_wkb(value: dict[str, Any]) -> str:
 
 
 def _shape_text(value: dict[str, Any]) -> str:
-    """PostgreSQL's text for one of its own shapes, or else PostGIS's."""
+    """Return a geometry as the input text of a built-in PostgreSQL shape, or else of PostGIS."""
     try:
         if "x" in value:
             return f"({value['x']},{value['y']})"
@@ -349,11 +356,12 @@ def _shape_text(value: dict[str, Any]) -> str:
 
 
 def _hstore(value: Any) -> Any:
+    """Convert a dict or a JSON object to the input text of hstore. Return other values unchanged."""
     if isinstance(value, str) and value.startswith("{"):
         value = msgspec.json.decode(value)
     if not isinstance(value, dict):
         return value
-    return ",".join(f"{_quoted(key)}=>{'NULL' if each is None else _quoted(each)}" for key, each in value.items())
+    return ",".join(f"{_quoted(key)}=>{'NULL' if item is None else _quoted(item)}" for key, item in value.items())
 
 
 def _quoted(value: Any) -> str:

@@ -1,4 +1,4 @@
-"""Tells change events from Debezium's other records, with or without schemas."""
+"""Recognizes Debezium's change events and metadata records, with or without schemas."""
 
 from __future__ import annotations
 
@@ -25,13 +25,16 @@ class EventKind(IntEnum):  # an Enum is hashed in Python, which is slow for each
 
 
 def may_be_events(fields: Sequence[str]) -> bool:
-    """Whether records with these fields and no schema need `event_kind`."""
+    """Return whether schemaless records with these fields could be Debezium events."""
     has_source = "source" in fields and ("op" in fields or "ddl" in fields)
     return has_source or "data_collections" in fields or tuple(fields) == ("ts_ms",)
 
 
 def event_kind(record: SinkRecord) -> EventKind | None:
-    """None for a record that is not Debezium's, or that a transform has flattened."""
+    """Return whether a record is a Debezium change or Debezium metadata, or None for any other record.
+
+    An event that a transform has flattened counts as an ordinary record.
+    """
     value = record.value
     if not isinstance(value, dict) or not ("source" in value or "ts_ms" in value or "data_collections" in value):
         return None
@@ -48,19 +51,22 @@ def event_kind(record: SinkRecord) -> EventKind | None:
 
 
 def with_carrier_source(record: SinkRecord) -> SinkRecord:
-    """Return a carrier's tombstone as a delete event, which names its table, and any other record as it is."""
+    """Turn a tombstone that only carries a snapshot mark into a delete event, which names its source table.
+
+    Return any other record unchanged.
+    """
     if record.value is None and (mark := find_mark(record.headers)) is not None and mark.source:
         return msgspec.structs.replace(record, value={"op": "d", "before": None, "source": dict(mark.source)})
     return record
 
 
 def as_in_topic(record: SinkRecord) -> SinkRecord:
-    """Return a change event with its rows as the converter read them, without the types of a header."""
+    """Return a change event as the converter read it, before the types in its header were applied."""
     if record.untyped_rows is None:
         return record
     return msgspec.structs.replace(record, value=record.value | record.untyped_rows, value_schema=None)
 
 
 def row_schema(record: SinkRecord) -> Schema | None:
-    """The schema of an envelope's rows."""
+    """Return the schema of the rows in a change event, or None if the event has no schema."""
     return None if record.value_schema is None else record.value_schema.fields.get("after")

@@ -1,4 +1,7 @@
-"""Writes the values in the header `moldau.texts` to the columns that can hold them."""
+"""Restores a source's exact values from the header `moldau.texts`, for the columns that can hold them.
+
+The header has the text of values that a record's field can only approximate, such as a zero date or a decimal NaN.
+"""
 
 from __future__ import annotations
 
@@ -34,12 +37,15 @@ class ExactRow(NamedTuple):
 
 
 def exact_row(family: str, table: SqlTable, record: SinkRecord, change: RowChange) -> ExactRow:
-    """Return the fields of a change with the source's values. Those that a program has changed stay as they are."""
+    """Return the change's fields, with approximated values replaced by the exact ones from the header.
+
+    A field that a transform or a program has changed since the capture keeps its value.
+    """
     fields, schemas, unfit = change.fields or {}, {}, {}
     for field, (nearest, text) in find_texts(record.headers).items():
         if field not in fields or header_form(fields[field]) != nearest or (column := table.column(field)) is None:
             continue
-        if field in change.key:  # a delete has no header, and must find the row
+        if field in change.key:  # keys stay approximate, because a later delete has no such header
             continue
         kind = table.kinds[column]
         if _UNSIGNED.fullmatch(text):

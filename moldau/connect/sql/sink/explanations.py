@@ -1,4 +1,4 @@
-"""Gives each error of a batch the table that was being written, and the next step."""
+"""Adds the table's name and advice on a fix to the errors of a batch."""
 
 from __future__ import annotations
 
@@ -27,6 +27,8 @@ class TableFailed(RuntimeError):
 
 
 class Explanations:
+    """Tracks which table is being written, and explains the database's errors for that table."""
+
     def __init__(self, database: Database, options: SinkOptions, tables: TargetTables, replica: ReplicaMode) -> None:
         self.table: TableName | None = None
         self.schemas: Mapping[str, Schema] = {}  # of the fields of the last record for that table
@@ -37,13 +39,13 @@ class Explanations:
         self._retyped = RetypedColumns(database, options)
 
     def enter(self, name: TableName) -> None:
-        """Call it before writing to a table."""
+        """Note that the following writes, and thus their errors, belong to this table."""
         if name != self.table:
             self._db.finish()  # the errors of earlier statements belong to the earlier table
             self.table, self.schemas = name, {}
 
     def reason(self, error: BaseException) -> str:
-        """Return why a record was rejected. Call it in the transaction, after the rollback to a savepoint."""
+        """Return why a record was rejected, with advice. Call this after the rollback to a savepoint."""
         line, name = advice.first_line(error), self.table
         if name is None:
             return line
@@ -58,7 +60,10 @@ class Explanations:
         return f"{line} (table {name}): {step or advice.general_advice(error)}"
 
     def failure(self, error: Exception) -> Exception:
-        """Return the error that fails the task: this one, unless it is the server's bare response to a statement."""
+        """Return the error with which the task fails.
+
+        If the server rejected a statement, the result adds the table and advice. Other errors are returned unchanged.
+        """
         cause = error.orig if isinstance(error, sa.exc.DBAPIError) else error
         if self.table is None or not isinstance(cause, self._db.driver_error) or not advice.is_about_statement(cause):
             return error
@@ -66,6 +71,7 @@ class Explanations:
         return TableFailed(f"{line} (table {self.table}): {advice.general_advice(cause)}")
 
     def _step_for_type(self, name: TableName, error: BaseException) -> str | None:
+        """Return advice if a captured value was rejected because of its column's type, and otherwise None."""
         line = advice.first_line(error)
         fields = [field for field in self.schemas if line.startswith(f"{field}: ")]  # the sink has rejected its value
         if not (fields or advice.violation(error) is Violation.TYPE) or (table := self._db.find(name)) is None:
@@ -77,6 +83,7 @@ class Explanations:
         return self._retyped.step_for_rejected(table, {field: self.schemas[field] for field in fields})
 
     def _step_for_captured(self, name: TableName, error: BaseException) -> str | None:
+        """Return advice for a constraint that rejected a captured change, or None if there is no specific advice."""
         kind = advice.violation(error)
         if kind is Violation.NOT_NULL and (table := self._db.find(name)) is not None:
             column = advice.named_column(error, table.traits.not_null - set(self._db.primary_key(name)))
@@ -108,6 +115,10 @@ class Explanations:
         return f"{cause}, so drop the constraint: {script(statements)}"
 
     def _without_sqlite_constraints(self, name: TableName, error: BaseException) -> list[str]:
+        """Return the statements that rebuild a SQLite table without its UNIQUE constraints.
+
+        The list is empty if that would not fix the error.
+        """
         if self._db.family != "sqlite" or (table := self._db.find(name)) is None or table.traits.is_view:
             return []
         key = ", ".join(f"{name.table}.{column}" for column in self._db.primary_key(name))

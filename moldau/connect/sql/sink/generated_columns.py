@@ -1,9 +1,4 @@
-"""The target computes its generated columns, so change their expressions there too.
-
-The sink warns if an integer, decimal, boolean, text or date differs from the source's. Identity columns get the
-source's values, and their sequences do not advance. Outside of the key, `GENERATED ALWAYS` is altered to `BY DEFAULT`,
-as in a migration.
-"""
+"""Leaves a target's generated columns out of writes, and warns if they differ from the source's values."""
 
 from __future__ import annotations
 
@@ -25,7 +20,7 @@ _COMPARABLE = (ColumnKind.BOOLEAN, ColumnKind.INTEGER, ColumnKind.DECIMAL, Colum
 
 
 def without_generated(table: SqlTable, fields: Iterable[str], changes: Sequence[RowChange]) -> Sequence[RowChange]:
-    """The target computes these columns as the source did. Those of the key stay, to find the row."""
+    """Remove the fields of generated columns from the changes. Key fields stay, to identify the row."""
     generated = {field for field in fields if table.column(field) in table.generated} - changes[0].key.keys()
     if not generated:
         return changes
@@ -36,14 +31,20 @@ def without_generated(table: SqlTable, fields: Iterable[str], changes: Sequence[
 
 
 class GeneratedColumns:
-    """It only warns, because older records differ too if the target was migrated ahead of the sink."""
+    """Warns if the target computes other values for a generated column than the source did.
+
+    A difference is not an error, because older records also differ if the user migrated the target ahead of the sink.
+    """
 
     def __init__(self, database: Database) -> None:
         self._db = database
         self._warnings = LogLimiter(logger)
 
     def compare(self, table: SqlTable, changes: Sequence[RowChange], key_columns: Sequence[str], keys: Rows) -> None:
-        """Compare captured changes that were just written, which have `keys`, with what the target has computed."""
+        """Warn if the generated columns of the rows just written differ from the values in their changes.
+
+        `keys` has the converted key of each change.
+        """
         latest = {repr(key): (key, change.fields or {}) for key, change in zip(keys, changes, strict=True)}.values()
         for field in {field for _, row in latest for field in row}:
             column = table.column(field) or ""

@@ -36,11 +36,14 @@ _LARGE = (ColumnKind.TEXT, ColumnKind.BYTES, ColumnKind.JSON, ColumnKind.OTHER, 
 
 
 def header(record: SinkRecord, name: str) -> bytes | None:
-    return next((value for each, value in record.headers if each == name), None)
+    return next((value for key, value in record.headers if key == name), None)
 
 
 class KeyChanges:
-    """Its methods get the flat record of an event, after all earlier records were written."""
+    """Carries unchanged large values from the delete to the create of a key change.
+
+    Methods take the flattened record of an event. All earlier records must have been written.
+    """
 
     def __init__(self, database: Database, tables: TargetTables, rows: RowWriter, connector: str) -> None:
         self._db = database
@@ -49,6 +52,7 @@ class KeyChanges:
         self._connector = connector
 
     def save(self, name: TableName, lsn: object, delete: SinkRecord) -> None:
+        """Save the large values of the row that a key change deletes, so that the new row can get them."""
         table = self._tables.get(name)
         if table is None or self._other_row(table, delete, NEW_KEY) is not None:  # the create came first
             return
@@ -57,31 +61,39 @@ class KeyChanges:
             self._db.upsert(saved, list(_COLUMNS), ["id"], [(self._id(name, lsn), msgspec.msgpack.encode(values))])
 
     def take(self, name: TableName, lsn: object, create: SinkRecord, fields: Sequence[str]) -> dict[str, Any]:
-        """The values of these fields in the row with the old key, as far as the target has had them."""
+        """Return the values that these fields had before a key change, and remove their saved copy.
+
+        Fields whose values the target does not have are left out.
+        """
         table, saved, key = self._tables.get(name), self._tables.get(_NAME), (self._id(name, lsn),)
         if table is None:
             return {}
         values: dict[str, Any] | None = None
-        if saved is not None and (found := self._db.lookup(saved, ["content"], ["id"], key)):
+        if saved is not None and (row := self._db.lookup(saved, ["content"], ["id"], key)):
             self._db.delete(saved, ["id"], [key])
-            values = msgspec.msgpack.decode(found[0])
+            values = msgspec.msgpack.decode(row[0])
         elif fields:  # the delete is in another partition, and has not come yet
             values = self._other_row(table, create, OLD_KEY)
         return {field: values[column] for field in fields if values and (column := table.column(field)) in values}
 
     def _id(self, name: TableName, lsn: object) -> str:
+        """Return the id of a key change in the table of saved values."""
         return hashlib.sha256(msgspec.json.encode([self._connector, name, lsn])).hexdigest()
 
     def _row(self, table: SqlTable, record: SinkRecord) -> dict[str, Any] | None:
+        """Return the possibly large values in the stored row with the record's key, or None if there is no row."""
         keys, key = self._rows.key_values(table, record)
         if not keys:
             return None
         columns = [column for column, kind in table.kinds.items() if kind in _LARGE and column not in keys]
-        found = self._db.lookup(table, [*columns, keys[0]], keys, key)
-        return None if found is None else dict(zip(columns, found, strict=False))
+        row = self._db.lookup(table, [*columns, keys[0]], keys, key)
+        return None if row is None else dict(zip(columns, row, strict=False))
 
     def _other_row(self, table: SqlTable, record: SinkRecord, name: str) -> dict[str, Any] | None:
-        """The row of the key in a header; None also if the header is not in the JSON form of the record's key."""
+        """Return the large values of the row whose key is in the record's header `name`.
+
+        Return None if there is no such row, or if the header is not a valid key in JSON.
+        """
         try:
             key = unwrapped_key(msgspec.json.decode(header(record, name) or b""))
             if record.key_schema is not None:

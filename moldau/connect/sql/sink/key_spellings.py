@@ -1,4 +1,4 @@
-"""Notices a row that replaces another, because the target's collation takes their keys for one."""
+"""Warns when a row overwrites another because the target's collation treats their keys as equal."""
 
 from __future__ import annotations
 
@@ -13,18 +13,21 @@ logger = logging.getLogger("moldau.connect")
 
 
 class KeySpellings:
-    """It only warns, because a key that has changed its case looks the same until its delete has come."""
+    """Warns about keys such as `a` and `A` that collide in the target.
+
+    A collision is not an error, because a key that only changed its case also collides until its delete arrives.
+    """
 
     def __init__(self, database: Database) -> None:
         self._db = database
         self._warnings = LogLimiter(logger)
 
     def is_needed(self, table: SqlTable, key_columns: Sequence[str]) -> bool:
-        """Return whether `check` could report anything."""
+        """Return whether the table's keys can collide by collation, and no warning was logged yet."""
         return table.name not in self._warnings.logged and not {*key_columns}.isdisjoint(self._db.loose_columns(table))
 
     def check(self, table: SqlTable, key_columns: Sequence[str], keys: Rows, *, is_captured: bool) -> None:
-        """Call it with the keys of rows that are about to be upserted."""
+        """Warn if upserting these keys would overwrite a row whose key is spelled differently."""
         loose = self._db.loose_columns(table)
         places = [at for at, column in enumerate(key_columns) if column in loose]
 
