@@ -1,4 +1,4 @@
-"""What a store's methods return."""
+"""Defines the result types of a store's methods."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ class Deletion(NamedTuple):
     Attributes:
         position: A position after the stream's marker.
         removes_events: Whether the brokers will remove the events from their files. On Apache Kafka they stay, and are
-            only hidden from event stores. The same holds for those that a tiered topic has uploaded.
+            only hidden from event stores. Events that a tiered topic has uploaded stay too.
     """
 
     position: Position
@@ -95,7 +95,7 @@ class Recorded(_RecordedFields):
 
     @property
     def event_id(self) -> str:
-        """The text STREAM@VERSION, which identifies the event in its store. It suits as an idempotency key.
+        """The text STREAM@VERSION, which identifies the event in its store. It can serve as an idempotency key.
 
         The further parts of a split event have STREAM@VERSION.PART.
         """
@@ -110,13 +110,13 @@ class Recorded(_RecordedFields):
         Raises:
             UnknownEvent: Another producer stored metadata that is not a JSON object.
         """
-        own = self.id or self.event_id
+        default_id = self.id or self.event_id
         try:
             stored = msgspec.json.decode(self.stored_metadata or b"{}", type=dict[str, Any])
         except (msgspec.MsgspecError, UnicodeError, RecursionError) as error:  # written by another producer
             raise UnknownEvent(f"the metadata of event {self.event_id} is not a JSON object: {error}") from None
         stored.pop(IMPORT_KEY, None)
-        return {CORRELATION_ID: own, CAUSATION_ID: own, **stored}
+        return {CORRELATION_ID: default_id, CAUSATION_ID: default_id, **stored}
 
     @property
     def correlation_id(self) -> str:

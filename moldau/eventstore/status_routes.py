@@ -1,4 +1,4 @@
-"""`GET /status`, `/health` and `/metrics` of a running projection or subscription."""
+"""Serves `GET /status`, `/health` and `/metrics` for a running projection or subscription."""
 
 from __future__ import annotations
 
@@ -41,7 +41,10 @@ SUBSCRIPTION_GAUGES = _gauges(
 
 
 def status_routes(kind: str, topic: str, report: Report, full: Report, gauges: Mapping[str, Metric]) -> list[RestRoute]:
-    """`full` is the report for `/status`. `gauges` maps fields of `report` to their metrics."""
+    """Return the `/status`, `/health` and `/metrics` routes of a projection or subscription.
+
+    `full` supplies the report for `/status`, and `report` for the other two. `gauges` maps report fields to metrics.
+    """
 
     def status(request: RestRequest) -> Any:
         if not request.caller.allowed_topics(AclOperation.DESCRIBE, [topic]):

@@ -136,16 +136,16 @@ class Store:
         self._cache_bytes = cache_bytes
         self._uses_default_address = False
         if log is None:
-            given = from_java(dict(settings or {}))
-            self._uses_default_address = not (bootstrap_servers or given.get("bootstrap.servers"))
-            log = self._topic_log(Connection.build(bootstrap_servers, DEFAULT_SERVER, overrides=given), topic)
+            overrides = from_java(dict(settings or {}))
+            self._uses_default_address = not (bootstrap_servers or overrides.get("bootstrap.servers"))
+            log = self._topic_log(Connection.build(bootstrap_servers, DEFAULT_SERVER, overrides=overrides), topic)
         privacy = privacy_for(codec, keys, topic, cache_size=keys_cache_size, timeout_s=keys_timeout)
         self.parts = StoreParts(topic, log, codec, privacy)  # not for users
         self._feed = EventFeed(self.parts)
         self._start_empty()
 
     def _start_empty(self) -> None:
-        """Caches and locks belong to one opening: the next may find another topic, or run on another event loop."""
+        """Create new caches and locks, because a reopened store may use another event loop or a recreated topic."""
         self._loader = StateLoader(self.parts, self._cache_bytes)
         self._writer = StreamWriter(self.parts, self._loader, self._conflict_timeout_s, self._command_receipts)
 
@@ -587,7 +587,10 @@ class Store:
     async def _never_outdated(
         self, source: Callable[[Position | None], Any], after: Position | None
     ) -> AsyncGenerator[Recorded]:
-        """A slow reader must not get values that were decrypted before their subject was forgotten."""
+        """Yield the events of `source`, and restart it at the current position whenever a subject is forgotten.
+
+        A slow reader would otherwise get values that were decrypted before the subject was forgotten.
+        """
         parts = self.parts
         while True:
             generation = parts.generation

@@ -1,11 +1,7 @@
-"""`SyncStore` runs a store on an event loop in its own thread, for synchronous code such as Flask and Django.
+"""Defines `SyncStore`, which runs a `Store` in its own thread, for synchronous code such as Flask and Django.
 
-- Context variables, such as `event_context` and the current OpenTelemetry span, apply as they do in the caller.
-- You can leave an iterator at any point. It holds its resources until it is closed or garbage collected.
-- Ctrl-C cancels a call, and leaves the store usable. Repeat an interrupted write with the same id.
-- After `close`, calls from running handlers raise `RuntimeError` too, and their events are delivered again. To let
-  handlers finish, call the job's `stop` first.
-- At exit, open stores are closed within 10 seconds.
+Each call runs with the caller's context variables. Ctrl-C cancels a call and leaves the store usable. An iterator holds
+its resources until it is closed or garbage collected.
 """
 
 from __future__ import annotations
@@ -48,7 +44,7 @@ P = ParamSpec("P")
 
 @dataclass
 class _Recipe:
-    """How to build the store. A process never uses one that another has built."""
+    """The arguments for building a `Store`. They are kept because each forked process builds its own store."""
 
     arguments: dict[str, Any]
     connection: Connection | None = None
@@ -147,7 +143,7 @@ class SyncStore:
                 "log": log,
             }
         )
-        self._chunk = CHUNK if keys is None else 1  # an event that waits here would not notice a `forget`
+        self._chunk = CHUNK if keys is None else 1  # a buffered event would keep its values after a `forget`
         self._recipe.build()  # rejects wrong arguments now
         self._lifecycle = Lifecycle(self._recipe.build)
         weakref.finalize(self, self._lifecycle.release).atexit = False
@@ -562,13 +558,15 @@ class SyncStore:
         return self.run(Store.end)
 
     def _follow(self, source: Callable[[Store], AsyncIterator[T]]) -> Generator[T]:
-        """An endless source ends when the store is closed."""
+        """Iterate over an endless async source until the store is closed."""
         if self._lifecycle.closed:
             raise StoreClosed("the store is closed")
         with contextlib.suppress(StoreClosed):
             yield from self._iterate(source, 1)
 
     def _iterate(self, source: Callable[[Store], AsyncIterator[T]], size: int) -> Generator[T]:
+        """Run an async iterator in the store's thread, and yield its items here. They are passed `size` at a time."""
+
         async def work(store: Store, call: Call) -> None:
             chunk: list[T] = []
             items: Any = source(store)

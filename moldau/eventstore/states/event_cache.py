@@ -17,7 +17,7 @@ def size_of(events: Sequence[StoredEvent]) -> int:
 class CachedEvents(NamedTuple):
     """A stream's first events, and the `StreamPage.basis` that they were read with.
 
-    `joined` is their `EventCodec.join`, or empty. It is not part of `size`.
+    `joined` holds the same events as one JSON array, or is empty. It does not count towards `size`.
     """
 
     events: Sequence[StoredEvent]
@@ -36,7 +36,7 @@ class EventCache:
         return self._kept.get(stream)
 
     def put(self, stream: str, events: Sequence[StoredEvent], basis: object, joined: bytes = b"") -> None:
-        """`events` are all events of the stream."""
+        """Cache all events of a stream, and evict the least recently used streams if the cache is full."""
         size, counted = 0, 0
         if (known := self._kept.pop(stream, None)) is not None:
             self._bytes -= known.size + len(known.joined)

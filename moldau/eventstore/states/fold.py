@@ -1,4 +1,4 @@
-"""Folds a stream into a state page by page, so that its length does not matter."""
+"""Folds a stream's events into a state page by page, so that long streams need little memory."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def initial_of(decider: Decider[Any, S]) -> Callable[[], S]:
 
 
 def require_next(parts: StoreParts, stream: str, version: int, events: Sequence[StoredEvent], last: int) -> None:
-    """Raises StoreError unless `events` continue a state at `version`, in a stream that reaches `last`."""
+    """Raise StoreError if the event after `version` is missing from `events`. `last` is the last version needed."""
     first = events[0].version if events else last + 1
     if version < last and first != version + 1:
         raise StoreError(
@@ -43,7 +43,7 @@ def require_next(parts: StoreParts, stream: str, version: int, events: Sequence[
 
 
 class Fold:
-    """A state, and what a snapshot of it has to record. `last` is None until an event was added."""
+    """A state that is being built from events, with the details that a snapshot of it needs."""
 
     def __init__(self, state: Any, start: Restored | None) -> None:
         self.state = state
@@ -64,9 +64,10 @@ async def fold_stream(
     upto: int | None = None,
     time_ms: int | None = None,
 ) -> Fold:
-    """Fold up to a version, or to the first event that is later than `time_ms`. An outdated `start` is ignored.
+    """Build a stream's state from its events, starting at the snapshot `start` if that is still valid.
 
-    Raises StreamDeleted.
+    Stop at the version `upto`, or before the first event later than `time_ms`. Raise StreamDeleted for a deleted
+    stream.
     """
 
     async def read(after: int) -> StreamPage:

@@ -1,11 +1,9 @@
-"""A load starts from a cached state, a snapshot or cached events, and applies the events after them.
+"""Loads the state of a stream, starting from a cached state, a snapshot or cached events.
 
-Small immutable states are cached: tuples, and frozen structs, dataclasses or pydantic models. Any other state is
-rebuilt twice for each command. Long streams are read page by page. Only a transaction holds in memory all the events
-that it needs to rebuild such a state.
+Only small immutable states are cached. Any other state is built twice for each command, because `decide` may change it.
 
-With a `datetime`, `as_of` gives the state before the first event that is later. Times come from the writers' clocks.
-Such a load starts from the newest snapshot that is not after the requested version or time.
+Long streams are read page by page. Only a transaction keeps all the events in memory that it needs to rebuild a mutable
+state.
 """
 
 from __future__ import annotations
@@ -30,9 +28,10 @@ S = TypeVar("S")
 
 
 class LoadedState(NamedTuple):
-    """`rebuild` returns the state again, as it was before anyone could change it.
+    """A stream's loaded state and version.
 
-    `page` is the last one read of the stream, and `others` answer the queries that were sent with it.
+    `rebuild()` returns the state as it was loaded, even if a caller has changed `state`. `page` is the last page read
+    from the stream. `others` holds the results of any further queries in the same request.
     """
 
     state: Any
@@ -44,29 +43,32 @@ class LoadedState(NamedTuple):
 
 
 class _Start(NamedTuple):
-    """Where a load begins: a state at `version`, and the `events` after it that are cached."""
+    """The starting point of a load: a state at `version`, and any cached `events` after it."""
 
     state: Callable[[], Any]
     version: int = 0
     events: Sequence[StoredEvent] = ()
-    basis: object = None  # when it was cached
+    basis: object = None  # the `StreamPage.basis` at the time of caching
     snapshot: Snapshot | None = None
     joined: bytes = b""  # as in `CachedEvents`
 
     @property
     def after(self) -> int:
-        """A snapshot's last event is read again, to compare it."""
+        """The version after which to read. A snapshot's last event is read again, to verify the snapshot."""
         return self.version + len(self.events) - (self.snapshot is not None)
 
     def holds(self, page: StreamPage) -> bool:
-        """False if the stream may have lost these events, and have others instead."""
+        """Return whether this cached starting point is still valid, according to a newly read page."""
         if self.snapshot is not None:
             return self.snapshot.continues(page)
         return self.basis is None or (self.basis == page.basis and page.version >= self.after)
 
 
 class _Replay:
-    """Builds a mutable state again, from an earlier state and the events since, while they are `complete`."""
+    """Rebuilds a mutable state from an earlier state and the events since.
+
+    `complete` becomes false if the events had to be dropped to save memory.
+    """
 
     def __init__(self, parts: StoreParts, decider: Decider[Any, Any], origin: Callable[[], Any], limit: float) -> None:
         self._parts = parts
@@ -86,7 +88,7 @@ class _Replay:
             self._revealed += revealed
 
     def trim(self, state: Any, added: Sequence[StoredEvent]) -> None:
-        """Between pages: let go of the events if `state` can stand for them, or if they exceed the limit."""
+        """Drop the collected events if `state` can serve as the new starting point, or if they exceed the limit."""
         self._free_bytes -= size_of(added)
         if is_cacheable(state):
             self._origin, self._free_bytes, self.complete = lambda: state, self._limit, True
@@ -115,10 +117,12 @@ class StateLoader:
         others: Sequence[StreamQuery] = (),
         rebuilds: int | None = None,
     ) -> LoadedState:
-        """The current state. Raises StoreError, UnknownEvent.
+        """Load the current state of a stream.
 
-        `id` and `others` are looked up in the same request. With an `id` that is found, in the stream or as an event
-        of `others`, there is no state. `rebuilds` limits the calls of `rebuild`, and so the memory for events.
+        The command `id` and the queries in `others` are looked up in the same request. If they show that the command
+        was already handled, the returned state is None.
+
+        `rebuilds` is the maximum number of calls of the result's `rebuild`. Giving it bounds the memory for events.
         """
         parts = self._parts
         if parts.privacy is not None:
@@ -175,7 +179,7 @@ class StateLoader:
     def _load_unchanged(
         self, decider: Decider[Any, Any], stream: str, start: _Start, page: StreamPage, answers: Sequence[StreamPage]
     ) -> LoadedState:
-        """Fast path of `load` when all events are cached: they are joined only once."""
+        """Build the state from cached events alone. This is the fast path when the stream has no new events."""
         codec = self._parts.codec
         joined = start.joined or codec.join(start.events)
 
@@ -192,6 +196,7 @@ class StateLoader:
     async def _start(
         self, decider: Decider[Any, Any], stream: str, kept: CachedState | None, *, cached: bool
     ) -> _Start:
+        """Choose where a load starts: a cached state, a snapshot, cached events, or the initial state."""
         if kept is not None:
             return _Start(lambda: kept.state, kept.version, (), kept.basis)
         restored = decider.snapshots and await self.snapshots.latest(decider.snapshots, stream)
@@ -205,7 +210,7 @@ class StateLoader:
     async def load_past(
         self, decider: Decider[Any, S], stream: str, version: int | None, time_ms: int | None
     ) -> tuple[S, int]:
-        """The state at `version`, or before the first event that is later than `time_ms`."""
+        """Return a stream's state and version as of `version`, or before the first event later than `time_ms`."""
 
         def fits(snapshot: Snapshot) -> bool:
             return (version is None or snapshot.version <= version) and (
@@ -221,12 +226,19 @@ class StateLoader:
         return fold.state, fold.version
 
     def remember(self, decider: Decider[Any, Any], stream: str, state: Any, version: int, origin: LoadedState) -> bool:
-        """Cache a state that was derived from `origin`, if it is immutable and nobody was forgotten since."""
+        """Cache a state that was derived from `origin`, and return whether it was cached.
+
+        It is not cached if it is mutable or large, or if a subject may have been forgotten since `origin` was loaded.
+        """
         if origin.generation != self._current_generation():
             return False
         return self._states.put(decider, stream, CachedState(state, version, origin.page.basis))
 
     def _current_generation(self) -> int:
+        """Return the key cache's generation.
+
+        If it has changed, drop all cached states, which may hold erased values.
+        """
         privacy = self._parts.privacy
         if privacy is not None and privacy.keyring.generation != self._generation:
             self._generation, self._states = privacy.keyring.generation, StateCache()

@@ -1,4 +1,4 @@
-"""Tells from annotations whether None is part of a state's type. `Any` and a bare `None` do not declare that."""
+"""Determines from annotations whether a state may be None. `Any` and a bare `None` do not count."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def is_optional(annotation: Any) -> bool:
 
 
 def annotation_of(function: Callable[..., Any], parameter: int | None = None) -> Any:
-    """Return the annotation of a parameter, or of the result. One that cannot be resolved is returned as text."""
+    """Return the annotation of a parameter, or of the result. Return it as text if it cannot be resolved."""
     try:
         signature = inspect.signature(function)
         parameters = list(signature.parameters.values())
@@ -39,7 +39,7 @@ def annotation_of(function: Callable[..., Any], parameter: int | None = None) ->
         return Any
     source = inspect.unwrap(function.func if isinstance(function, functools.partial) else function)
     names = getattr(source, "__globals__", None) or getattr(inspect.getmodule(source), "__dict__", {})
-    try:  # alone, because the other annotations may use names that only a type checker imports
+    try:  # resolve only this annotation: the others may use names that only a type checker imports
         return typing.get_type_hints(types.SimpleNamespace(__annotations__={"state": annotation}), names)["state"]
     except (NameError, AttributeError, TypeError, SyntaxError):
         return annotation

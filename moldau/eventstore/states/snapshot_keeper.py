@@ -1,23 +1,10 @@
-"""Snapshots are written in the background, and their failures never reach a caller.
+"""Finds snapshots for loads, and writes new snapshots in the background.
 
-A failure is logged as a warning of `moldau.eventstore`, at most every 30 seconds. After a failed read, loads do without
-snapshots for 30 seconds. A failed write is tried again after `every` more events. Closing a store waits up to 5 seconds
-for pending snapshots.
+Snapshots are optional, so failures are logged and never reach a caller. After a failed read, loads skip snapshots for a
+while. A failed write is retried after `every` more events.
 
-After each of these changes, the next load reads all events and writes a new snapshot. Two releases of your program can
-run side by side, each with its own snapshots.
-
-- The snapshots' `name` or `version` has changed.
-- An event type has other fields, other personal fields or other masks.
-- The state's type has changed at any depth: a class name, a tag, an enum member, or a field's name, type or default.
-- The topic was recreated, or the stream's first events were deleted.
-- A subject of the stream's events was forgotten. A snapshot is encrypted under the keys of all its subjects.
-
-Implementation:
-Finds snapshots for loads, and writes new ones in the background. No failure here reaches a caller.
-
-A new snapshot is folded from the previous one and the log, never taken from a state that a caller has seen and may
-have changed.
+A new snapshot is built from the previous snapshot and the log. It is never taken from a state that a caller has seen
+and may have changed.
 """
 
 from __future__ import annotations
@@ -38,8 +25,8 @@ from moldau.eventstore.states.fold import Fold, fold_stream
 from moldau.eventstore.states.snapshot_log import Restored, Snapshot, SnapshotLog, mark
 from moldau.eventstore.states.snapshots import Snapshots
 
-PAUSE_S = 30.0  # after a failed lookup loads do without, and a warning is not repeated
-WAITING_MAX = 1000  # streams; one that finds no room is queued by its next load
+PAUSE_S = 30.0  # how long lookups are skipped after a failure, and the minimum time between warnings
+WAITING_MAX = 1000  # queued streams; if the queue is full, the stream's next load tries again
 CLOSE_WAIT_S = 5.0
 _ENTRY_BYTES = 500
 
@@ -72,6 +59,8 @@ class SnapshotKeeper:
         self._closed = False
 
     async def latest(self, settings: Snapshots, stream: str) -> Restored | None:
+        """Return a stream's newest snapshot, or None if it is missing, unusable or cannot be read."""
+
         async def find() -> Restored | None:
             known = self._known.get((settings, stream))
             if known is None:
@@ -86,6 +75,8 @@ class SnapshotKeeper:
         return await self._look_up(settings, find)
 
     async def latest_that(self, settings: Snapshots, stream: str, fits: Callable[[Snapshot], bool]) -> Restored | None:
+        """Return a stream's newest snapshot that satisfies `fits`, or None."""
+
         async def find() -> Restored | None:
             snapshot = await self._log.latest_that(settings, stream, fits)
             return await self._log.restore(settings, snapshot)
@@ -93,7 +84,7 @@ class SnapshotKeeper:
         return await self._look_up(settings, find)
 
     def discard(self, settings: Snapshots, stream: str) -> None:
-        """The latest snapshot is unusable, so a new one is due."""
+        """Forget a stream's unusable snapshot, so that a new one is written."""
         self._note((settings, stream), _Known(None, 0))
 
     def reached(self, decider: Decider[Any, Any], stream: str, version: int) -> None:
@@ -107,7 +98,7 @@ class SnapshotKeeper:
             self._worker = asyncio.create_task(self._write_waiting(), context=Context())
 
     async def close(self) -> None:
-        """Give the queued snapshots a moment: a short-lived process would otherwise never write one."""
+        """Wait briefly for queued snapshots, and close the log. A short-lived process would otherwise write none."""
         self._closed = True
         try:
             if self._worker is not None:
@@ -124,6 +115,7 @@ class SnapshotKeeper:
         return version - (0 if known is None else known.version) >= key[0].every
 
     def _note(self, key: _Key, known: _Known) -> None:
+        """Cache what is known about a stream's snapshot, and evict the oldest entries if the cache is full."""
         if (earlier := self._known.pop(key, None)) is not None:
             self._free_bytes += earlier.size
         self._known[key] = known
@@ -132,6 +124,7 @@ class SnapshotKeeper:
             self._free_bytes += self._known.pop(next(iter(self._known))).size
 
     async def _look_up(self, settings: Snapshots, find: Callable[[], Awaitable[Restored | None]]) -> Restored | None:
+        """Run a snapshot lookup with a timeout. If it fails, return None and skip lookups for a while."""
         if time.monotonic() < self._no_lookups_until:
             return None
         try:
@@ -152,10 +145,11 @@ class SnapshotKeeper:
                 self._note(key, await self._write(decider, settings, stream, version))
             except Exception as error:  # noqa: BLE001 - a snapshot is optional
                 known = self._known.get(key)
-                self._note(key, _Known(known and known.snapshot, version))  # not again at every command
+                self._note(key, _Known(known and known.snapshot, version))  # avoids a retry on every command
                 self._warn(settings, "written", error)
 
     async def _write(self, decider: Decider[Any, Any], settings: Snapshots, stream: str, version: int) -> _Known:
+        """Build and store a new snapshot of a stream, unless another process has written a recent one."""
         latest, count = await self._log.latest(settings, stream)
         fold = await fold_stream(self._parts, decider, stream, await self._log.restore(settings, latest))
         if fold.start is not None and fold.version - fold.start.snapshot.version < settings.every:
@@ -170,7 +164,7 @@ class SnapshotKeeper:
         return _Known(snapshot, snapshot.version)
 
     async def _snapshot_of(self, settings: Snapshots, fold: Fold) -> Snapshot | None:
-        """None if the stream is gone, or if one of its subjects was forgotten meanwhile."""
+        """Encode a folded state as a snapshot. Return None if it has no new events or a subject was forgotten."""
         if fold.last is None:
             return None
         packed: bytes | None = zlib.compress(settings._codec.encode(fold.state), 1)

@@ -1,13 +1,8 @@
-"""Snapshots are kept in the topic `TOPIC-snapshots`.
+"""Stores snapshots in the topic `TOPIC-snapshots`, with one stream for each event stream and kind of state.
 
-The topic is created at its first use with a retention of 14 days, which you can change. It needs the same permissions
-as the store's topic. A snapshot is one record, so it must fit into `max.message.bytes` after compression and Base64.
-
-Implementation:
-Keeps snapshots in the log `TOPIC-snapshots`, as one stream for each stream and kind of state.
-
-The key starts with a digest of the decider's name and version, the state's type, the events' personal fields and the
-topic's id. After a change of any of them the old snapshots are never read again, and retention deletes them.
+A snapshot is a single record. Its key starts with a digest of the snapshots' name and version, the state's type, the
+events' personal fields and the topic's id. If any of these changes, the old snapshots are no longer read, and retention
+deletes them.
 """
 
 from __future__ import annotations
@@ -35,10 +30,10 @@ RETENTION_MS = 14 * 24 * 3600 * 1000
 
 
 class Snapshot(msgspec.Struct, frozen=True, tag=SNAPSHOT_TYPE):
-    """The state at `version`: JSON, compressed with zlib, and then `sealed` if it has personal data.
+    """A stream's state at `version`, as zlib-compressed JSON. It is encrypted (`sealed`) if it has personal data.
 
-    `first_offset` is that of the stream's first event, `last_event` the `mark` of the one at `version`, and `latest_ms`
-    the highest time of the events up to it.
+    `first_offset` is the offset of the stream's first event. `last_event` identifies the event at `version`.
+    `latest_ms` is the highest timestamp up to that event.
     """
 
     version: int
@@ -50,7 +45,10 @@ class Snapshot(msgspec.Struct, frozen=True, tag=SNAPSHOT_TYPE):
     event_fields: dict[str, int] = {}  # the writer's `fields_checksum` by type; earlier releases stored none
 
     def continues(self, page: StreamPage) -> bool:
-        """Whether the stream is still the one that it was built from. `page` starts at its version."""
+        """Return whether the stream still has the events that this snapshot was built from.
+
+        `page` must start at the snapshot's version.
+        """
         return bool(page.events) and page.start_offset <= self.first_offset and mark(page.events[0]) == self.last_event
 
 
@@ -63,13 +61,13 @@ class Restored(NamedTuple):
 
 
 def mark(event: StoredEvent) -> str:
-    """Identifies an event, even if a restored backup has given its offset to another."""
+    """Return a text that identifies an event, even if another event gets its offset after a restore."""
     checksum = zlib.crc32(event.id.encode() + event.data + event.import_nonce)
     return f"{event.version}:{event.offset}:{event.time_ms}:{checksum}"
 
 
 class SnapshotLog:
-    """Opens the log at its first use. The methods raise what a log raises."""
+    """Reads and writes the snapshot topic, which is opened on first use."""
 
     def __init__(self, parts: StoreParts) -> None:
         self._parts = parts
@@ -81,33 +79,39 @@ class SnapshotLog:
         return {name: fields_checksum(kind) for kind, name in self._parts.codec.names.items()}
 
     async def latest(self, settings: Snapshots, stream: str) -> tuple[Snapshot | None, int]:
-        """The newest snapshot, and the version to expect when adding one."""
+        """Return a stream's newest snapshot, and the version to expect when adding the next."""
         page = await self._read(StreamQuery(self._key(settings, stream), limit=1, backwards=True))
         return _parse(page), page.version
 
     async def latest_that(self, settings: Snapshots, stream: str, fits: Callable[[Snapshot], bool]) -> Snapshot | None:
-        """The newest snapshot that `fits`, which must hold for all older ones too. A binary search."""
+        """Find the newest snapshot that satisfies `fits`, by binary search.
+
+        If `fits` accepts a snapshot, it must accept all older ones too.
+        """
         best, count = await self.latest(settings, stream)
         if best is None or fits(best):
             return best
         best, low, high, key = None, 1, count - 1, self._key(settings, stream)
         while low <= high:
             middle = (low + high) // 2
-            found = _parse(await self._read(StreamQuery(key, middle - 1, middle, limit=1)))
-            if found is None or fits(found):  # retention deletes the oldest
-                best, low = found or best, middle + 1
+            snapshot = _parse(await self._read(StreamQuery(key, middle - 1, middle, limit=1)))
+            if snapshot is None or fits(snapshot):  # retention deletes the oldest
+                best, low = snapshot or best, middle + 1
             else:
                 high = middle - 1
         return best
 
     async def add(self, settings: Snapshots, stream: str, snapshot: Snapshot, expected: int) -> None:
-        """Raises Conflict if another process was faster."""
+        """Append a snapshot. Raise Conflict if another process has appended one first."""
         snapshot = msgspec.structs.replace(snapshot, event_fields=self._event_fields)
         record = EncodedEvent(SNAPSHOT_TYPE, msgspec.json.encode(snapshot))
         await (await self._log()).append(self._key(settings, stream), [record], expected, new_id())
 
     async def restore(self, settings: Snapshots, snapshot: Snapshot | None) -> Restored | None:
-        """None if one of its subjects was forgotten, if its writer knew other fields, or if it does not decode."""
+        """Decrypt and decode a snapshot, or return None if it is unusable.
+
+        It is unusable if a subject was forgotten, if the event types' fields have changed, or if it does not decode.
+        """
         if snapshot is None:
             return None
         if any(self._event_fields.get(name, theirs) != theirs for name, theirs in snapshot.event_fields.items()):
@@ -127,6 +131,7 @@ class SnapshotLog:
         return Restored(snapshot, lambda: unused.pop() if unused else decode(data), subjects)
 
     def _key(self, settings: Snapshots, stream: str) -> str:
+        """Return the name of the stream that holds the snapshots for these settings and this event stream."""
         kind = [settings.name, settings.version, settings._codec.fingerprint, self._personal, self._parts.log.identity]
         return f"{hashlib.sha256(msgspec.json.encode(kind)).hexdigest()[:24]}:{stream}"
 
@@ -134,6 +139,7 @@ class SnapshotLog:
         return (await (await self._log()).read_streams([query]))[0]
 
     async def _log(self) -> EventLog:
+        """Return the snapshot log, opening it if necessary. Concurrent callers share one attempt."""
         task = self._opening
         if task is None or (task.done() and (task.cancelled() or task.exception())):
             task = self._opening = asyncio.create_task(self._open(), context=Context())

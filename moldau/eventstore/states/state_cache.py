@@ -48,7 +48,7 @@ class StateCache:
             self._kept[decider, stream] = kept
 
     def put(self, decider: Decider[Any, Any], stream: str, kept: CachedState) -> bool:
-        """Cache a state if it is immutable and small. Returns whether it is."""
+        """Cache a state if it is immutable and small, and return whether it was cached."""
         try:
             self._kept.pop((decider, stream), None)
         except TypeError:
@@ -62,7 +62,7 @@ class StateCache:
 
 
 def is_cacheable(value: Any) -> bool:
-    """Whether a value is deeply immutable and small."""
+    """Return whether a value is deeply immutable and small."""
     left, size = [value], 0
     while left:
         value = left.pop()
@@ -80,7 +80,7 @@ def is_cacheable(value: Any) -> bool:
 
 
 def _members(value: Any) -> Iterable[Any] | None:
-    """The members of an immutable container; None for any other value."""
+    """Return the members of an immutable container, or None for any other value."""
     if isinstance(value, tuple | frozenset):
         return None if hasattr(value, "__dict__") else value
     if isinstance(value, msgspec.Struct) and value.__struct_config__.frozen:
@@ -97,7 +97,10 @@ def _members(value: Any) -> Iterable[Any] | None:
 
 @functools.lru_cache(maxsize=1024)
 def _is_frozen_model(kind: Any) -> bool:
-    """Private attributes can be assigned in a frozen model, and `model_copy` keeps outdated cached properties."""
+    """Return whether a class is a frozen pydantic model without private attributes or cached properties.
+
+    Private attributes stay assignable in a frozen model, and `model_copy` keeps outdated cached properties.
+    """
     if not hasattr(kind, "__pydantic_fields_set__") or not kind.model_config.get("frozen"):
         return False
     attributes = (attribute for base in kind.__mro__ for attribute in vars(base).values())

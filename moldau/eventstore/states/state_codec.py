@@ -1,8 +1,7 @@
-"""A state is stored as a snapshot only if it comes back from JSON exactly as it is.
+"""Encodes states for snapshots, and rejects a state that would not decode to an exact copy.
 
 The check is stricter than `==`. It rejects an `int` in a `float` field, a `defaultdict` declared as `dict`, a time with
-a `ZoneInfo`, an undeclared attribute, and a list that is referenced twice. A warning names the field. The order of sets
-is not compared.
+a `ZoneInfo`, an undeclared attribute, and a list that is referenced twice. The order of sets is not compared.
 """
 
 from __future__ import annotations
@@ -28,18 +27,18 @@ _MISSING = object()
 
 
 class StateNotStorable(StoreError):
-    """The message never contains a value of the state, which may be personal."""
+    """A state cannot be stored exactly. The message never quotes its values, which may be personal."""
 
 
 class StateCodec:
     def __init__(self, kind: Any) -> None:
-        """Raises TypeError for a type that cannot be stored."""
+        """Raise TypeError if the state type `kind` cannot be stored."""
         self._json = TypedJson[Any](kind)
         self.decode = self._json.decode
         self.fingerprint = fingerprint(kind)
 
     def encode(self, state: Any) -> bytes:
-        """Raises StateNotStorable."""
+        """Return a state's JSON. Raise StateNotStorable if it would not decode to an exact copy."""
         try:
             data = self._json.encode_unchecked(state)
             problem = difference(state, self.decode(data))
@@ -51,17 +50,17 @@ class StateCodec:
 
 
 def difference(state: Any, copy: Any) -> str:
-    """How a copy differs from a state; empty if it does not.
+    """Describe how a decoded copy differs from a state, or return "" if it is exact.
 
-    Stricter than `==`, for which a defaultdict equals a dict, and which ignores order and shared objects.
+    Unlike `==`, this also compares types and the order of dicts, and reports shared mutable objects.
     """
     left, mutable = [("state", state, copy)], set[int]()
     while left:
         path, one, other = left.pop()
         kind = type(one)
         if kind is not type(other):
-            found = "nothing" if other is _MISSING else type(other).__name__
-            return f"{path} is of type {kind.__name__} and comes back as {found}"
+            actual = "nothing" if other is _MISSING else type(other).__name__
+            return f"{path} is of type {kind.__name__} and comes back as {actual}"
         if kind in _EQUAL_BY_VALUE or isinstance(one, Enum) or one is _MISSING:
             same = one == other
         elif kind in _EQUAL_BY_REPR:
@@ -83,7 +82,10 @@ def difference(state: Any, copy: Any) -> str:
 
 
 def _clock_reading(value: datetime | time) -> tuple[object, ...]:
-    """A zone with daylight saving time has no fixed offset, and differs from the offset that JSON keeps."""
+    """Return the parts of a time that must survive JSON, for comparison.
+
+    JSON keeps only a fixed offset, so a zone with daylight saving time compares as different.
+    """
     fixed_offset = None if value.tzinfo is None else value.tzinfo.utcoffset(None)
     return value.isoformat(), value.fold, fixed_offset, (value.tzname() or "").removeprefix("UTC")
 
@@ -98,6 +100,7 @@ def _is_frozen(value: Any) -> bool:
 
 
 def _same_shape(one: Any, other: Any) -> bool:
+    """Return whether two objects of one type match, apart from members that are compared separately."""
     if isinstance(one, deque) and one.maxlen != other.maxlen:
         return False
     if isinstance(one, defaultdict) and one.default_factory != other.default_factory:
@@ -111,9 +114,10 @@ def _same_shape(one: Any, other: Any) -> bool:
 
 
 def _members(path: str, one: Any, other: Any) -> Iterator[tuple[str, Any, Any]]:
+    """Yield the path and both values for each item and attribute of two objects."""
     if isinstance(one, set | frozenset):
-        twins = {each: each for each in other}
-        yield from ((f"{path}[]", each, twins[each]) for each in one)
+        twins = {item: item for item in other}
+        yield from ((f"{path}[]", item, twins[item]) for item in one)
     elif isinstance(one, list | tuple | dict):
         inner = f"{path}[]"
         yield from ((inner, *pair) for pair in zip(one, other, strict=True))

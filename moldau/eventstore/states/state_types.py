@@ -1,4 +1,4 @@
-"""The fingerprint of a state's type. It changes with the type's structure, and is the same in every process."""
+"""Computes fingerprints of state and event types. They change with a type's structure, but not between processes."""
 
 from __future__ import annotations
 
@@ -18,18 +18,24 @@ from moldau.worker.class_fields import annotation_parts, fields_of, is_pydantic,
 
 
 def fingerprint(kind: Any) -> str:
-    """Covers names, types and defaults of fields, tags and enum members, at any depth. Raises TypeError."""
+    """Return a hash of a type's field names, types, defaults, tags and enum members, at any depth.
+
+    Raise TypeError for an unsupported type.
+    """
     classes: dict[int, str] = {}
     root = _describe(types.type_info(kind), classes)
     return hashlib.sha256("\n".join([root, *sorted(classes.values())]).encode()).hexdigest()
 
 
 def _describe(info: Any, classes: dict[int, str]) -> str:
-    """Classes are referred to by name and described once, in `classes`: they may be recursive."""
+    """Return a stable text for msgspec type information.
+
+    Classes may be recursive, so the text only names them, and their descriptions are collected in `classes`.
+    """
     if isinstance(info, types.UnionType):
-        return "|".join(sorted(_describe(each, classes) for each in info.types))
+        return "|".join(sorted(_describe(member, classes) for member in info.types))
     if isinstance(info, tuple):
-        return ",".join(_describe(each, classes) for each in info)
+        return ",".join(_describe(item, classes) for item in info)
     if not isinstance(info, types.Type | types.Field):
         return _constant(info)
     if (kind := getattr(info, "cls", None)) is None:
@@ -45,8 +51,9 @@ def _attributes(info: msgspec.Struct, classes: dict[int, str]) -> str:
 
 
 def _class_details(info: Any) -> str:
+    """Describe what msgspec's type information omits: an enum's members or a pydantic model's schema."""
     if isinstance(info, types.EnumType):
-        return ",".join(f"{each.name}={_constant(each.value)}" for each in info.cls)
+        return ",".join(f"{member.name}={_constant(member.value)}" for member in info.cls)
     if not isinstance(info, types.CustomType):
         return ""
     kind: Any = info.cls
@@ -64,33 +71,39 @@ def _class_details(info: Any) -> str:
 
 
 def fields_checksum(event: type) -> int:
-    """Covers the stored names of an event's fields, at any depth. A release ignores the fields that it lacks."""
+    """Return a checksum of the stored names of an event's fields, at any depth.
+
+    A release ignores fields that it does not know, so its snapshots are not valid for a release with other fields.
+    """
     classes = (part for part in annotation_parts(event, set(), deep=True) if isinstance(part, type))
     keys = sorted(str(field.key) for kind in set(classes) for field in resolved_fields(kind) or ())
     return zlib.crc32("\n".join(keys).encode())
 
 
 def personal_markers(events: Iterable[type]) -> list[str]:
-    """Which fields are personal, and how. A snapshot from before a change would hold values that are masked now."""
-    found, seen, aliases = set[str](), set[type](), set[tuple[str, int]]()
-    left: list[tuple[str, Any]] = [("", each) for each in events]
+    """Return a sorted description of the personal fields of event types, with their masks and subjects.
+
+    If it changes, older snapshots are invalid, because they may hold values that are now masked.
+    """
+    markers, seen, aliases = set[str](), set[type](), set[tuple[str, int]]()
+    left: list[tuple[str, Any]] = [("", event) for event in events]
     while left:
         place, part = left.pop()
         if isinstance(part, Personal):
-            found.add(f"{place}={_constant(part.mask)},{part.subject}")
+            markers.add(f"{place}={_constant(part.mask)},{part.subject}")
         elif isinstance(part, type) and part not in seen:
             seen.add(part)
-            left += [(f"{part.__name__}.{each.name}", each.annotation) for each in fields_of(part) or ()]
+            left += [(f"{part.__name__}.{field.name}", field.annotation) for field in fields_of(part) or ()]
         elif (place, id(part)) not in aliases:
             aliased = [getattr(part, name, None) for name in ("__supertype__", "__value__")]
             if any(aliased):  # it may be recursive
                 aliases.add((place, id(part)))
-            left += [(place, each) for each in (*get_args(part), get_origin(part), *aliased) if each is not None]
-    return sorted(found)
+            left += [(place, inner) for inner in (*get_args(part), get_origin(part), *aliased) if inner is not None]
+    return sorted(markers)
 
 
 def _constant(value: Any) -> str:
-    """Never `repr`, which may contain an address or depend on the hash seed."""
+    """Return a text for a value that is the same in every process. `repr` may depend on an address or the hash seed."""
     if isinstance(value, Enum):
         return value.name
     if callable(value):

@@ -1,4 +1,4 @@
-"""A handler is called with a timeout and retried, and its event is parked when the retries are used up.
+"""Calls a subscription's handlers with a timeout and retries, and parks events that keep failing.
 
 If the store has `keys`, only an error's type, file and line are stored and logged, because its message may quote
 personal values. The logger `moldau.eventstore` adds the stack at the level DEBUG. A missing key stops the subscription
@@ -36,19 +36,22 @@ class HandlerTimeout(TimeoutError):
 
 
 class StillRunning(HandlerTimeout):
-    """A plain handler has timed out. Its thread cannot be stopped, so a retry would run beside it."""
+    """A synchronous handler has timed out. Its thread cannot be stopped, so a retry would overlap with it."""
 
 
 class NeedsOperator(StoreError):
-    """No retry can help, so the event is parked at once. The message quotes no event."""
+    """A failure that no retry can fix, so the event is parked at once. The message must not quote event data."""
 
 
 class NotHandlersFault(Exception):
-    """Its cause ends the partition's work instead of counting as a failed attempt."""
+    """Wraps an error, such as an outage, that stops the partition's worker instead of counting as a failed attempt."""
 
 
 class Attempts:
-    """Of one partition. `ledger` may be changed only while it names `token` as the owner."""
+    """Calls the handlers for one partition, with retries and parking.
+
+    `ledger` is the table of parked events. It may be changed only while it names `token` as the owner.
+    """
 
     def __init__(self, run: RunContext, ledger: Ledger) -> None:
         self.ledger = ledger
@@ -71,6 +74,11 @@ class Attempts:
             raise Unreachable("another process has taken over the partition")
 
     async def write(self, changes: Callable[[], Mapping[str, Owner | Parked | None]]) -> bool:
+        """Store `changes()` in the table of parked events, and return whether there were any.
+
+        Raise Unreachable if another process has taken over the partition.
+        """
+
         def as_owner() -> Mapping[str, Owner | Parked | None]:
             self.require_ownership()
             return changes()
@@ -78,7 +86,10 @@ class Attempts:
         return bool(await self.ledger.update(as_owner))
 
     async def deliver(self, subject: Parked, call: Call, replacing: Parked | None = None) -> bool:
-        """Whether `call` succeeded. If not, `subject` is parked, in place of `replacing`."""
+        """Run `call` with retries, and return whether it succeeded.
+
+        If it keeps failing, the entry `subject` is parked, in place of `replacing` if that is given.
+        """
         options = self._run.options
         backoff = Backoff(options.backoff, options.max_backoff)
         while (error := await self._attempt(call)) is not None:
@@ -120,6 +131,7 @@ class Attempts:
                 logger.warning(text, self._run.name, len(unfinished))
 
     async def _attempt(self, call: Call) -> BaseException | None:
+        """Wait for a free slot, call the handler once, and return its error or None."""
         async with self._run.slots:
             await self._run.basis.verify()
             if not self._is_stopping:
@@ -131,10 +143,11 @@ class Attempts:
                     self._run.calls.remove(returned)
                     self._calls.remove(returned)
                     returned.set_result(None)
-        await asyncio.Future()  # until it is cancelled
+        await asyncio.Future()  # the worker is stopping, so wait to be cancelled
         return None
 
     async def _call(self, call: Call) -> BaseException | None:
+        """Call the handler with a timeout, and return its error or None. Raise errors that are not its fault."""
         timeout_s = self._run.options.timeout
         limit = asyncio.timeout(timeout_s)
         failure: BaseException | None = None
@@ -156,6 +169,10 @@ class Attempts:
         return failure
 
     async def _park_or_wait(self, entry: Parked, replacing: Parked | None, pause_s: float, *, may_retry: bool) -> bool:
+        """Park an event, and return whether it was parked.
+
+        While `max_parked` is reached, wait for room. With `may_retry`, return False after one pause instead.
+        """
         run = self._run
 
         def changes() -> dict[str, Parked | None]:
@@ -167,7 +184,7 @@ class Attempts:
         while not await self.write(changes):
             self._blocked += 1
             try:
-                if run.once and not any(each.requested for each in parked_in(self.ledger)):
+                if run.once and not any(parked.requested for parked in parked_in(self.ledger)):
                     raise StoreError(f"subscription {run.name}: {self.problem}. {_place(entry)}: {entry.error}")
                 logger.error("subscription %s: %s", run.name, self.problem)
                 await asyncio.sleep(max(pause_s, run.group.poll_s))
@@ -180,6 +197,7 @@ class Attempts:
         return True
 
     def _describe(self, error: BaseException) -> str:
+        """Return the text to store for a handler's error, omitting a message that may quote personal values."""
         text = describe_user_error(error)
         if self._run.is_private and not isinstance(error, HandlerTimeout | UnknownEvent | NeedsOperator):
             name = type(error).__name__

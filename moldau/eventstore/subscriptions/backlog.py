@@ -1,15 +1,11 @@
-"""A subscription remembers the unknown event types that it has skipped, and delivers their events later.
+"""Tracks events that the committed offset has passed, but that must still be delivered.
 
-A type is unknown if it is in neither `events` nor `upcast`. The subscription logs a warning, and records the type's
-first offset. A release with a handler or an upcaster for the type first catches up on those events, even while both
-releases run. They arrive after later events of their streams. If that matters, compare `recorded.version`, or deploy
-the handler before the writer. Moldau 0.3 records nothing, so upgrade all hosts before you add or rename a type.
+There are two kinds. Held events wait for a parked event. Skipped events have a type that the running release does not
+know, and a later release with a handler for that type catches up on them, out of order.
 
-Implementation:
-Events that the committed offset has passed, and that are still to be delivered.
-
-They are described in the table `NAME/TOPIC_ID/PARTITION/backlog` of `TOPIC-parked`. It is apart from the ledger, where
-earlier releases reject entries and drop fields that they do not know. An entry is stored before the offset passes it.
+The entries are in the table `NAME/TOPIC_ID/PARTITION/backlog` of `TOPIC-parked`. It is separate from the table of
+parked events, where earlier releases would reject unknown entries and drop unknown fields. An entry is stored before
+the committed offset passes its event.
 """
 
 from __future__ import annotations
@@ -33,9 +29,9 @@ _CHANGES_PER_APPEND = 100
 
 
 class Hold(msgspec.Struct, frozen=True, tag="hold"):
-    """A process waits for the parked event that has the same key.
+    """Records that a process waits for the parked event with the same key.
 
-    `unrouted_type` is the event's type if it may belong to another process than this one.
+    If the event's real process is unknown, `unrouted_type` holds the event's type.
     """
 
     process: str
@@ -45,14 +41,14 @@ class Hold(msgspec.Struct, frozen=True, tag="hold"):
 
 
 class Held(msgspec.Struct, frozen=True, tag="held"):
-    """An event that a `Hold` has kept back. A replay finds it even if `correlate` has been changed since."""
+    """Records the process in which an event waits, so that a replay finds it even if `correlate` has changed."""
 
     process: str
     offset: int
 
 
 class Skipped(msgspec.Struct, frozen=True, tag="skipped", omit_defaults=True):
-    """The events from `offset` on that match the other fields. An empty field matches all."""
+    """Describes skipped events: those from `offset` on that match the other fields. An empty field matches anything."""
 
     offset: int
     event_type: str = ""
@@ -72,24 +68,27 @@ def backlog_table(run: RunContext, partition: int) -> StreamTable[Entry]:
 
 
 class Backlog:
-    """Of one partition, for its owner."""
+    """The held and skipped events of one partition. Only the partition's owner uses it."""
 
     def __init__(self, run: RunContext, partition: int) -> None:
         self._run = run
         self._table = backlog_table(run, partition)
         self._holds: dict[str, dict[str, tuple[int, int]]] = {}  # by lane and key: the order of the parked event
-        self._due: dict[tuple[str, str, str], int] = {}  # what this release catches up on
+        self._due: dict[tuple[str, str, str], int] = {}  # the first offset to catch up on, by type, stream and process
         self._end = 0
 
     async def load(self, ledger: Ledger, offset: int, *, follows_earlier_release: bool) -> int:
-        """Return the offset from which to read, if `offset` is the committed one."""
+        """Load the backlog, reconcile it with the parked events, and return the offset from which to read.
+
+        That is the committed `offset`, or an earlier one if skipped events can now be delivered.
+        """
         run, self._end = self._run, offset
         await self._table.refresh()
         for entry in parked_in(ledger):
             if entry.holds_stream and run.process_id is None:
                 await self.hold(entry)
             elif entry.holds_stream and (follows_earlier_release or not self._table.get(entry.key)):
-                await self._add(Skipped(entry.offset, stream=entry.stream))  # it has held the stream's other processes
+                await self._add(Skipped(entry.offset, stream=entry.stream))  # older releases held the whole stream
         for key, hold in list(self._table.items()):
             if isinstance(hold, Hold) and ledger.get(key):
                 self._holds.setdefault(hold.process, {})[key] = hold.offset, hold.part
@@ -124,13 +123,17 @@ class Backlog:
             await self.skip_held(stored)
 
     async def skip_held(self, stored: StoredEvent) -> None:
-        """Another release may have handled the type's other events, and only a process manager ignores repeats."""
+        """Record a held event of an unknown type as skipped.
+
+        A subscription limits the entry to the event's stream, because another release may have handled the type's other
+        events. A process manager ignores repeats, and needs no such limit.
+        """
         skipped = Skipped(stored.offset, self._run.parts.codec.type_of(stored))
         if not self._covers(skipped):
             await self._add(msgspec.structs.replace(skipped, stream="" if self._run.process_id else stored.stream))
 
     def select(self, delivery: Delivery) -> Delivery | None:
-        """Return the delivery, unless it is before the committed offset and was not skipped."""
+        """Return the delivery if it is new or was skipped earlier, and None if it was already handled."""
         stored = delivery.stored
         if not self._due:
             return delivery
@@ -150,6 +153,7 @@ class Backlog:
         await self._store(changes)
 
     def _covers(self, skipped: Skipped) -> bool:
+        """Return whether a stored entry already includes these skipped events."""
         known = self._table.get(skipped.key)
         return known is not None and known.offset <= skipped.offset
 
@@ -164,25 +168,29 @@ class Backlog:
     # -- held events
 
     def holders(self, lane: str) -> Mapping[str, tuple[int, int]]:
-        """Return the order of each parked event that holds a lane, by key."""
+        """Return the offset and part of each parked event that blocks a stream or process, by key."""
         return self._holds.get(lane, {})
 
     async def note_held(self, delivery: Delivery) -> None:
-        """Beyond `buffer` entries, held events are found only by their process id."""
+        """Record the process in which an event is held.
+
+        At most `buffer` entries are stored. A replay finds further events by computing their process id again.
+        """
         if self._run.process_id is not None and len(self._table) < self._run.options.buffer:
             await self._store({_held_key(delivery): Held(delivery.lane, delivery.stored.offset)})
 
     def as_held(self, delivery: Delivery) -> Delivery:
-        """Return the delivery in the lane in which it was held."""
+        """Return the delivery, assigned to the process in which it was held, if any."""
         held = self._table.get(_held_key(delivery))
         return delivery if held is None else delivery._replace(lane=held.process)
 
     def with_process(self, entry: Parked) -> Parked:
-        """Return the entry with the process that it holds."""
+        """Return the parked entry with `process` set to the process that it blocks."""
         hold = self._table.get(entry.key)
         return entry if hold is None else msgspec.structs.replace(entry, process=hold.process)
 
     async def hold(self, entry: Parked, delivery: Delivery | None = None) -> None:
+        """Record that a parked event blocks the later events of its stream or process."""
         if entry.holds_stream:
             entry = self.with_process(entry)
             if entry.process:
@@ -191,6 +199,7 @@ class Backlog:
             self._holds.setdefault(entry.lane, {})[entry.key] = entry.order
 
     async def release(self, entry: Parked) -> None:
+        """Record that a parked event no longer blocks its stream or process."""
         await self._store({entry.key: None})
         holders = self._holds.get(entry.lane, {})
         if holders.pop(entry.key, None) and not holders:

@@ -1,7 +1,7 @@
-"""The records that a subscription's work depends on, and the check that they still exist.
+"""Tracks the records that a subscription's work depends on, and checks that they still exist.
 
-Events, parked events, steps and commands are in different partitions, and a restore can set each back to another
-moment. A partition loses only its newest records, so one record stands for all those before it.
+Events, parked events, steps and commands are in different partitions, and a restore can reset each partition to a
+different moment. A partition loses only its newest records, so checking the newest one is enough.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _ID_CHARS = 12
 
 
 class Written(msgspec.Struct, frozen=True, array_like=True):
-    """A record that was appended. `topic` is the start of the topic's id."""
+    """Identifies a record that was appended. `topic` is a prefix of the topic's id."""
 
     topic: str
     partition: int
@@ -36,7 +36,7 @@ class Written(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Place(msgspec.Struct, frozen=True, array_like=True):
-    """How far a partition of events was read."""
+    """The offset up to which a partition was read, and the anchor of the last record read."""
 
     offset: int = 0
     anchor: Anchor | None = None
@@ -53,21 +53,24 @@ def newest(records: Iterable[Written]) -> tuple[Written, ...]:
 
 
 class Basis:
-    """What one run has read and written. `logs` are by topic; records of any other topic are not checked."""
+    """Tracks what one run of a subscription has read and written, to detect when those records are lost.
+
+    `logs` is keyed by topic name. Records of other topics are not checked.
+    """
 
     def __init__(self, topic: str, logs: Mapping[str, EventLog]) -> None:
         self.places: dict[int, Place] = {}
         self._topic = topic
         self._events = logs[topic]
         self._logs = {short_id(log): (name, log) for name, log in logs.items()}
-        # Also by the log's `history`, so that a write after a loss does not replace the evidence of it.
+        # The key includes the log's `history`, so that a write after a loss does not overwrite the evidence.
         self._written: dict[tuple[str, int, int], Written] = {}
         self._verified = self.epoch
         self._lock = asyncio.Lock()
 
     @property
     def epoch(self) -> int:
-        """It rises whenever one of the logs may have lost records."""
+        """A counter that increases whenever one of the logs may have lost records."""
         return sum(log.history + log.interruptions for _, log in self._logs.values())
 
     @property
@@ -78,13 +81,14 @@ class Basis:
         self._logs[short_id(log)] = topic, log
 
     def note(self, record: Written) -> None:
+        """Remember a written record if it is the newest in its partition."""
         if record.topic in self._logs:
             key = record.topic, record.partition, self._logs[record.topic][1].history
             if record.offset >= self._written.get(key, record).offset:
                 self._written[key] = record
 
     async def verify(self) -> None:
-        """Raises EventsLost. It sends no request unless a connection or a leader has changed."""
+        """Raise EventsLost if a tracked record is gone. Requests are sent only after a reconnect or leader change."""
         if self._verified != self.epoch:
             async with self._lock:
                 if self._verified != (epoch := self.epoch):
@@ -96,7 +100,7 @@ class Basis:
             raise EventsLost(loss)
 
     async def loss(self, places: Mapping[int, Place], written: Iterable[Written] = ()) -> str:
-        """Describe the first thing that is missing, or return "" if all exist."""
+        """Describe the first of the read positions and written records that is lost, or return "" if none is."""
         for partition, place in places.items():
             if place.offset and not await has_history(self._events, partition, place.offset, place.anchor):
                 return f"{self._topic}-{partition} no longer has the events that were read up to offset {place.offset}"
@@ -108,8 +112,9 @@ class Basis:
 
 
 async def _exists(log: EventLog, record: Written) -> bool:
+    """Return whether a written record is still in the log, or was removed by a deletion or retention."""
     (page,) = await log.read_streams([StreamQuery(record.stream, record.version - 1, record.version)])
     if page.version == DELETED_VERSION or page.start_offset > record.offset:
         return True
-    # The offset counts too: a lost step or command that was repeated has the same id, but proves no earlier record.
+    # Compare the offset too: a record that was lost and written again has the same id.
     return any(stored.offset == record.offset and stored.id.endswith(record.id) for stored in page.events)

@@ -1,7 +1,7 @@
-"""A partition's checkpoints: the stream `NAME/TOPIC_ID/PARTITION/checkpoints` in `TOPIC-parked`.
+"""Stores a subscription's checkpoints in the stream `NAME/TOPIC_ID/PARTITION/checkpoints` of `TOPIC-parked`.
 
-One is appended before each commit, and names the records that the offset depends on. They are not in the commit's
-metadata, which earlier releases compare as a whole, and which would keep no older checkpoint to return to after a loss.
+A checkpoint is appended before each offset commit, and names the records that the offset depends on. The commit's
+metadata cannot hold it: earlier releases compare that metadata as a whole, and recovery needs older checkpoints too.
 """
 
 from __future__ import annotations
@@ -19,7 +19,10 @@ CHECKPOINT_TYPE = "moldau.checkpoint"
 
 
 class Checkpoint(msgspec.Struct, frozen=True, omit_defaults=True):
-    """`owner` is the token of its writer. If the ledger has another, an earlier release has had the partition since.
+    """An offset of a subscription, with the records that it depends on.
+
+    `owner` is its writer's token. If the partition's recorded owner has another token, an earlier release of Moldau has
+    run since.
 
     `undelivered` is the offset of a process manager's oldest parked or skipped event, whose step may come later.
     """
@@ -32,12 +35,12 @@ class Checkpoint(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def recovery_offset(self) -> int:
-        """Where to continue if everything that was written after it is lost."""
+        """The offset at which to resume if everything after this checkpoint is lost."""
         return self.offset if self.undelivered is None else min(self.offset, self.undelivered)
 
 
 class CheckpointLog:
-    """Call `load` first."""
+    """The checkpoints of one partition of a subscription. Call `load` first."""
 
     def __init__(self, parking: EventLog, prefix: str, partition: int, basis: Basis) -> None:
         self.last: Checkpoint | None = None
@@ -52,7 +55,7 @@ class CheckpointLog:
         return self.last
 
     async def append(self, checkpoint: Checkpoint) -> None:
-        """Raises Unreachable if another owner has appended one."""
+        """Append a checkpoint if it differs from the last. Raise Unreachable if another owner has taken over."""
         record = EncodedEvent(CHECKPOINT_TYPE, msgspec.json.encode(checkpoint))
         while checkpoint != self.last:
             try:
@@ -70,22 +73,22 @@ class CheckpointLog:
         return page.start_offset > 0
 
     async def loss(self, checkpoint: Checkpoint | None) -> str:
-        """As `Basis.loss`."""
+        """Describe a lost record that the checkpoint depends on, or return "" if all exist."""
         if checkpoint is None:
             return ""
         return await self._basis.loss({self._partition: checkpoint.read}, checkpoint.written)
 
     async def before_loss(self) -> Checkpoint | None:
-        """Return a valid checkpoint whose successor is not valid, searching back from the last one."""
-        found, valid, invalid, distance = None, 0, self._version, 1
+        """Search backwards for the last checkpoint before a loss of records. Return None if none is valid."""
+        best, valid, invalid, distance = None, 0, self._version, 1
         while invalid - valid > 1:
-            version = (valid + invalid) // 2 if found else max(1, invalid - distance)
+            version = (valid + invalid) // 2 if best else max(1, invalid - distance)
             checkpoint, _ = await self._read(version)
             if checkpoint is None or await self.loss(checkpoint):
                 invalid, distance = version, 2 * distance
             else:
-                found, valid = checkpoint, version
-        return found
+                best, valid = checkpoint, version
+        return best
 
     async def _read(self, version: int | None) -> tuple[Checkpoint | None, int]:
         (page,) = await self._log.read_streams([StreamQuery(self._stream, upto=version, limit=1, backwards=True)])

@@ -1,4 +1,4 @@
-"""What the partitions of one running subscription share."""
+"""Holds the state that all partitions of a running subscription share."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ from moldau.eventstore.subscriptions.status import SubscriptionStatus
 class RunContext:
     name: str
     options: Options
-    types: Collection[type]  # those with a handler
+    types: Collection[type]  # the event types that have a handler
     parts: StoreParts
     parking: EventLog
     group: Group
     status: SubscriptionStatus
     first_offsets: Sequence[int]
-    slots: asyncio.Semaphore  # for calls of handlers
+    slots: asyncio.Semaphore  # limits concurrent handler calls
     last_offsets: Sequence[int] | None  # where a run with `once` ends
     skip_deleted: bool
     is_private: bool  # error messages may quote personal values
@@ -40,11 +40,11 @@ class RunContext:
 
     @property
     def prefix(self) -> str:
-        """Of its streams in the parking topic."""
+        """The prefix of this subscription's stream names in the parking topic."""
         return f"{self.name}/{self.parts.log.identity}"
 
     async def has_reached(self, end: Sequence[int]) -> bool:
-        """Whether the group has finished all events before `end`, in whichever process."""
+        """Return whether all events before `end` are finished, by this process or other members of the group."""
         if any(offset < end[partition] for partition, offset in self.offsets.items()):
             return False
         committed: Mapping[int, int] = {} if len(self.offsets) == len(end) else await self.group.committed()

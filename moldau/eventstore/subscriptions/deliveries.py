@@ -1,10 +1,7 @@
-"""Each part of a split event is delivered, retried, parked and discarded on its own.
+"""Turns a partition's records into deliveries for handlers, and finds the events that wait for a parked one.
 
-Parts are identified by their index, so keep their number and order. If the number has changed, a replay leaves the part
-parked. A changed order is not detected.
-
-Implementation:
-Turns a partition's records into deliveries, and finds those that waited for a parked event.
+If an upcaster splits a record, each part is delivered, retried and parked separately. Parts are identified by their
+index. A changed number of parts keeps an event parked, but a changed order is not detected.
 """
 
 from __future__ import annotations
@@ -26,7 +23,7 @@ from moldau.eventstore.subscriptions.parking import Parked
 
 logger = logging.getLogger("moldau.eventstore")
 
-_COLLECTED_MIN = 16  # for each parked event
+_COLLECTED_MIN = 16  # the minimum number of waiting events to collect for each parked event
 
 
 class Deliveries:
@@ -44,7 +41,10 @@ class Deliveries:
         return not unwanted.stream.startswith(RECEIPT_PREFIX) and not codec.class_of(codec.type_of(unwanted))
 
     async def of(self, stored: StoredEvent) -> list[Delivery]:
-        """Return the deliveries of a wanted record. What fails here fails again when it is delivered, and is parked."""
+        """Return a delivery for each event in a record that has a handler.
+
+        A record that cannot be decoded or correlated still gets a delivery, which fails later and is parked.
+        """
         run = self._run
         if run.process_id is None and run.parts.codec.type_of(stored) not in run.parts.codec.upcast:
             return [Delivery(stored, stored.stream)]
@@ -64,6 +64,7 @@ class Deliveries:
             return None
 
     def _route(self, stored: StoredEvent, recorded: Recorded, count: int) -> Delivery | None:
+        """Return a delivery for the event's stream or process, or None if `correlate` skips the event."""
         part, parts = (recorded.part, count) if count > 1 else (None, 0)
         try:
             lane = stored.stream if self._run.process_id is None else self._run.process_id(recorded)
@@ -95,7 +96,7 @@ class Deliveries:
         return ""
 
     def report_trimmed(self, what: str) -> None:
-        """Raises EventsDeleted, unless the run may skip them."""
+        """Raise EventsDeleted for events that were deleted unhandled, or only warn with `skip_deleted`."""
         run = self._run
         text = f"subscription {run.name}: {what} were deleted from {run.parts.topic} before they were handled"
         if not run.skip_deleted:
@@ -106,11 +107,11 @@ class Deliveries:
         logger.warning("%s", text)
 
     async def in_stream(self, entry: Parked, end: int) -> AsyncIterator[Delivery]:
-        """Yield the deliveries of a parked record, and of its stream's records that it holds, up to `end`."""
+        """Yield the deliveries of a parked record, and of its stream's held records before the offset `end`."""
         after, upto = entry.version - 1, None if entry.holds_stream else entry.version
         while after != upto:
             (page,) = await self._run.parts.log.read_streams([StreamQuery(entry.stream, after, upto)])
-            if page.version == DELETED_VERSION or page.start_offset > entry.offset:  # versions no longer find them
+            if page.version == DELETED_VERSION or page.start_offset > entry.offset:  # a stream query cannot find them
                 stop = end if entry.holds_stream else entry.offset + 1
                 async for delivery in self._scan(entry.offset, stop, entry.stream):
                     yield delivery
@@ -125,23 +126,26 @@ class Deliveries:
             after = page.events[-1].version
 
     async def collect(self, entries: Sequence[Parked], end: int) -> dict[str, list[Delivery]]:
-        """Return the first deliveries for `in_process`, by key. One pass over the log serves all parked events."""
-        found: dict[str, list[Delivery]] = {entry.key: [] for entry in entries}
+        """Return the first few deliveries to replay for each parked event, by key, from a single scan of the log."""
+        waiting: dict[str, list[Delivery]] = {entry.key: [] for entry in entries}
         candidates: dict[str | int, list[Parked]] = {}
         for entry in entries:
             candidates.setdefault(entry.process, []).append(entry)
             candidates.setdefault(entry.offset, []).append(entry)
-        limit = self._limit(len(found))
+        limit = self._limit(len(waiting))
         async for delivery in self._scan(min((entry.offset for entry in entries), default=end), end):
             for entry in {*candidates.get(delivery.lane, ()), *candidates.get(delivery.stored.offset, ())}:
-                if _waits_for(delivery, entry) and len(found[entry.key]) < limit:
-                    found[entry.key].append(delivery)
-        return found
+                if _waits_for(delivery, entry) and len(waiting[entry.key]) < limit:
+                    waiting[entry.key].append(delivery)
+        return waiting
 
     async def in_process(
         self, entry: Parked, end: int, collecting: Awaitable[dict[str, list[Delivery]]]
     ) -> AsyncIterator[Delivery]:
-        """Like `in_stream`, for the events that are held in a process, which may be of any stream."""
+        """Yield a parked event and the events of its process that wait for it, from any stream.
+
+        `collecting` supplies the first deliveries. If that list is full, the log is scanned for the rest.
+        """
         collected = await collecting
         first = collected[entry.key]
         for delivery in first:
@@ -155,6 +159,7 @@ class Deliveries:
         return max(_COLLECTED_MIN, self._run.options.buffer // max(1, entries))
 
     async def _scan(self, offset: int, end: int, stream: str | None = None) -> AsyncIterator[Delivery]:
+        """Yield the deliveries between two offsets, optionally of only one stream."""
         parts = self._run.parts
         reader = PartitionReader(parts, parts.log, self._partition, offset, None)
         while (offset := reader.offset) < end:
@@ -168,6 +173,7 @@ class Deliveries:
             await asyncio.sleep(0)  # a log in memory never suspends
 
     async def _of_held(self, stored: StoredEvent) -> list[Delivery]:
+        """Return the deliveries of a record during a replay. Record it as skipped if its type is unknown."""
         if self.is_wanted(stored):
             return [self._backlog.as_held(delivery) for delivery in await self.of(stored)]
         if self.is_unknown(stored):
@@ -176,9 +182,11 @@ class Deliveries:
 
 
 def is_parked_as(delivery: Delivery, entry: Parked) -> bool:
+    """Return whether a delivery is the event that a parked entry refers to."""
     is_same_part = entry.part is None or delivery.part is None or delivery.part == entry.part
     return delivery.stored.offset == entry.offset and is_same_part
 
 
 def _waits_for(delivery: Delivery, entry: Parked) -> bool:
+    """Return whether a delivery is the parked event itself, or a later event of the same process."""
     return is_parked_as(delivery, entry) or (delivery.lane == entry.process and delivery.order > entry.order)

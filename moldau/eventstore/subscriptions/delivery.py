@@ -1,4 +1,8 @@
-"""One event for one lane. A lane is what must stay in order: a stream, or for a process manager a process."""
+"""Defines a delivery: one event on its way to a handler.
+
+Each delivery belongs to a lane, within which events stay in order. A subscription's lanes are streams, and a process
+manager's lanes are processes.
+"""
 
 from __future__ import annotations
 
@@ -8,9 +12,11 @@ from moldau.eventstore.logs.log import StoredEvent
 
 
 class Delivery(NamedTuple):
-    """`part` is None for a whole record, or else one of `parts`. `is_late`: later events may have been handled.
+    """One event to pass to a handler, in order within `lane`, which is a stream or a process.
 
-    Unless it `is_routed`, its process is unknown, and its lane is its stream.
+    `part` is the event's index among the `parts` of a split record, or None for a whole record. `is_late` means that
+    later events may already have been handled. If `is_routed` is false, the process is unknown, and the lane is the
+    stream.
     """
 
     stored: StoredEvent
@@ -26,7 +32,10 @@ class Delivery(NamedTuple):
 
 
 def changed_split(before: int, now: int) -> str:
-    """Describe why the numbers of an event's parts no longer identify them, or return "". `before` is 0 if unknown."""
+    """Return an error message if an upcaster now splits an event into a different number of parts, or else "".
+
+    `before` is 0 if the earlier number is unknown.
+    """
     if before in (0, now):
         return ""
     return (

@@ -1,4 +1,4 @@
-"""What a subscription needs from a consumer group, and the in-process group of a `MemoryLog`."""
+"""Defines the consumer group interface of subscriptions, and implements it in memory for `MemoryLog`."""
 
 from __future__ import annotations
 
@@ -11,27 +11,27 @@ from moldau.eventstore.logs.log import EventLog
 
 
 class Member(Protocol):
-    """Called on the event loop."""
+    """The callbacks of a consumer group's member. They are called on the event loop."""
 
     def assigned(self, partitions: Collection[int]) -> None: ...
 
     async def revoked(self, partitions: Collection[int], *, lost: bool) -> None:
-        """Stop working on them. If they are `lost`, another member may have them already."""
+        """Stop working on the partitions. If they are `lost`, another member may already own them."""
 
     def failed(self, error: BaseException) -> None: ...
 
 
 class Group(Protocol):
     poll_s: float  # how often replay requests and timeouts are looked for
-    reset: set[int]  # partitions whose offset an operator has chosen, as `committed` found; `commit` keeps that mark
+    reset: set[int]  # partitions whose offset an operator has set; `commit` preserves this mark
 
     async def join(self, member: Member) -> None: ...
 
     async def committed(self) -> Mapping[int, int]:
-        """The offsets of the partitions that have one. Raises Unreachable."""
+        """Return the committed offsets by partition. Raise Unreachable if they are not available now."""
 
     async def commit(self, partition: int, offset: int) -> None:
-        """Raises Unreachable if it may succeed later, also if this member has lost its place in the group."""
+        """Commit an offset. Raise Unreachable for a temporary failure, including a lost membership."""
 
     async def leave(self) -> None: ...
 
@@ -50,7 +50,7 @@ def local_state(log: EventLog, name: str) -> LocalGroupState:
 
 
 class LocalGroup:
-    """The oldest member has all partitions; the others stand by."""
+    """An in-memory consumer group whose oldest member owns all partitions."""
 
     poll_s = 0.005
 

@@ -1,16 +1,7 @@
-"""Processes share a store's partitions through the consumer group `TOPIC.subscription.NAME`.
+"""Shares a store's partitions between processes through the consumer group `TOPIC.subscription.NAME`.
 
-A subscription needs READ on this group. It commits the offset of its oldest unfinished event, once a second and at a
-stop. Later events are delivered again after a crash, stop or rebalance, even if they had finished.
-
-A slow handler never causes a rebalance. The partitions of a killed process move after 10 seconds, or
-`session.timeout.ms` in the store's `settings`. A process that was frozen for longer may still finish some handlers
-beside the new owner.
-
-Implementation:
-Membership of a Kafka consumer group. The consumer holds partitions and offsets; the store's log does the reading.
-
-It has a thread of its own, which keeps polling however long handlers take, so they never cause a rebalance.
+The consumer only manages assignments and offsets. Events are read through the store's log. The consumer polls in its
+own thread, so a slow handler never causes a rebalance.
 """
 
 from __future__ import annotations
@@ -53,10 +44,12 @@ _FATAL = (
 
 
 class KafkaGroup:
-    """A `Group`. A rebalance waits for the member's handlers for `stop_timeout_s`, plus the time for a commit.
+    """A subscription's membership in a Kafka consumer group.
 
-    An offset is committed with `TOPIC_ID/PARKING_ID`, because it has passed the events that are parked in that topic.
-    `parking_lost` is called for an offset that names another parking topic, and may raise.
+    A rebalance waits up to `stop_timeout_s` for running handlers, plus the time for a commit.
+
+    An offset is valid only together with the topic that lists its parked events, so it is committed with the metadata
+    `TOPIC_ID/PARKING_ID`. If that names another parking topic, `parking_lost` is called, and may raise.
     """
 
     poll_s = 0.25
@@ -90,19 +83,20 @@ class KafkaGroup:
         NativeThread(partial(self._run, member, self._ended), self._group)
 
     async def committed(self) -> Mapping[int, int]:
-        asked = [TopicPartition(self._topic, each) for each in range(self._log.partitions)]
-        found = await self._call(lambda consumer: _checked(consumer.committed(asked, self._connection.timeout_s)))
+        """Return the committed offsets by partition, and note in `reset` which ones an operator has set."""
+        wanted = [TopicPartition(self._topic, number) for number in range(self._log.partitions)]
+        commits = await self._call(lambda consumer: _checked(consumer.committed(wanted, self._connection.timeout_s)))
         offsets = {}
-        for each in found:
-            topic_id, _, parking_id = (each.metadata or "").partition("/")
-            if each.offset >= 0 and topic_id in ("", self._log.identity):  # an operator's offset has no ids
+        for commit in commits:
+            topic_id, _, parking_id = (commit.metadata or "").partition("/")
+            if commit.offset >= 0 and topic_id in ("", self._log.identity):  # an operator's offset has no ids
                 if parking_id not in ("", self._parking_id):
                     self._parking_lost()
                 if parking_id == self._parking_id:
-                    self.reset.discard(each.partition)
+                    self.reset.discard(commit.partition)
                 else:
-                    self.reset.add(each.partition)
-                offsets[each.partition] = each.offset
+                    self.reset.add(commit.partition)
+                offsets[commit.partition] = commit.offset
         return offsets
 
     async def commit(self, partition: int, offset: int) -> None:
@@ -111,7 +105,7 @@ class KafkaGroup:
 
         def commit(consumer: Consumer) -> None:
             # Between two generations the client commits as a non-member, which an empty group would accept.
-            if all(each.partition != partition for each in consumer.assignment()):
+            if all(owned.partition != partition for owned in consumer.assignment()):
                 raise Unreachable(f"group {self._group}: partition {partition} is not assigned to this process")
             _checked(consumer.commit(offsets=offsets, asynchronous=False))
 
@@ -125,6 +119,7 @@ class KafkaGroup:
                 await asyncio.wait_for(asyncio.wrap_future(self._ended), self._connection.timeout_s)
 
     async def _call(self, function: Callable[[Consumer], T]) -> T:
+        """Run a function in the consumer's thread, and return its result. Raise Unreachable on a timeout."""
         result: Future[T] = Future()
         if self._ended is None or self._ended.done():
             raise Unreachable(f"this process has left the group {self._group}")
@@ -149,6 +144,7 @@ class KafkaGroup:
     # -- on the consumer's thread
 
     def _run(self, member: Member, ended: Future[None]) -> None:
+        """Poll the consumer and serve queued calls until the member leaves. This runs in the consumer's thread."""
         is_classic = self._connection.settings.get("group.protocol", "classic") == "classic"
         consumer = None
         try:
@@ -179,6 +175,7 @@ class KafkaGroup:
             ended.set_result(None)
 
     def _poll(self, consumer: Consumer) -> None:
+        """Poll once for rebalances and errors. Partitions are paused, because this consumer needs no records."""
         message = consumer.poll(0)
         if self._must_pause:
             self._must_pause = False
@@ -202,12 +199,13 @@ class KafkaGroup:
     def _on_assign(self, member: Member, _consumer: Consumer, partitions: list[TopicPartition]) -> None:
         self._must_pause = True
         if not self._is_leaving:
-            self._tell(member.assigned, [each.partition for each in partitions])
+            self._tell(member.assigned, [assigned.partition for assigned in partitions])
 
     def _on_revoke(self, member: Member, lost: bool, consumer: Consumer, partitions: list[TopicPartition]) -> None:
+        """Tell the member to stop working on the partitions, and serve its last commits until it has stopped."""
         if self._is_leaving or self._loop.is_closed():
             return
-        revoking = member.revoked([each.partition for each in partitions], lost=lost)
+        revoking = member.revoked([revoked.partition for revoked in partitions], lost=lost)
         stopped = asyncio.run_coroutine_threadsafe(revoking, self._loop)
         deadline = time.monotonic() + self._revoke_timeout_s
         while not stopped.done() and not self._is_leaving and time.monotonic() < deadline:
@@ -219,7 +217,7 @@ class KafkaGroup:
 
 
 def _checked(partitions: list[TopicPartition]) -> list[TopicPartition]:
-    for each in partitions:
-        if each.error is not None:
-            raise KafkaException(each.error)
+    for partition in partitions:
+        if partition.error is not None:
+            raise KafkaException(partition.error)
     return partitions

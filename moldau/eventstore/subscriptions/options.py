@@ -1,22 +1,4 @@
-"""Subscriptions and process managers share these options. Times are in seconds.
-
-| Option | Default | Meaning |
-|---|---|---|
-| `start` | `"beginning"` | With `"end"`, only events after the very first start are handled. |
-| `concurrency` | 16 | The handlers that run at once in a process, each for a different stream. |
-| `retries` | 10 | Further attempts before parking. The count starts again after a restart or rebalance. |
-| `backoff` | 0.5 | The pause before the first retry. It doubles with each retry. |
-| `max_backoff` | 30 | The longest pause between retries. |
-| `timeout` | 30 | The time for one attempt. An async handler is then cancelled and retried. |
-| `stop_timeout` | 5 | The time that running handlers get at a stop or rebalance, before they are cancelled. |
-| `hold_stream` | `True` | With `False`, a stream's later events pass its parked event, out of order. |
-| `max_parked` | 1000 | The most parked events in a partition. |
-| `buffer` | 2000 | The unfinished events of a partition in memory. Reading pauses at this limit. |
-| `keep_finished` | 86400 | How long a process manager keeps the steps of a finished process. |
-
-If a handler fails during `stop_timeout`, its event is delivered again instead of being parked. At `max_parked`, failing
-events are retried without end and `/health` fails. A run with `once` raises instead.
-"""
+"""Defines and validates the options of subscriptions and process managers. Times are in seconds."""
 
 from __future__ import annotations
 
@@ -41,7 +23,7 @@ class OptionArguments(TypedDict, total=False):
 
 @dataclass(frozen=True, slots=True)
 class Options:
-    """The checked options. The module's docstring explains them."""
+    """The validated options. The docstrings of `Subscription` and `ProcessManager` explain them."""
 
     start: Literal["beginning", "end"] = "beginning"
     concurrency: int = 16

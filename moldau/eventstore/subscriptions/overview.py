@@ -1,6 +1,6 @@
-"""A topic's subscriptions and parked events, for tools that have none of the application's code.
+"""Lists a topic's subscriptions and parked events, for tools that do not have the application's code.
 
-The functions with a `Connection` block, and must not be called on an event loop.
+The functions block, and must not be called on an event loop.
 """
 
 from __future__ import annotations
@@ -25,10 +25,11 @@ T = TypeVar("T")
 
 
 class SubscriptionSummary(NamedTuple):
-    """`kind`: "subscription" or "process manager". `members`: running processes.
+    """An overview of one subscription or process manager.
 
-    `lag`: offsets after the committed ones; None if it last ran on a topic that has since been recreated.
-    If `lag_is_exact`, it is the number of records, without transaction markers and aborted records.
+    `kind` is "subscription" or "process manager", and `members` counts its running processes. `lag` counts the offsets
+    after the committed ones, and is None if the topic was recreated since its last run. If `lag_is_exact` is true, the
+    lag excludes transaction markers and aborted records.
     """
 
     name: str
@@ -41,13 +42,15 @@ class SubscriptionSummary(NamedTuple):
 
 
 def subscriptions_of(connection: Connection, topic: str, *, count_records: bool = False) -> list[SubscriptionSummary]:
-    """The subscriptions and process managers that have run on a topic, by name. Raises NotFound for the topic.
+    """Return the subscriptions and process managers that have run on a topic, sorted by name.
+
+    Raise NotFound if the topic does not exist.
 
     `count_records` fetches unread batches, within the limits of `record_counts`, to make the lag exact.
     """
 
     async def read(log: EventLog) -> list[SubscriptionSummary]:
-        found = []
+        result = []
         with suppress(NotFound):
             async with parking.opened_sibling(log, PARKED_SUFFIX, create=False) as parked:
                 known = parking.registrations(parked)
@@ -69,14 +72,17 @@ def subscriptions_of(connection: Connection, topic: str, *, count_records: bool 
                         if count_records:
                             unread = await asyncio.to_thread(unread_records, connection, starts, ends)
                             lag, is_exact = total_count(unread.values())
-                    found.append(SubscriptionSummary(name, registration.kind, group, members, lag, count, is_exact))
-        return found
+                    result.append(SubscriptionSummary(name, registration.kind, group, members, lag, count, is_exact))
+        return result
 
     return _with_log(connection, topic, read)
 
 
 def parked_events(connection: Connection, topic: str, name: str) -> list[Parked]:
-    """Oldest first. Raises NotFound. An error's text may quote an event: show it only to users with READ on `topic`."""
+    """Return a subscription's parked events, oldest first. Raise NotFound if it has never run.
+
+    An error's text may quote an event, so show it only to users with READ on `topic`.
+    """
     return _with_log(connection, topic, lambda log: parking.read_parked(log, name))
 
 
@@ -88,11 +94,15 @@ def request_parked(
     stream: str | None = None,
     version: int | None = None,
 ) -> int:
-    """As `Subscription.replay` or `discard`. Raises NotFound."""
+    """Mark a subscription's parked events for replay or discard, and return their number.
+
+    Raise NotFound if the subscription has never run.
+    """
     return _with_log(connection, topic, lambda log: parking.request(log, name, action, stream, version))
 
 
 def _describe(connection: Connection, name: str, topic: str) -> tuple[int, Mapping[int, int]]:
+    """Return a group's number of members, and its committed offsets in `topic` by partition."""
     with BrokerPool(connection) as brokers:
         try:
             group = one_group(brokers, name)

@@ -1,23 +1,12 @@
-"""Parked events are listed in the topic `TOPIC-parked`, with their offsets and errors but without their data.
+"""Defines the topic `TOPIC-parked`, which lists the events that subscriptions have set aside after failures.
 
-- A subscription needs CREATE, DESCRIBE_CONFIGS, READ and WRITE on this topic.
-- An event that does not decode is parked at once, if it may be of a handled type.
-- A replay delivers the event and then the held events in order, and parks the first that fails. If the running release
-  has no handler for the event, the event stays parked.
-- With `--once`, the exit code is 1 if the run has parked an event.
-- When a stream is deleted, its unread and held events are not delivered. Its parked events are dropped, each with an
-  error in the log, in `/status` and in `moldau_subscription_failures`. Then `Deleted` is delivered.
-- Tools without the application's code can use `subscriptions_of`, `parked_events` and `request_parked` from
-  `moldau.eventstore.subscriptions.overview`.
-
-Implementation:
-The parking topic `TOPIC-parked`. It holds positions and errors, never events. Besides the streams of
-`backlog` and `checkpoints`, it has these tables:
+The topic holds positions and errors, but never event data. Besides the streams of `backlog` and `checkpoints`, it has
+these tables, of which the second is called a partition's ledger:
 
     subscriptions              name -> Registration
     NAME/TOPIC_ID/PARTITION    "owner" -> Owner, and a Parked for each parked event or timeout
 
-Only a partition's owner adds and removes parked entries. Anybody may request a replay or a discard by marking one.
+Only a partition's owner adds and removes parked entries. Any client may mark an entry for replay or discard.
 """
 
 from __future__ import annotations
@@ -42,9 +31,9 @@ Request = Literal["", "replay", "discard"]
 
 
 class Registration(msgspec.Struct, frozen=True):
-    """Written at a subscription's first start, so that all its processes begin at the same `offsets`.
+    """The record of a subscription's first start, which makes all its processes begin at the same `offsets`.
 
-    `steps_id`: the id of the topic with a process manager's steps.
+    `steps_id` is the id of the topic that holds a process manager's steps.
     """
 
     kind: str
@@ -54,7 +43,9 @@ class Registration(msgspec.Struct, frozen=True):
 
 
 class Owner(msgspec.Struct, frozen=True, tag="owner"):
-    """`token` fences earlier owners. `offset` is used if the consumer group's offsets have expired.
+    """The current owner of a subscription's partition.
+
+    `token` fences earlier owners. `offset` is used if the consumer group's offsets have expired.
 
     `has_checkpoints` is set after the owner's first checkpoint, and never by earlier releases.
     """
@@ -125,7 +116,7 @@ class Parked(msgspec.Struct, frozen=True, tag="parked", omit_defaults=True):
 
         For internal use.
         """
-        # Earlier releases know no parts, so the key has one only where several of a record can be parked.
+        # Earlier releases use keys without a part. It is added only if several parts of a record can be parked.
         part = f".{self.part}" if self.part and (self.process or not self.holds_stream) else ""
         return f"{self.version}{part}:{len(self.timeout)}:{self.timeout}:{self.stream}"
 
@@ -142,6 +133,7 @@ def registrations(parking: EventLog) -> StreamTable[Registration]:
 
 
 def ledger_of(parking: EventLog, name: str, topic_id: str, partition: int) -> Ledger:
+    """Return the table that holds a partition's owner and parked events."""
     return StreamTable(parking, f"{name}/{topic_id}/{partition}", Owner | Parked)
 
 
@@ -151,7 +143,7 @@ def parked_in(ledger: Ledger) -> list[Parked]:
 
 @asynccontextmanager
 async def opened_sibling(log: EventLog, suffix: str, *, create: bool = True) -> AsyncIterator[EventLog]:
-    """Without `create`, raises NotFound if it does not exist."""
+    """Open the log `TOPIC-suffix` for the block. Without `create`, raise NotFound if it does not exist."""
     sibling = log.sibling(suffix, create=create)
     try:
         await sibling.open()
@@ -161,7 +153,7 @@ async def opened_sibling(log: EventLog, suffix: str, *, create: bool = True) -> 
 
 
 async def load_ledgers(parking: EventLog, name: str, registration: Registration) -> list[Ledger]:
-    ledgers = [ledger_of(parking, name, registration.topic_id, each) for each in range(len(registration.offsets))]
+    ledgers = [ledger_of(parking, name, registration.topic_id, index) for index in range(len(registration.offsets))]
     for ledger in ledgers:
         await ledger.refresh()
     return ledgers
@@ -169,6 +161,7 @@ async def load_ledgers(parking: EventLog, name: str, registration: Registration)
 
 @asynccontextmanager
 async def _ledgers(log: EventLog, name: str) -> AsyncIterator[list[Ledger]]:
+    """Yield a subscription's tables of parked events, one per partition. Raise NotFound if it has never run."""
     missing = NotFound(f"no subscription named {name!r} has run on this topic")
     is_open = False
     try:
@@ -187,20 +180,23 @@ async def _ledgers(log: EventLog, name: str) -> AsyncIterator[list[Ledger]]:
 
 
 async def read_parked(log: EventLog, name: str) -> list[Parked]:
-    """The parked events of a subscription on this open log, oldest first. Raises NotFound if it has never run."""
+    """Return a subscription's parked events, oldest first. Raise NotFound if it has never run."""
     async with _ledgers(log, name) as ledgers:
-        found = [each for ledger in ledgers for each in parked_in(ledger)]
-    return sorted(found, key=lambda each: (each.time_ms, each.partition, each.offset))
+        entries = [entry for ledger in ledgers for entry in parked_in(ledger)]
+    return sorted(entries, key=lambda entry: (entry.time_ms, entry.partition, entry.offset))
 
 
 async def request(log: EventLog, name: str, action: Request, stream: str | None, version: int | None) -> int:
-    """Mark parked events for the subscription to act on, and return how many. Raises NotFound, ValueError."""
+    """Mark parked events for replay or discard, and return their number.
+
+    `stream` and `version` are optional filters. Raise NotFound if the subscription has never run.
+    """
     if version is not None and stream is None:
         raise ValueError("a version needs its stream")
 
     def marked(ledger: Ledger, keys: list[str]) -> dict[str, Owner | Parked | None]:
-        found = (ledger.get(key) for key in keys)
-        return {each.key: msgspec.structs.replace(each, requested=action) for each in found if isinstance(each, Parked)}
+        rows = (ledger.get(key) for key in keys)
+        return {row.key: msgspec.structs.replace(row, requested=action) for row in rows if isinstance(row, Parked)}
 
     count = 0
     async with _ledgers(log, name) as ledgers:

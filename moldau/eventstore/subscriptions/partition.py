@@ -1,16 +1,13 @@
-"""The owner of a partition handles each stream's events in order, and several streams at once.
+"""Delivers one partition's events to a subscription's handlers, for as long as this process owns the partition.
 
-The handler of `Forgotten` starts after the running handlers of this process have returned, and later calls get masks.
-So a slow handler cannot copy a value after you have deleted it. That does not cover a thread that has timed out. It
-does not cover other processes either, which may use the subject's values from other partitions for up to `timeout` plus
-5 seconds.
+Each stream or process, called a lane, has its own queue. Its events are handled in order, and lanes run concurrently.
 
-Implementation:
-Works on one partition for as long as this process owns it.
+The committed offset is the offset of the oldest unfinished event. An event is finished when it is handled, parked, or
+held back by a parked event. Held events are not copied: a replay reads them from the log. Replaying and catching up
+never move the offset.
 
-Each lane has a queue, so its events are handled in order, beside those of other lanes. The committed offset is that
-of the oldest unfinished event. An event is finished when it is handled, parked, or held by a parked one. Held events
-are not stored: a replay reads them from the log. Replays and catching up never move the offset.
+A `Forgotten` handler starts only after this process's running handlers have returned, so that they cannot copy a
+personal value after it was deleted. This does not cover timed-out threads or other processes.
 """
 
 from __future__ import annotations
@@ -52,13 +49,13 @@ T = TypeVar("T")
 
 logger = logging.getLogger("moldau.eventstore")
 
-_BACKUP_EVERY_S = 60.0  # of the offset, in the parking topic
+_BACKUP_EVERY_S = 60.0  # how often the offset is copied to the parking topic
 _LAST_COMMIT_S = 3.0
 _POLLS_PER_COMMIT = 4  # each commit adds a checkpoint to the parking topic
 
 
 class Handling:
-    """What is done with the events of one partition. The defaults suit a subscription: no steps and no timeouts."""
+    """The hooks through which a partition's worker handles events. A process manager overrides the optional ones."""
 
     is_idle = True  # the timeouts that were due at the start have been handled
 
@@ -74,7 +71,7 @@ class Handling:
         """Note that a parked event will not be delivered again."""
 
     async def recover(self, start: Start) -> None:
-        """Called before the first event."""
+        """Repair any state that the previous owner left behind. This is called before the first event."""
 
     async def run(self) -> None:
         """Fire the timeouts when they are due."""
@@ -84,7 +81,10 @@ class Handling:
 
 
 class PartitionWorker:
-    """Runs once. Cancelling `run` lets running handlers finish for `stop_timeout_s`, and commits."""
+    """Reads one partition and delivers its events. A worker can run only once.
+
+    When `run` is cancelled, running handlers get `stop_timeout_s` to finish, and the offset is committed.
+    """
 
     def __init__(self, run: RunContext, partition: int) -> None:
         self.context = run
@@ -109,17 +109,17 @@ class PartitionWorker:
 
     @property
     def is_replaying(self) -> bool:
-        """A replay or discard is requested or running."""
-        return bool(self._resuming) or any(each.requested for each in parked_in(self._ledger))
+        """Whether a replay or discard is requested or running."""
+        return bool(self._resuming) or any(entry.requested for entry in parked_in(self._ledger))
 
     @property
     def is_idle(self) -> bool:
-        """Nothing is left to catch up on or to replay, and no timeout was left over."""
+        """Whether the worker has no skipped events, replays or overdue timeouts left to process."""
         is_current = self.has_claimed and self._offset >= self._committed and not self.is_replaying
         return is_current and self._handling.is_idle
 
     async def run(self, handling: Handling, end: int | None) -> None:
-        """`end`: the offset at which reading stops."""
+        """Claim the partition, and deliver its events until cancelled. Reading stops at the offset `end`, if given."""
         self._handling: Handling = handling
         self.context.offsets[self.partition] = -1  # the committed offset may not be valid, so nobody may rely on it
         try:
@@ -137,7 +137,7 @@ class PartitionWorker:
             await self._stop()
 
     def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
-        """A task that ends with the worker. Its error ends the worker."""
+        """Start a task that is cancelled when the worker stops. An error in the task stops the worker."""
         task = asyncio.create_task(work)
         self._tasks.add(task)
         task.add_done_callback(self._task_done)
@@ -149,9 +149,10 @@ class PartitionWorker:
             self._failure.set_result(error)
 
     async def _claim(self) -> None:
-        """Fence earlier owners, which could otherwise release a stream whose events this one is holding back.
+        """Become the partition's owner, fence earlier owners, and restore the state from which to continue.
 
-        The commit proves membership, and the claim counts only if nobody else has claimed since before that proof.
+        An earlier owner could otherwise release a stream whose events this worker is holding back. The offset commit
+        proves group membership, and the claim succeeds only if the owner has not changed since before that commit.
         """
         run = self.context
         await self._ledger.refresh()
@@ -175,6 +176,7 @@ class PartitionWorker:
         await self._back_up()
 
     async def _drop_lost_entries(self, start: Start) -> None:
+        """Remove the parked entries whose events the topic has lost."""
         for entry in parked_in(self._ledger):
             if (entry.anchor and entry.offset >= start.read.offset) or (start.follows_loss and not entry.timeout):
                 place = Place(entry.offset + 1, Anchor.parse(entry.anchor) if entry.anchor else None)
@@ -183,6 +185,7 @@ class PartitionWorker:
                     self.attempts.report_dropped(entry, "the topic has lost it")
 
     async def _stop(self) -> None:
+        """Let running handlers finish, cancel the other tasks, and commit the final offset."""
         try:
             await self.attempts.stop(self.stop_timeout_s)
         finally:
@@ -206,6 +209,7 @@ class PartitionWorker:
 
     @property
     def _offset(self) -> int:
+        """The offset of the oldest unfinished event, or else the next offset to read."""
         return next(iter(self._unfinished))[0] if self._unfinished else self._next
 
     def _publish(self) -> None:
@@ -213,6 +217,7 @@ class PartitionWorker:
             self.context.offsets[self.partition] = self._offset
 
     async def _commit(self) -> None:
+        """Write a checkpoint and commit the group's offset, if there was progress."""
         run, finished = self.context, self._offset
         offset, place = max(finished, self._committed), run.basis.places[self.partition]
         if (progress := (finished, place, self.attempts.finished)) != self._checkpointed:
@@ -232,10 +237,12 @@ class PartitionWorker:
         await self._checkpoints.append(Checkpoint(self.attempts.token, offset, read, written, oldest))
 
     async def _back_up(self) -> None:
+        """Copy the committed offset to the parking topic, in case the group's offsets expire."""
         owner = Owner(self.attempts.token, self._committed, has_checkpoints=True)
         await self.attempts.write(lambda: {} if self._ledger.get(OWNER_KEY) == owner else {OWNER_KEY: owner})
 
     async def _maintain(self) -> None:
+        """Periodically commit, check the ownership, start requested replays, and update the status."""
         run, backup_due = self.context, time.monotonic() + _BACKUP_EVERY_S
         end, problem = self._next, ""
         for poll in count():
@@ -264,6 +271,7 @@ class PartitionWorker:
     # -- new events
 
     async def _read(self, end: int | None) -> None:
+        """Read the partition and queue its events, up to the offset `end` if that is given."""
         run = self.context
         log, known = run.parts.log.fork(), run.basis.places[self.partition]
         is_rereading = self._next < known.offset
@@ -276,7 +284,7 @@ class PartitionWorker:
                     offsets = f"offsets {self._next} to {page.start_offset - 1}"
                     self._deliveries.report_trimmed(f"{offsets} of partition {self.partition}")
                 if reader.offset > known.offset:
-                    if is_rereading:  # the reader vouches only for what it has read itself
+                    if is_rereading:  # the reader has verified only the records that it read itself
                         await run.basis.require({self.partition: known})
                     run.basis.places[self.partition], is_rereading = Place(reader.offset, reader.anchor), False
                 stop = page.next_offset if end is None else min(end, page.next_offset)
@@ -290,6 +298,7 @@ class PartitionWorker:
             await log.close()
 
     async def _accept(self, stored: StoredEvent, trace: str) -> None:
+        """Queue a record's events for their handlers, waiting while the buffer is full."""
         deliveries: list[Delivery] = []
         if self._deliveries.is_wanted(stored):
             deliveries += filter(None, map(self._backlog.select, await self._deliveries.of(stored)))
@@ -300,7 +309,7 @@ class PartitionWorker:
             self._has_room.clear()
             await self._has_room.wait()
         for delivery in deliveries:
-            if entry := self._parked(delivery):  # by an earlier release, or just before a crash
+            if entry := self._parked(delivery):  # parked by an earlier release, or just before a crash
                 await self._backlog.hold(structs.replace(entry, process=self._entry(delivery).process), delivery)
         # Nothing is awaited from here on, so a replay sees either all parts of the record or none.
         self._next = stored.offset + 1
@@ -324,9 +333,10 @@ class PartitionWorker:
         del self._queues[lane]
 
     async def _process(self, delivery: Delivery, trace: str) -> None:
+        """Deliver an event, or hold it back if its stream or process has a parked event."""
         if delivery.stored.type == FORGOTTEN_TYPE:
             await self._outlast_readers(delivery.stored)
-        # An event before a parked one was handled, unless it was skipped or its step is lost.
+        # An event that precedes a parked one needs another delivery only if it was skipped or its step is lost.
         may_pass = delivery.is_late or self.context.process_id is not None
         holders = self._backlog.holders(delivery.lane).values()
         if delivery.is_routed and any(order <= delivery.order or not may_pass for order in holders):
@@ -343,13 +353,17 @@ class PartitionWorker:
         self._publish()
 
     async def _outlast_readers(self, forgotten: StoredEvent) -> None:
-        """A running handler may have the subject's values, and could copy them after those were deleted."""
+        """Wait for all running handlers before a `Forgotten` event is delivered.
+
+        They may hold the subject's values, and could otherwise copy them after the `Forgotten` handler has cleaned up.
+        """
         run = self.context
         await run.parts.reveal([forgotten])  # calls that start after this get masks
         if run.calls:
             await asyncio.wait(run.calls)
 
     def _entry(self, delivery: Delivery) -> Parked:
+        """Return the entry that would be stored if this delivery were parked."""
         run, stored = self.context, delivery.stored
         return Parked(
             stored.stream,
@@ -369,7 +383,10 @@ class PartitionWorker:
         return entry if isinstance(entry, Parked) and is_parked_as(delivery, entry) else None
 
     async def _handle(self, delivery: Delivery, trace: str = "") -> None:
-        """It decodes for each attempt anew, so that a retry does not use values that were forgotten meanwhile."""
+        """Decode a delivery and pass it to its handler.
+
+        Each attempt decodes again, so that a retry does not see values that were forgotten in the meantime.
+        """
         subjects: set[str] = set()
         for recorded in await self.context.parts.decode(delivery.stored, subjects):
             if delivery.part in (None, recorded.part) and type(recorded.event) in self.context.types:
@@ -379,7 +396,7 @@ class PartitionWorker:
     # -- parked events
 
     async def _release_deleted(self, marker: StoredEvent) -> None:
-        """Request a replay of a deleted stream's parked events. It finds them gone, and delivers what they held."""
+        """Request a replay of a deleted stream's parked events, which drops them and releases the events they held."""
         while marker.stream in self._unfinished.values():
             await asyncio.sleep(self.context.group.poll_s)
         await self.attempts.write(
@@ -392,7 +409,8 @@ class PartitionWorker:
         self._finish((marker.offset, -1))
 
     def _queue_requests(self) -> None:
-        # An event that is yet to be read again waits, or reading would deliver it after it was discarded.
+        """Queue the requested replays and discards, each behind the other work for its stream or process."""
+        # Skip events that the reader has not passed yet. It would deliver them even after a discard.
         entries = [
             self._backlog.with_process(entry)
             for entry in parked_in(self._ledger)
@@ -419,6 +437,10 @@ class PartitionWorker:
         self._resuming.remove(entry.key)
 
     async def _replay(self, entry: Parked, deliveries: AsyncIterator[Delivery]) -> None:
+        """Replay or discard a parked event, and then deliver the events that waited for it.
+
+        The first event that fails is parked in its place.
+        """
         has_begun = await self._handling.has_begun(entry)
         if entry.requested == "discard":
             if has_begun:  # `correlate` may name another process by now
@@ -437,7 +459,7 @@ class PartitionWorker:
             elif delivery.order < entry.order or not entry.holds_stream:
                 continue
             elif subject.key != entry.key and subject.key in self._backlog.holders(entry.lane):
-                break  # it holds the rest
+                break  # this event is parked too, and holds the remaining ones
             if is_parked_as(delivery, entry) and (entry.process or not entry.holds_stream):
                 # If it fails again, the entry must stand for the same parts and held events as before.
                 subject = structs.replace(subject, process=entry.process, part=entry.part, parts=entry.parts)

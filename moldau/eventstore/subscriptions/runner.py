@@ -1,4 +1,4 @@
-"""What subscriptions and process managers have in common: joining the group, a worker per partition, parked events."""
+"""Runs subscriptions and process managers: joins the consumer group, and starts a worker for each partition."""
 
 from __future__ import annotations
 
@@ -123,11 +123,11 @@ class Subscriber:
             return 0
 
     def _check_new_types(self, types: Sequence[type], known: Collection[type]) -> None:
-        if not types or not all(isinstance(each, type) for each in types):
+        if not types or not all(isinstance(kind, type) for kind in types):
             raise TypeError(f"{self.kind} {self.name}: name the types that the handler is for, as in @it.on(Opened)")
-        for each in types:
-            if each in known:
-                raise ValueError(f"{self.kind} {self.name}: {each.__name__} already has a handler")
+        for kind in types:
+            if kind in known:
+                raise ValueError(f"{self.kind} {self.name}: {kind.__name__} already has a handler")
 
     def check_types(self, store: Store) -> None:
         """Check that there are handlers, and that the store knows their event types. `run` does this too.
@@ -162,6 +162,7 @@ class Subscriber:
         steps_id: str = "",
         process_id: Callable[[Recorded], str | None] | None = None,
     ) -> None:
+        """Register the subscription, join its group, and work on the assigned partitions until the run ends."""
         async with parking.opened_sibling(parts.log, PARKED_SUFFIX) as parked:
             basis.add_log(f"{parts.topic}-{PARKED_SUFFIX}", parked)
             context = RunContext(
@@ -215,6 +216,10 @@ class Subscriber:
     async def _register(
         self, parts: StoreParts, parked: EventLog, steps_id: str, *, skip_deleted: bool
     ) -> Registration:
+        """Return the subscription's stored registration, creating it with the start offsets on the first run.
+
+        If a topic was recreated since the last run, raise StoreError, or only warn with `skip_deleted`.
+        """
         log, known = parts.log, parking.registrations(parked)
         await known.refresh()
         before = known.get(self.name)
@@ -249,7 +254,10 @@ class Subscriber:
 
 
 async def _store_loss(run: RunContext) -> None:
-    """Store what the run depended on, so that a restart stops too, even if the checkpoints were restored as well."""
+    """Write checkpoints that refer to the lost records, so that a restart detects the loss too.
+
+    The existing checkpoints may not show the loss, because they may have been restored as well.
+    """
     try:
         for partition, place in run.basis.places.items():
             checkpoints = CheckpointLog(run.parking, run.prefix, partition, run.basis)
@@ -274,7 +282,7 @@ class _GroupMember:
         self._stopping: set[asyncio.Task[None]] = set()
         self._workers: dict[int, PartitionWorker] = {}
         self._failure: asyncio.Future[BaseException] = asyncio.Future()
-        self._is_assigned = False  # not during a rebalance
+        self._is_assigned = False  # false during a rebalance
         self._is_leaving = False
         self._variables = contextvars.copy_context()  # the caller's: a Kafka group calls back without them
 
@@ -296,6 +304,7 @@ class _GroupMember:
                 await group.leave()
 
     async def _is_done(self) -> bool:
+        """Return whether a run with `once` has finished all its work. Other runs are never done."""
         try:
             if self._end is None and self._context.status.has_joined and not self._tasks:
                 await self._context.parts.log.end(0)  # a deleted topic's partitions are revoked, so no worker notices
@@ -306,13 +315,13 @@ class _GroupMember:
                 return False
             raise
         workers = [self._workers.get(partition) for partition in self._tasks]
-        return self._is_assigned and all(each is not None and each.is_idle for each in workers)
+        return self._is_assigned and all(worker is not None and worker.is_idle for worker in workers)
 
     def assigned(self, partitions: Collection[int]) -> None:
         context = self._context
         if self._is_leaving:
             return
-        if any(each >= context.parts.log.partitions for each in partitions):
+        if any(partition >= context.parts.log.partitions for partition in partitions):
             self.failed(StoreError(f"{context.parts.topic} has more partitions than when the store was opened"))
             return
         self._is_assigned = context.status.has_joined = True
@@ -337,7 +346,7 @@ class _GroupMember:
             self._failure.set_result(error)
 
     async def _work_on(self, partition: int) -> None:
-        """After an outage, a new worker starts from the committed offset."""
+        """Run a worker for a partition. After an outage, start a new worker from the committed offset."""
         context = self._context
         backoff = Backoff(context.group.poll_s, _LONGEST_PAUSE_S)
         try:

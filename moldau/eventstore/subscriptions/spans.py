@@ -1,10 +1,7 @@
-"""Each call of a subscription's or process manager's event handler runs in a child span of the event's append.
+"""Traces each call of a subscription's or process manager's event handler with an OpenTelemetry span.
 
-Set up OpenTelemetry before you open the store. Each append is then a child of the current span, and stores its
-`traceparent` in the record headers. The transactions of projections link to that span. A replay has no such parent. If
-the store has `keys`, the span of a failed handler has only the error's type.
-
-`moldau eventstore project` and `subscribe` export traces with the extra `otel` and `OTEL_EXPORTER_OTLP_ENDPOINT`.
+The span's parent is the append that wrote the event. If the store has `keys`, a failed span records only the error's
+type, because the message may quote personal values.
 """
 
 from __future__ import annotations
@@ -20,7 +17,7 @@ from moldau.worker.tracing import HEADER
 
 @contextmanager
 def handler_span(run: RunContext, stored: StoredEvent, parent: str) -> Iterator[None]:
-    """A child of `parent`, the `traceparent` of the event's append. It is the current span inside the block."""
+    """Run the block in a span for handling an event. `parent` is the `traceparent` of the event's append."""
     if run.parts.tracer is None:
         yield
         return

@@ -1,22 +1,10 @@
-"""A partition's new owner decides where to start from the group's offset and the checkpoints in `TOPIC-parked`.
+"""Decides where a partition's new owner starts, from the group's offset and the checkpoints in `TOPIC-parked`.
 
-In these cases, every run raises until you start the subscription once with `skip_deleted`:
+The last checkpoint is used if the group's offset is missing, or is ahead of the checkpoints. An offset that an operator
+has set takes precedence.
 
-- A restore has removed records that it read or wrote (`EventsLost`). It then continues from its last checkpoint before
-  the loss, and drops parked events that no longer exist. If there is no such checkpoint, the error names the
-  `moldau group reset` command to run.
-- Unhandled or parked events were deleted (`EventsDeleted`). It then warns and continues.
-- The topic was recreated (`StoreError`). It then drops its offsets and parked events, and starts at the beginning. If
-  the events were restored into the new topic, all are handled again, and a process manager sends all its commands
-  again.
-- `TOPIC-parked` or `TOPIC-processes` was deleted (`StoreError`). It then continues at its offsets, without the parked
-  and held events, or without the processes and their timeouts.
-
-A running subscription also raises if its topic is deleted. It continues by itself if events, `TOPIC-parked` and offsets
-were restored to the same moment while it was stopped. It resumes from its last checkpoint if its offsets have expired
-or its group was deleted, and with a warning if `TOPIC-parked` is older than the offsets.
-
-Each commit adds a checkpoint of a few hundred bytes, which is never pruned. An idle subscription adds none.
+If the checkpoint depends on lost records, the run raises `EventsLost`. With `skip_deleted`, it continues from the last
+checkpoint before the loss.
 """
 
 from __future__ import annotations
@@ -35,7 +23,7 @@ logger = logging.getLogger("moldau.eventstore")
 
 
 class OffsetUnknown(EventsLost):
-    """Only an operator can say where to continue. The message says how."""
+    """No checkpoint is valid after a loss, so an operator must choose the offset. The message explains how."""
 
 
 class Start(NamedTuple):
@@ -47,7 +35,7 @@ class Start(NamedTuple):
 
 
 async def find_start(run: RunContext, partition: int, owner: Owner | None, checkpoints: CheckpointLog) -> Start:
-    """Raises EventsLost."""
+    """Return where to resume a partition. Raise EventsLost if its progress depends on lost records."""
     await run.basis.verify()
     committed = (await run.group.committed()).get(partition)
     is_reset = partition in run.group.reset
@@ -55,7 +43,7 @@ async def find_start(run: RunContext, partition: int, owner: Owner | None, check
     is_foreign = owner is not None and not owner.has_checkpoints and owner.token != (checkpoint and checkpoint.owner)
     stored = owner if is_foreign else checkpoint
     known = run.first_offsets[partition] if stored is None else stored.offset
-    # Then a missing checkpoint is no sign of a restore.
+    # In a trimmed topic, a missing checkpoint is no sign of a restore.
     is_trimmed = checkpoint is None and await checkpoints.may_be_trimmed()
     offset = known if committed is None else committed
     if loss := await checkpoints.loss(checkpoint):

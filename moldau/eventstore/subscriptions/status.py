@@ -1,13 +1,4 @@
-"""A running subscription reports about its own process over HTTP.
-
-The address is `listener` in `platform.toml`, or `--http HOST:PORT`.
-
-- `GET /status` has `name`, `topic`, `group`, `state`, `partitions`, `lag`, `parked`, `events`, `failures` and `errors`.
-- `GET /metrics` has `moldau_subscription_events`, `moldau_subscription_failures`, `moldau_subscription_lag`,
-  `moldau_subscription_parked` and `moldau_subscription_running`.
-- `GET /health` returns 503 after about 5 seconds without the cluster, until the cluster responds again. The
-  subscription also logs a warning.
-"""
+"""Tracks a running subscription's lag, parked events and errors in this process, and serves them over HTTP."""
 
 from __future__ import annotations
 
@@ -20,7 +11,7 @@ from moldau.worker.rest import RestRoute
 
 
 class SubscriptionStatus:
-    """The event loop writes it; the HTTP listener's threads read it."""
+    """The status of a running subscription. The event loop updates it, and the HTTP listener's threads read it."""
 
     def __init__(self, name: str, topic: str) -> None:
         self._name = name
@@ -38,16 +29,16 @@ class SubscriptionStatus:
         self._errors = [error, *self._errors[: RECENT_MAX - 1]]
 
     def set_outage(self, error: PipelineError | None) -> None:
-        """The cluster is unavailable, or with None it responds."""
+        """Record that the cluster is unavailable, or clear the outage if `error` is None."""
         self._outage = error
 
     def report(self) -> SubscriptionReport:
         partitions, outage = self.partitions.copy(), self._outage
         errors = [outage, *self._errors] if outage else self._errors
         state = NodeState.RUNNING if self.has_joined and not outage else NodeState.STARTING
-        if any(each.problem for each in partitions.values()):
+        if any(part.problem for part in partitions.values()):
             state = NodeState.FAILED
-        lag, parked = sum(each.lag for each in partitions.values()), sum(each.parked for each in partitions.values())
+        lag, parked = sum(part.lag for part in partitions.values()), sum(part.parked for part in partitions.values())
         group = group_id(self._topic, self._name)
         return SubscriptionReport(
             self._name, self._topic, state, partitions, lag, parked, self.events, self._failures, errors, group

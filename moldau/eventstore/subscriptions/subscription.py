@@ -1,12 +1,4 @@
-"""Subscriptions call handlers for side effects, at least once for each event and in order within a stream.
-
-| | KurrentDB's persistent subscriptions | Moldau |
-|---|---|---|
-| Consumers share | Single events, or streams with the pinned strategy | Partitions |
-| Acknowledgement | An ack or nack for each event | The handler returns or raises |
-| Default retries and timeout | 10 and 30 seconds | The same |
-| Parked events | Links in a parked stream | Offsets in a parking topic |
-"""
+"""Defines `Subscription`, which calls handlers at least once for each event, in order within each stream."""
 
 from __future__ import annotations
 
@@ -140,7 +132,7 @@ class Subscription(Subscriber):
 
 
 class _HandlerCalls(Handling):
-    """Calls the handlers of a subscription, the plain ones in threads."""
+    """Calls the handlers of a subscription. Synchronous handlers run in threads."""
 
     def __init__(self, handlers: Mapping[type, Handler], threads: DaemonExecutor) -> None:
         self._handlers = handlers
@@ -155,6 +147,6 @@ class _HandlerCalls(Handling):
                 try:
                     result = await call_in_thread(self._threads, partial(handler, recorded))
                 except asyncio.CancelledError:
-                    raise StillRunning from None  # `Attempts` restores a cancellation that was not its timeout
+                    raise StillRunning from None  # `Attempts` raises CancelledError again if this was not a timeout
             if inspect.isawaitable(result):
                 await result

@@ -1,7 +1,8 @@
 """A small key-value table stored in one stream, which loads without reading the stream's whole history.
 
-Each record sets or deletes a key, and carries a floor: no version up to it is still needed. A reader takes the floor
-from the last record and reads on from there. Writers copy old entries forward, so that the floor keeps rising.
+Each record sets or deletes a key. It also carries a floor, the version up to which all records are obsolete. A reader
+takes the floor from the last record, and reads on from there. Writers copy old entries forward, so that the floor keeps
+rising.
 """
 
 from __future__ import annotations
@@ -38,7 +39,10 @@ class _Record(msgspec.Struct):
 
 
 class StreamTable(Generic[V]):
-    """Any number of processes may update it. `on_set` is told of each value that is read or written."""
+    """A key-value table in one stream, which any number of processes may update.
+
+    `on_set` is called for each value that is read or written, and `on_write` after each append.
+    """
 
     def __init__(
         self,
@@ -76,7 +80,10 @@ class StreamTable(Generic[V]):
             await self._read()
 
     async def update(self, changes: Callable[[], Mapping[str, V | None]]) -> Mapping[str, V | None]:
-        """Store `changes()` atomically and return them; None deletes. It is called again if the table has changed."""
+        """Store the result of `changes()` atomically, and return it. A value of None deletes its key.
+
+        If another writer gets in first, the table is refreshed and `changes` is called again.
+        """
         retries = ConflictRetries(_CONFLICT_TIMEOUT_S)
         async with self._lock:
             if self._history != self._log.history:
@@ -92,13 +99,14 @@ class StreamTable(Generic[V]):
         return wanted
 
     async def _write(self, changes: Mapping[str, V | None]) -> None:
+        """Append the changes, and copy a few of the oldest entries forward so that loads stay short."""
         kept = ((key, entry) for key, entry in self._entries.items() if key not in changes)
         oldest = list(islice(kept, 2 * len(changes) + 1))
         limit = self._version - 2 * len(self._entries) - _SPARE_RECORDS
         copied = {key: value for key, (version, value) in oldest[: 2 * len(changes)] if version < limit}
         floor = next((version - 1 for key, (version, _) in oldest if key not in copied), self._version)
         written = {**copied, **changes}
-        records = [EncodedEvent(ENTRY_TYPE, msgspec.json.encode(_Record(*each, floor))) for each in written.items()]
+        records = [EncodedEvent(ENTRY_TYPE, msgspec.json.encode(_Record(*item, floor))) for item in written.items()]
         id = new_id()
         last = await self._log.append(self._stream, records, self._version, id) + len(records) - 1
         if self.on_write is not None:
@@ -107,6 +115,7 @@ class StreamTable(Generic[V]):
             self._apply(key, value)
 
     async def _read(self) -> None:
+        """Apply the records that were appended since the last read. Reload the table if the log has lost records."""
         if not self._version:
             (last,) = await self._log.read_streams([StreamQuery(self._stream, limit=1, backwards=True)])
             self._history = last.history

@@ -1,4 +1,4 @@
-"""Calls plain handlers in threads."""
+"""Calls synchronous handlers in threads."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from concurrent.futures import Executor
 
 
 async def call_in_thread(threads: Executor, function: Callable[[], object]) -> object:
-    """Run it in the caller's context. Cancelling the call does not stop a function that has started."""
+    """Run a function in a thread, with the caller's context variables. Cancellation cannot stop it once it runs."""
 
     def call() -> object:
         try:

@@ -1,4 +1,8 @@
-"""Keeps the order of a step's alike commands, which their keys count. A loop over a set has another after a restart."""
+"""Keeps a process's commands in the same order when a step is repeated.
+
+Commands of one class to one stream get their ids from their order. A handler that loops over a set may send them in a
+different order after a restart.
+"""
 
 from __future__ import annotations
 
@@ -12,12 +16,12 @@ from moldau.eventstore.subscriptions.processes.process import Sent
 
 
 def order_of(commands: Sequence[Sent]) -> tuple[int, ...]:
-    """Return the checksums of the commands that share their class and stream with another one."""
+    """Return, in order, the checksums of the commands that share their class and stream with another command."""
     return tuple(_checksum(commands[index]) for index in _alike(commands))
 
 
 def restore_order(commands: list[Sent], order: Sequence[int]) -> None:
-    """Put such commands into an earlier order, if they are still the same."""
+    """Reorder commands in place to match an earlier result of `order_of`, if they are still the same commands."""
     if order and sorted(now := order_of(commands)) == sorted(order):
         places = _alike(commands)
         moved = [commands[index] for _, index in sorted(zip(now, places, strict=True))]
@@ -26,6 +30,7 @@ def restore_order(commands: list[Sent], order: Sequence[int]) -> None:
 
 
 def _alike(commands: Sequence[Sent]) -> list[int]:
+    """Return the indexes of the commands that share their class and stream with another command."""
     kinds = [(sent.to, sent.stream, type(sent.command)) for sent in commands]
     counts = Counter(kinds)
     return [index for index, kind in enumerate(kinds) if counts[kind] > 1]

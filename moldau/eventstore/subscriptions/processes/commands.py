@@ -1,25 +1,11 @@
-"""Each command of a process has one outcome, however often it is sent. A step can send 10,000 commands.
+"""Sends the commands of a process manager, so that each has one outcome however often it is sent.
 
-A rejection that an `on_rejected` handler accepts is final. The step's other commands are still sent, followed by those
-of that handler. A command to a deleted stream is rejected with `StreamDeleted`. Without a handler for that error, its
-event is parked at once.
+A command is a transaction with a deterministic id. A rejected transaction stores nothing, so a repeat could be
+accepted. A rejection is therefore made final by writing a receipt with the same id: either the command or that receipt
+can commit, but not both.
 
-If an event is parked after its step has begun to send commands, the process's other events and timeouts are parked too.
-A replay continues the step without repeating a command. A discard keeps the state from before the step, and does not
-undo the commands that were handled.
-
-Commands of one class to one stream are told apart by their order. Sort a set before you loop over it, and do not filter
-such commands differently while their step is parked.
-
-Before a replay, you may either rename the classes of a stream's commands, or add or remove commands of other classes. A
-class that replaces another for the same stream counts as renamed, so its command is not sent again. The event stays
-parked if it is unclear which class replaces which, or if its step has begun and `correlate` now returns another id.
-
-Implementation:
-Sends the commands of processes, so that each has one outcome however often and wherever it is sent.
-
-A command is a transaction with a deterministic id. A rejection stores nothing, so a repeat could be accepted. It is
-made final by a receipt with the same id: only one of the two can commit.
+The ids survive some code changes before a replay: renaming the classes of a stream's commands, or adding and removing
+commands of other classes. See `CommandKeys`.
 """
 
 from __future__ import annotations
@@ -45,7 +31,7 @@ from moldau.eventstore.subscriptions.processes.step_log import Overtaken, digest
 from moldau.eventstore.writing.receipts import RECEIPT_TYPE, Receipt
 from moldau.eventstore.writing.transaction import Transaction
 
-COMMANDS_MAX = 10_000  # of one step, which ends a loop of rejections
+COMMANDS_MAX = 10_000  # per step; this ends an endless loop of rejections and new commands
 
 
 class _Rejected(Exception):
@@ -54,14 +40,17 @@ class _Rejected(Exception):
 
 
 class _Receipt(Receipt, tag=RECEIPT_TYPE):
-    """It repeats a rejection, which would look like a success if the step were lost. `cause` is a digest."""
+    """A command's receipt, which also records a rejection. `cause` is a digest of the correlation id.
+
+    The step stores the rejection too. But if the step were lost, a plain receipt would look like a success.
+    """
 
     rejection: tuple[str, str] | None = None
     cause: str = ""
 
 
 class Outcome(NamedTuple):
-    """`rejection`: the error's name and message."""
+    """The final result of a command. `rejection` holds the error's name and message, if it was rejected."""
 
     receipt: Written
     rejection: tuple[str, str] | None = None
@@ -69,12 +58,13 @@ class Outcome(NamedTuple):
 
 
 class CommandKeys:
-    """The commands of a step with their keys, also those that are added meanwhile.
+    """Iterates over a step's commands with stable keys, including commands that are added during the iteration.
 
-    A key counts the commands of one kind to one stream, so it survives a fix that adds or removes other kinds. A kind
-    is labelled when it is first sent, and the label is stored in the step: `names` has the destinations and labels.
-    The first label is the class name, so that an earlier release that finishes the step derives the same keys. A class
-    without a label takes over one of its destination whose class is gone, so renaming it changes no key.
+    A key numbers the commands of one class to one stream, so adding or removing other classes does not change it.
+
+    Keys use a label instead of the class. The label is the class's name when it was first sent, so earlier releases
+    derive the same keys. The step stores the labels by destination, as `names`. If a new class replaces an old one for
+    a destination, it inherits the label, so a rename changes no key.
     """
 
     def __init__(self, process: Process[Any], step_key: str, names: tuple[tuple[str, str], ...]) -> None:
@@ -97,12 +87,17 @@ class CommandKeys:
             yield digest(self._step_key, kind, seen[kind]), sent
 
     def _kind(self, number: int) -> tuple[str, str]:
-        """Commands of rejection handlers have their own destinations: they only seem gone until those have run."""
+        """Return the destination and the class name of the command at index `number`.
+
+        Commands from rejection handlers get separate destinations. They appear only after those handlers have run, and
+        would otherwise look like removed classes.
+        """
         sent = self._process.commands[number]
         suffix = "" if number < self._first_count else "+"
         return digest(sent.to, sent.stream)[:12] + suffix, type(sent.command).__name__
 
     def _label_new_kinds(self) -> None:
+        """Give each new command class a label: its own name, or the label of the class that it replaces."""
         current: dict[str, list[str]] = {}
         stored: dict[str, list[str]] = {}
         kinds = dict.fromkeys(map(self._kind, range(len(self._process.commands))))
@@ -118,7 +113,7 @@ class CommandKeys:
 
 
 def _renames(labels: list[str], names: list[str]) -> dict[str, str]:
-    """Return the labels of one destination's renamed classes. Raises NeedsOperator if they are ambiguous."""
+    """Map each new class name to the stored label that it replaces. Raise NeedsOperator if that is ambiguous."""
     gone, new = [label for label in labels if label not in names], [name for name in names if name not in labels]
     renames = dict(zip(new, gone, strict=False))
     if renames and len(gone) + len(new) > 2 and [renames.get(name, name) for name in names] != labels:
@@ -130,12 +125,12 @@ def _renames(labels: list[str], names: list[str]) -> dict[str, str]:
 
 
 class CommandSender:
-    """`targets`: the other stores, by topic."""
+    """Sends a process manager's commands to its own store, or to one of `targets`, which is keyed by topic."""
 
     def __init__(self, store: Store, targets: Mapping[str, Store]) -> None:
         self._stores: dict[str | None, Store] = {**targets, store.topic: store, None: store}  # type: ignore[dict-item]
         self.logs = {target.topic: target.parts.log for target in self._stores.values()}
-        self.is_private = any(each.parts.privacy is not None for each in self._stores.values())
+        self.is_private = any(target.parts.privacy is not None for target in self._stores.values())
 
     def store_of(self, sent: Sent) -> Store:
         if sent.to not in self._stores:
@@ -143,7 +138,10 @@ class CommandSender:
         return self._stores[sent.to]
 
     async def send(self, key: str, sent: Sent, correlation_id: str) -> Outcome | Exception:
-        """Return the error if `decide` raised one, or the stream was deleted. Other errors are raised."""
+        """Send a command idempotently, and return its outcome.
+
+        If `decide` rejects the command or its stream was deleted, return that exception. Other errors are raised.
+        """
 
         async def handle(transaction: Transaction) -> None:
             try:
@@ -168,7 +166,10 @@ class CommandSender:
         return outcome or await self.send(digest(key, correlation_id), sent, correlation_id)
 
     async def confirm_rejection(self, key: str, sent: Sent, correlation_id: str, reason: tuple[str, str]) -> Outcome:
-        """The outcome is no rejection if another host has had the command accepted meanwhile."""
+        """Make a command's rejection final by writing its receipt, and return the stored outcome.
+
+        The outcome is a success if another host got the command accepted first.
+        """
         log, id = self.store_of(sent).parts.log, self._id(key, sent)
         record = EncodedEvent(RECEIPT_TYPE, msgspec.json.encode(_Receipt({}, reason, digest(correlation_id))))
         with suppress(Conflict):
@@ -177,7 +178,7 @@ class CommandSender:
         return outcome or await self.confirm_rejection(digest(key, correlation_id), sent, correlation_id, reason)
 
     async def earlier_outcome(self, key: str, sent: Sent, correlation_id: str) -> Outcome | None:
-        """Return None if the command has not been sent."""
+        """Return the stored outcome of a command, or None if it has not been sent."""
         try:
             outcome = await _stored_outcome(self.store_of(sent).parts.log, self._id(key, sent), correlation_id, None)
         except Overtaken:
@@ -185,16 +186,19 @@ class CommandSender:
         return outcome or await self.earlier_outcome(digest(key, correlation_id), sent, correlation_id)
 
     def _id(self, key: str, sent: Sent) -> str:
-        """An id whose receipt falls into the stream's partition, which makes the commit a single batch."""
+        """Derive a command's id so that its receipt is in the stream's partition, and the commit is one batch."""
         log = self.store_of(sent).parts.log
         partition = log.partition_of(sent.stream)
-        return next(id for id in (digest(key, each) for each in count()) if log.partition_of(id) == partition)
+        return next(id for id in (digest(key, salt) for salt in count()) if log.partition_of(id) == partition)
 
 
 async def _stored_outcome(
     log: EventLog, id: str, correlation_id: str, reason: tuple[str, str] | None, *, is_own: bool = False
 ) -> Outcome | None:
-    """Return None if the id was used for another cause: a lost event that had the same stream and version."""
+    """Read a command's outcome from its receipt. Raise Overtaken if there is no receipt.
+
+    Return None if the receipt has a different cause: a lost event with the same stream and version.
+    """
     name = receipt_name(log.partition_of(id), id)
     (page,) = await log.read_streams([StreamQuery(name, limit=1)])
     if not page.version:

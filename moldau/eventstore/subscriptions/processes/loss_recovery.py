@@ -1,20 +1,9 @@
-"""A manager stops if events, steps or the results of its commands are lost, also in a target store.
+"""Matches the stored steps of a process with the events that exist now, to detect repeats and data loss.
 
-Start it once with `skip_deleted`, and with the release that took the steps. The repair depends on the loss:
+A step is the handling of one event or timeout, called its trigger. A stream and a version do not identify an event,
+because a restore or a restarted stream can reuse them. Triggers therefore also carry a digest of the record.
 
-- If events are lost, each affected process returns to its last valid step, with the timeouts that it had then. It
-  repeats the later steps whose events exist. Commands that lost events caused are not undone.
-- If results of commands are lost, the commands are sent again.
-- If steps are lost, they run again, and their commands keep their outcomes. `process.now` is then the current time, so
-  their timeouts are due later.
-- A process that has shrunk cannot be repaired. `load` raises `EventsLost`, and its further events are parked.
-
-A recreated target topic counts as a new store. Earlier commands are not sent to it, and nothing stops.
-
-Implementation:
-Relates the steps of a process to the events that exist now.
-
-A stream and version do not identify an event: a restore, or a stream that starts again, gives them to another one.
+After a loss, a process returns to its last valid step, and repeats the later steps whose events still exist.
 """
 
 from __future__ import annotations
@@ -38,7 +27,7 @@ _CLOCK_SKEW_MS = 60_000
 
 
 class Unhandled(NamedTuple):
-    """The id for a trigger's last record, and the `key` and `command_names` of its step."""
+    """The ids for a trigger's new step: the `id` of its final record, and its `key` and `command_names`."""
 
     id: str
     key: str = ""
@@ -47,16 +36,21 @@ class Unhandled(NamedTuple):
 
 @dataclass(eq=False)
 class StepHistory:
+    """Checks a process's stored steps against the events that triggered them."""
+
     parts: StoreParts
     log: StepLog
     basis: Basis
 
     async def unhandled(self, id: str, head: Head, trigger: Trigger) -> Unhandled | None:
-        """Return None if the trigger has a step that is done."""
+        """Return the ids for a new step that handles `trigger`, or None if process `id` has already handled it.
+
+        If the usual record id belongs to an undone step or to a lost event, a new id is derived from it.
+        """
         if head.step is None:
             return Unhandled(trigger.id)
         if trigger.part and (first := await self.log.find(id, structs.replace(trigger, part=0).id)):
-            whole = decode_step(first).trigger  # from before an upcaster split it
+            whole = decode_step(first).trigger  # it may predate the upcaster that splits the event
             if not whole.is_split and head.step.keeps(first.version) and await self._is_step_of(first, trigger):
                 return None
         result, is_known = Unhandled(trigger.id), False
@@ -71,7 +65,7 @@ class StepHistory:
         return result
 
     async def require_same_split(self, id: str, last: Step | None, trigger: Trigger) -> None:
-        """Raises NeedsOperator if the process may have had this part of an event under another number."""
+        """Raise NeedsOperator if the process has seen this event split into a different number of parts."""
         newest = None if last is None else last.newest_events.get(trigger.partition)
         if newest is None or newest.offset < trigger.offset:
             return
@@ -83,6 +77,7 @@ class StepHistory:
                 return
 
     async def _is_step_of(self, record: StoredEvent, trigger: Trigger) -> bool:
+        """Return whether a stored step handled this trigger, rather than an earlier event with the same version."""
         known = decode_step(record).trigger.digest
         if known and trigger.digest:
             return known == trigger.digest
@@ -93,7 +88,7 @@ class StepHistory:
         return not (page.start_offset and page.events and page.events[0].time_ms > record.time_ms + _CLOCK_SKEW_MS)
 
     async def event(self, trigger: Trigger) -> StoredEvent | None:
-        """Return the trigger's record, or None if its stream was deleted. Raises EventsDeleted."""
+        """Return the trigger's record, or None if its stream was deleted. Raise EventsDeleted if it is missing."""
         log = self.parts.log
         if trigger.version == DELETED_VERSION:
             events = (await log.fetch(trigger.partition, trigger.offset)).events
@@ -116,6 +111,7 @@ class StepHistory:
         return await self.basis.loss({}, step.receipts)
 
     async def _loss_of(self, trigger: Trigger) -> str:
+        """Return a message if the log has lost the trigger's event, or else ""."""
         if trigger.offset < 0:
             return ""
         (page,) = await self.parts.log.read_streams([_query(trigger)])
@@ -124,7 +120,7 @@ class StepHistory:
         return await self.basis.loss({trigger.partition: Place(trigger.offset + 1, trigger.anchor)})
 
     async def before_loss(self, id: str, last: Step, version: int) -> tuple[Step | None, int, list[int]]:
-        """Return the last valid step that is done, its version, and those of later steps whose triggers exist."""
+        """Return a process's last valid completed step, its version, and the versions of the steps to run again."""
         redo = [at for at in reversed(last.redo) if not await self._loss_of((await self.log.at(id, at)).trigger)]
         for at in filter(last.keeps, range(version, 0, -1)):
             step = await self.log.at(id, at)

@@ -1,21 +1,9 @@
-"""A process manager reacts to events and timeouts with commands, and keeps a state for each process.
+"""Defines `ProcessManager`, which reacts to events and timeouts with commands, and keeps a state per process.
 
-Handling one event or timeout, with all its commands, is a *step*. The option `timeout` covers a whole step, so raise it
-for a handler that sends thousands of commands. A process gets its events one at a time, in the order of their
-partition, whichever streams they are in. Events of different partitions have no fixed order.
+Handling one event or timeout, with all its commands, is called a step. A process gets its events one at a time, in the
+order of their partition. Events of different partitions have no fixed order.
 
-A parked event holds its process's timeouts, and the process's later events in that partition. Other processes continue,
-even with events of the same stream. With `hold_stream=False`, nothing is held. A replay reads the partition from the
-parked event on.
-
-- If an event does not decode, or `correlate` raises, the event is parked and holds the process with its stream's name.
-  With a `correlate`, the event could belong to any process. Then an error is logged, and **all timeouts wait** until
-  you replay or discard it. Other processes still get their events.
-- If an older release has skipped an event's type, the event is handled later. If its process has taken a later step by
-  then, the event is parked: replay it out of order, or discard it. A skipped event delays no timeout, so deploy its
-  handler before its writer.
-- If a parked event's stream is deleted, the event is dropped with its unsent commands. An error is logged, and the
-  process continues.
+A parked event holds back its process's timeouts, and the process's later events in that partition.
 """
 
 from __future__ import annotations
@@ -158,6 +146,8 @@ class ProcessManager(Subscriber, ProcessRules[S]):
         return self._registering(lambda it: rules.update(dict.fromkeys(commands, RejectionRule(it, errors))))
 
     def _registering(self, add: Callable[[Callable[..., object]], None]) -> Callable[[H], H]:
+        """Return a decorator that requires a synchronous handler and passes it to `add`."""
+
         def register(handler: H) -> H:
             require_sync(handler, f"a handler of process manager {self.name}")
             add(handler)
@@ -196,9 +186,9 @@ class ProcessManager(Subscriber, ProcessRules[S]):
         """
         self.check_types(store)
         store.parts.require_open()
-        others = {each.topic: each for each in targets}
-        for each in others.values():
-            each.parts.require_open()
+        others = {target.topic: target for target in targets}
+        for target in others.values():
+            target.parts.require_open()
         sender = CommandSender(store, others)
         async with opened_sibling(store.parts.log, PROCESSES_SUFFIX) as log:
             steps = ProcessSteps(self.name, self, store.parts, log, sender, clock)

@@ -1,4 +1,4 @@
-"""Describes a JSON text by its differences from another. Pure.
+"""Creates and applies patches between two JSON texts.
 
 A patch is a JSON array. A string in it is new text, and a pair `[START, STOP]` copies characters of the old text.
 """
@@ -17,6 +17,7 @@ _DECODER = msgspec.json.Decoder(list[str | tuple[int, int]])
 
 
 def make_patch(old: str, new: str) -> str:
+    """Return a patch that turns `old` into `new`: a JSON array of new text and ranges to copy from `old`."""
     source, target = _TOKEN.findall(old), _TOKEN.findall(new)
     starts = [0, *accumulate(map(len, source))]
     places: dict[str, list[int]] = {}

@@ -1,4 +1,4 @@
-"""What the handlers of a process manager work with. It only collects what they decide. Pure."""
+"""Defines the objects that a process manager's handlers receive. They only record decisions, and do no I/O."""
 
 from __future__ import annotations
 

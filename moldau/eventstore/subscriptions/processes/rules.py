@@ -1,4 +1,4 @@
-"""The handlers of a process manager, applied to one process at a time. Pure, so tests need no store."""
+"""Applies a process manager's handlers to one process. It does no I/O, so tests need no store."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class RejectionRule(NamedTuple):
 
 
 class ProcessRules(Generic[S]):
-    """`state`: a type whose call without arguments gives the state of a new process."""
+    """A process manager's handlers and state type. `state()` must return the state of a new process."""
 
     def __init__(self, state: type[S]) -> None:
         self._state_type: Any = state
@@ -205,6 +205,7 @@ class ProcessRules(Generic[S]):
         return self.timeout_rules[name]
 
     def _call(self, handler: Callable[..., object], process: Process[S], *arguments: object) -> list[Sent]:
+        """Call a handler, validate its result and new timeouts, and return the commands that it sent."""
         before, timeouts = len(process.commands), set(process.timeouts)
         if sync_result(handler(process, *arguments), "a handler") is not None:
             raise TypeError("a process manager's handler returns nothing: use process.send() and process.state")
@@ -216,7 +217,10 @@ class ProcessRules(Generic[S]):
 
 
 def _has_fields(stored: object, current: object) -> bool:
-    """Whether `current` has all fields of `stored`. Values are not compared: a set may be written in another order."""
+    """Return whether the parsed JSON `current` has all fields of `stored`, at any depth.
+
+    Values are not compared, because a set may be written in another order.
+    """
     if isinstance(stored, dict) and isinstance(current, dict):
         return stored.keys() <= current.keys() and all(_has_fields(stored[key], current[key]) for key in stored)
     if isinstance(stored, list) and isinstance(current, list):

@@ -1,14 +1,10 @@
-"""`keep_finished` seconds after its end, a process shrinks to a marker with its final state.
+"""Replaces the steps of a finished process with a marker, `keep_finished` seconds after its end.
 
-Moldau's cleaner then removes the steps. Later events of the process are still ignored, but it can no longer be rebuilt
-or repaired. `load` raises if a field was renamed or retyped, and a value that becomes personal later is not masked. To
-keep the steps, set `keep_finished=10**12`. The steps also stay on Apache Kafka, and if the state is encrypted.
+The marker keeps the final state, so later events are still ignored. The process can then no longer be rebuilt or
+repaired. Steps are kept on Apache Kafka, and if the state is encrypted.
 
-Implementation:
-Replaces the steps of processes that finished `keep_finished` ago with a marker.
-
-The owner of a partition follows the same partition of `TOPIC-processes` at that distance, so waiting takes no memory.
-Its offset is in the table `NAME/TOPIC_ID/shrunk/PARTITION`.
+A partition's owner reads the same partition of `TOPIC-processes` with that delay, so waiting takes no memory. Its
+offset is in the table `NAME/TOPIC_ID/shrunk/PARTITION`.
 """
 
 from __future__ import annotations
@@ -35,7 +31,7 @@ class Shrinker:
         self._offset = 0
 
     async def shrink_due(self) -> None:
-        """A failure, as with brokers that cannot delete streams yet, only postpones it."""
+        """Delete the steps of processes that finished long enough ago. A failure only postpones this."""
         try:
             if self._steps.log.removes_deleted:
                 await self._shrink()
@@ -44,6 +40,7 @@ class Shrinker:
                 logger.warning("process manager %s keeps the steps of finished processes: %s", self._steps.name, error)
 
     async def _shrink(self) -> None:
+        """Scan the steps from the stored offset, and shrink finished processes until one is too recent."""
         steps = self._steps
         await self._table.refresh()
         stored = self._table.get(_OFFSET_KEY) or 0

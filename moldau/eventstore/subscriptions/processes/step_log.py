@@ -1,22 +1,15 @@
-"""Moldau 0.3 can share the stored steps of processes with newer versions, within these limits.
+"""Stores the steps of each process in the stream `NAME/TOPIC_ID/process/ID` of `TOPIC-processes`.
 
-- If 0.3 began a step, and you rename a command's class, the command is sent again with a warning. Replay parked events
-  before you rename.
-- If 0.3 replays an event that a newer version parked, held events of other streams arrive out of order, when the newer
-  version runs again. Replay before a rollback, or after all hosts are upgraded.
-- 0.3 parks an event of a process that has shrunk, with an error about `moldau.version`, and its `load` returns `None`.
-  Discard the event. Set `keep_finished` to cover the time in which you may roll back.
-- If events that 0.3 handled are lost, its steps stay, and new events with the same streams and versions are ignored. A
-  repair that returns to such a step logs a warning. Restore `TOPIC-processes` to the same moment as the events.
+A step handles one event or timeout, called its trigger. The step's last record is marked `done` and holds the new
+state. That record's id is derived from the trigger, which is how a repeated delivery is recognized.
 
-Implementation:
-The stored steps of processes: the stream `NAME/TOPIC_ID/process/ID` in the topic `TOPIC-processes`.
+A step with commands or new timeouts first appends a record that is not `done`, and another for each rejection. These
+records hold the state from before the step.
 
-A step handles one event or timeout. Its last record is `done`, holds the state after it, and is appended with an id
-derived from its trigger, by which a repeated delivery is recognized. A step with commands or new timeouts first
-appends a record that is not `done`, and another for each rejection. Those hold the state before it.
+Shrinking a finished process writes one batch: a deletion marker for its stream, and a copy of its last step in a stream
+that is named like a receipt.
 
-A process is shrunk in one batch: a deletion marker for its stream, and its last step in a stream with a receipt's name.
+Moldau 0.3 can share these streams, but ignores the newer fields and cannot read a shrunk process.
 """
 
 from __future__ import annotations
@@ -43,10 +36,11 @@ STEP_TYPE = "moldau.step"
 
 
 class Trigger(msgspec.Struct, frozen=True, omit_defaults=True):
-    """The event at `version` of `stream`, or the `timeout` that step number `version` has set.
+    """The cause of a step: an event or a timeout.
 
-    `digest` is that of the event's anchor, or for a timeout that of the event that led to it. `partition` is the one
-    whose owner delivered it. Earlier releases store only the first three fields.
+    An event is identified by `stream` and `version`. For a `timeout`, `version` is the number of the step that set it.
+    `digest` is the checksum of the event, or of the event that led to the timeout. `partition` is the partition whose
+    owner delivered the trigger. Earlier releases store only the first three fields.
     """
 
     version: int
@@ -76,14 +70,16 @@ class Timeout(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Step(msgspec.Struct, frozen=True, omit_defaults=True):
-    """`rejections`: the error's name and message, by command id. A `discarded` step has changed no state.
+    """One stored record of a process's step.
 
-    The state is in `state`, or in `sealed` if personal values went into it. Without either, it is the initial state
-    before step 1, and otherwise has to be rebuilt from the triggers. It is also rebuilt if `markers`, a digest of the
-    personal fields of the handled event types, has changed: it may hold values that are masked now.
+    `rejections` holds each rejected command's error name and message, by command key. A `discarded` step has not
+    changed the state.
 
-    With `base`, the state is that of the record at this version, with the patches of all records since. Earlier
-    releases see no state there, and rebuild it.
+    The state is in `state`, or encrypted in `sealed` if it depends on personal values. If `base` is set, the state is
+    the one at that version plus all later patches. Earlier releases do not know patches, and rebuild the state.
+
+    A missing state is rebuilt from the triggers. A state is also rebuilt if `markers`, a digest of the events' personal
+    fields, has changed, because it may hold values that are now masked.
     """
 
     number: int
@@ -106,11 +102,11 @@ class Step(msgspec.Struct, frozen=True, omit_defaults=True):
     command_names: tuple[tuple[str, str], ...] = ()  # see `CommandKeys`
     events: tuple[Trigger, ...] = ()  # the newest handled one of each partition, unless that is `trigger`
     receipts: tuple[Written, ...] = ()  # of the newest command in each partition
-    verified: str = ""  # names the run, and its connections, that knew these to exist
+    verified: str = ""  # the run and connection epoch in which `events` and `receipts` were known to exist
     undone: tuple[tuple[int, int], ...] = ()  # the first and last versions of records that a loss has made void
     redo: tuple[int, ...] = ()  # versions of void steps that are yet to run again
     command_order: tuple[int, ...] = ()  # see `command_order`
-    was_rebuilt: bool = False  # perhaps by an older release of the application, whose state lacks fields
+    was_rebuilt: bool = False  # the rebuild may have used an older state type that lacks fields
 
     @property
     def newest_events(self) -> dict[int, Trigger]:
@@ -119,11 +115,15 @@ class Step(msgspec.Struct, frozen=True, omit_defaults=True):
         return {trigger.partition: trigger for trigger in ordered if trigger.offset >= 0}
 
     def keeps(self, version: int) -> bool:
+        """Return whether the record at `version` is still valid, and was not undone after a loss."""
         return not any(first <= version <= last for first, last in self.undone)
 
 
 class Head(NamedTuple):
-    """A process's last record. No record has the id `absent_id`."""
+    """A process's last record, with its version.
+
+    `absent_id` is a record id that was looked up and not found, which saves a second lookup.
+    """
 
     step: Step | None
     version: int
@@ -152,6 +152,7 @@ class StepLog:
         return self._prefix + id
 
     async def head(self, id: str, record_id: str = "") -> Head:
+        """Return a process's last record, and check in the same request whether `record_id` exists."""
         (page,) = await self._log.read_streams([StreamQuery(self.stream(id), limit=1, backwards=True, id=record_id)])
         if (version := page.version) == DELETED_VERSION:
             (page,) = await self._log.read_streams([StreamQuery(self._marker(id), limit=1)])
@@ -163,8 +164,8 @@ class StepLog:
 
     async def find(self, id: str, record_id: str) -> StoredEvent | None:
         (page,) = await self._log.read_streams([StreamQuery(self.stream(id), limit=0, id=record_id)])
-        if (found := page.found) is not None:
-            (page,) = await self._log.read_streams([StreamQuery(self.stream(id), found.version - 1, found.version)])
+        if (match := page.found) is not None:
+            (page,) = await self._log.read_streams([StreamQuery(self.stream(id), match.version - 1, match.version)])
         return page.events[0] if page.events else None
 
     async def at(self, id: str, version: int) -> Step:
@@ -172,7 +173,7 @@ class StepLog:
         return step
 
     async def read(self, id: str, after: int, upto: int) -> AsyncIterator[tuple[int, Step]]:
-        """Yield records with their versions. Raises EventsDeleted."""
+        """Yield the versions and steps with `after < version <= upto`. Raise EventsDeleted if any is missing."""
         while after < upto:
             (page,) = await self._log.read_streams([StreamQuery(self.stream(id), after, upto)])
             if not page.events or page.events[0].version != after + 1:
@@ -193,7 +194,7 @@ class StepLog:
             offset = page.next_offset
 
     async def append(self, id: str, step: Step, version: int, record_id: str = "") -> int:
-        """Return the new version. Raises Overtaken."""
+        """Append a step after `version`, and return the new version. Raise Overtaken if another host was first."""
         stream, record_id = self.stream(id), record_id or new_id()
         await self._basis.verify()
         try:
@@ -204,7 +205,10 @@ class StepLog:
         return version + 1
 
     async def shrink(self, id: str, last: Step, version: int) -> None:
-        """Raises Conflict. Nobody reads this log as events, so its list of deleted streams gets no entry."""
+        """Delete a process's steps, and keep only `last` as a marker. Raise Conflict if `version` is outdated.
+
+        The list of deleted streams gets no entry, because no subscription or projection reads this log.
+        """
         writes = [
             StreamWrite(self.stream(id), version, [EncodedEvent(DELETED_TYPE, msgspec.json.encode(Deleted()))]),
             StreamWrite(self._marker(id), 0, [encode_step(last)]),
@@ -212,6 +216,7 @@ class StepLog:
         await self._log.commit(writes, {self.stream(id): version}, new_id())
 
     def _marker(self, id: str) -> str:
+        """Return the name of the stream that holds the last step of a shrunk process."""
         return receipt_name(self._log.partition_of(self.stream(id)), "finished", self.stream(id))
 
 
@@ -227,5 +232,5 @@ def decode_step(stored: StoredEvent) -> Step:
 
 
 def digest(*parts: object) -> str:
-    """An id that depends only on `parts`."""
+    """Return a deterministic id for `parts`."""
     return hashlib.sha256(msgspec.json.encode(parts)).hexdigest()[:32]

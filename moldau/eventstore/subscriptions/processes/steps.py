@@ -1,25 +1,13 @@
-"""To rebuild the state of a process, the handlers run again on its events, and send nothing.
+"""Runs the steps of processes, so that each takes effect once, despite repeated deliveries and competing hosts.
 
-The process and its timeouts continue afterwards. A state is rebuilt in these cases:
+A step handles one event or timeout, called its trigger. Commands are not stored. Handlers are pure, so a host that
+finds an unfinished step derives its commands again, and finishes that step before it starts another.
 
-- One of its subjects was forgotten, or the personal fields of the handled events have changed.
-- Its type has lost or renamed a field, or no longer decodes the state.
-- Its type has a new field, and the state was rebuilt before, because your previous release may have dropped that field.
-  Otherwise a new field gets its default.
+A state is rebuilt by running the current handlers on all earlier triggers, without sending commands. This happens when
+a subject was forgotten, the personal fields have changed, or the stored state no longer fits its type.
 
-A rebuild runs the current handlers, so an edit to a handler, such as a new fee, also changes the rebuilt state. If a
-field changes its meaning but still decodes, rename it to cause a rebuild.
-
-A rebuild fails if a timeout has lost its handler, or a split event has another number of parts. It skips events without
-a handler and those of deleted streams with a warning, so handlers must accept a state that lacks them. If a handler
-raises, the new event is parked with that error, and the log names the old event.
-
-Implementation:
-Runs the steps of processes, each with one effect although deliveries repeat and hosts race.
-
-Commands are not stored. The handlers are pure, so whoever finds an unfinished step derives its commands again from the
-trigger, and finishes it before starting another. The same lets a state be rebuilt, with masks, after forgetting.
-A process whose events or commands were lost returns to its last valid step, and repeats the later ones that it can.
+If events or commands were lost, the process returns to its last valid step, and repeats the later steps whose triggers
+still exist.
 """
 
 from __future__ import annotations
@@ -67,9 +55,9 @@ from moldau.worker.failures import printable
 
 logger = logging.getLogger("moldau.eventstore")
 
-# A reminder under this name makes a process repeat its undone steps, although no event may come for it.
+# The name of an internal timeout that makes a process repeat its undone steps, even if no event arrives.
 REPAIR = "moldau.repair"
-_CHECKED_BYTES_MAX = 2000  # the comparison is slow, and a state starts small
+_CHECKED_BYTES_MAX = 2000  # larger states skip the slow exact comparison
 _AT_ONCE = Timeout(datetime.fromtimestamp(0, UTC), 0, "")
 
 # Called with a process id, and its timeouts that were set and that were removed.
@@ -84,6 +72,8 @@ class Revealed(NamedTuple):
 
 @dataclass(eq=False)
 class ProcessSteps:
+    """Runs, stores and repairs the steps of one process manager's processes."""
+
     name: str
     rules: ProcessRules[Any]
     parts: StoreParts
@@ -98,14 +88,17 @@ class ProcessSteps:
         self._history = StepHistory(self.parts, self.records, self.basis)
         self._states = StoredStates(self.parts, self.records)
         self._run_id = digest(new_id())[:12]
-        self.is_recovering = False  # steps may be lost whose commands were sent
+        self.is_recovering = False  # some commands may have been sent by steps that are lost
         self._queues = WriteQueues()
         self._checks_states = True
         markers = personal_markers(self.rules.event_rules.keys() & self.parts.codec.personal_types)
         self._markers = digest(markers)[:16] if markers else ""
 
     async def run(self, id: str, trigger: Trigger, event: Revealed | None, schedule: Schedule) -> None:
-        """Handle a trigger, unless it was handled, its timeout is no longer set, or the process has finished."""
+        """Handle an event or timeout in process `id`, after completing any steps that must come first.
+
+        The trigger is ignored if it was already handled, its timeout was cancelled, or the process has finished.
+        """
         expired: set[str] = set()
         async with self._queues.take(id):
             while True:
@@ -122,13 +115,13 @@ class ProcessSteps:
                     elif last is None or last.done:
                         return await self._begin(id, head, trigger, event, schedule)
                     elif trigger.timeout or await self._history.unhandled(id, head, trigger):
-                        own = event if last.trigger == trigger else None
-                        await self._finish(id, last, head, await self._record_id(id, head, last), own, schedule)
+                        known = event if last.trigger == trigger else None
+                        await self._finish(id, last, head, await self._record_id(id, head, last), known, schedule)
                     else:
                         return None
 
     async def discard(self, id: str, trigger: Trigger, schedule: Schedule) -> None:
-        """Record a trigger as handled. A step that it has begun is abandoned, and blocks the process no longer."""
+        """Record a trigger as handled without running it. Abandon its unfinished step, if there is one."""
         async with self._queues.take(id):
             while not (await self.records.head(id)).is_shrunk:
                 with suppress(Overtaken):
@@ -145,7 +138,7 @@ class ProcessSteps:
                     return
 
     async def load(self, id: str) -> Process[Any] | None:
-        """Return the process after its last finished step. Raises EventsLost."""
+        """Return the process after its last completed step, or None. Raise EventsLost if it depends on lost records."""
         last, version, *_ = await self.records.head(id)
         if last is None or not (last.number or last.redo):
             return None
@@ -156,11 +149,11 @@ class ProcessSteps:
                 f"process {id!r} is not valid: {loss}. Run {self.name} with skip_deleted=True to repair it"
             )
         state, _ = await self._state(id, last, version)
-        timeouts = {name: each.due for name, each in last.timeouts.items()}
+        timeouts = {name: timeout.due for name, timeout in last.timeouts.items()}
         return Process(id, state, last.now, timeouts, finished=last.finished)
 
     async def check(self, id: str, schedule: Schedule) -> None:
-        """Undo a process's steps that depend on lost records, and schedule its timeouts again. Calls no handler."""
+        """Undo a process's steps that depend on lost records, and reschedule its timeouts. No handler is called."""
         async with self._queues.take(id):
             try:
                 last = (await self._valid_head(id, schedule)).step
@@ -170,7 +163,10 @@ class ProcessSteps:
                 await schedule(id, {} if last is None else last.timeouts, {})
 
     async def shrink(self, id: str) -> None:
-        """Replace a finished process's steps with a marker, unless forgetting may need them to rebuild its state."""
+        """Replace a finished process's steps with a marker.
+
+        A state with personal values keeps its steps, because it must be rebuilt if a subject is forgotten.
+        """
         last, version, *_ = head = await self.records.head(id)
         if last is None or head.is_shrunk or not (last.done and last.finished) or await self._history.loss(last):
             return
@@ -183,9 +179,11 @@ class ProcessSteps:
 
     @property
     def _verified(self) -> str:
+        """A token for steps that this run has checked for losses. It changes whenever a loss may have occurred."""
         return f"{self._run_id}.{self.basis.epoch}"
 
     async def _valid_head(self, id: str, schedule: Schedule, record_id: str = "") -> Head:
+        """Return a process's last record, after undoing any steps that depend on lost records."""
         while True:
             head = await self.records.head(id, record_id)
             await self.basis.verify()
@@ -202,6 +200,7 @@ class ProcessSteps:
                 logger.warning("process manager %s has undone steps of process %r: %s", self.name, id, loss)
 
     async def _undo(self, id: str, last: Step, version: int, schedule: Schedule) -> None:
+        """Reset a process to its last valid step, and schedule the later steps to run again."""
         valid, at, redo = await self._history.before_loss(id, last, version)
         if valid is None:
             valid = Step(0, Trigger(0), last.now, done=True)
@@ -214,7 +213,7 @@ class ProcessSteps:
         await self.records.append(id, structs.replace(valid, discarded=True, undone=undone, redo=tuple(redo)), version)
 
     async def _redo(self, id: str, head: Head, last: Step, schedule: Schedule) -> None:
-        """Run an undone step again. It keeps its number and time, and so the ids of its commands and timeouts."""
+        """Run the next undone step again. It keeps its number and time, so its commands and timeouts keep their ids."""
         old, rest = await self.records.at(id, last.redo[0]), last.redo[1:]
         step, unhandled = self._next_step(head, old.trigger), await self._history.unhandled(id, head, old.trigger)
         if step is None or unhandled is None:
@@ -227,7 +226,10 @@ class ProcessSteps:
         )
 
     async def _fired_before(self, id: str, head: Head, trigger: Trigger, event: Revealed | None) -> Trigger | None:
-        """Return a pending timeout whose lost step sent a command before this event, which must not cancel it now."""
+        """Return a pending timeout that had already fired before `event`, in a step that is now lost, or None.
+
+        The receipts of the timeout's commands show this. It must fire again first, or the event could cancel it.
+        """
         if not self.is_recovering or event is None or head.step is None or not head.step.done:
             return None
         for name, timeout in sorted(head.step.timeouts.items(), key=lambda item: item[1].due):
@@ -235,7 +237,7 @@ class ProcessSteps:
             if step is None or (unhandled := await self._history.unhandled(id, head, step.trigger)) is None:
                 continue
             state, _ = await self._state(id, step, head.version)
-            process = Process(id, state, step.now, {name: each.due for name, each in step.timeouts.items()})
+            process = Process(id, state, step.now, {name: timer.due for name, timer in step.timeouts.items()})
             with suppress(Exception):  # a handler that fails has sent nothing
                 self.rules.expire(process, name)
             step = structs.replace(step, key=unhandled.key, command_names=unhandled.command_names)
@@ -252,6 +254,10 @@ class ProcessSteps:
     # -- one step
 
     async def _begin(self, id: str, head: Head, trigger: Trigger, event: Revealed | None, schedule: Schedule) -> None:
+        """Run a new step for a trigger, if the process still needs one.
+
+        Raise NeedsOperator if a skipped event arrives after the process has moved on.
+        """
         step = self._next_step(head, trigger)
         is_late = event is not None and event.is_late and _has_passed(head, trigger, event.recorded.time_ms)
         if step is None and not is_late:
@@ -269,6 +275,9 @@ class ProcessSteps:
         await self._finish(id, step, head, unhandled.id, event, schedule)
 
     def _next_step(self, head: Head, trigger: Trigger) -> Step | None:
+        """Return the initial record of a trigger's step, or None if the process has finished or the timeout
+        is stale.
+        """
         if (last := head.step) is None:
             is_void = trigger.timeout or head.is_shrunk
             return None if is_void else Step(1, trigger, self.clock(), verified=self._verified)
@@ -293,17 +302,20 @@ class ProcessSteps:
         )
 
     async def _record_id(self, id: str, head: Head, step: Step) -> str:
+        """Return the id for a step's final record, or "" if its trigger was already handled."""
         unhandled = await self._history.unhandled(id, head, step.trigger)
         return "" if unhandled is None else unhandled.id
 
     async def _abandon(self, id: str, step: Step, version: int, record_id: str) -> None:
-        timeouts = {name: each for name, each in step.timeouts.items() if name != step.trigger.timeout}
+        """Store a step as discarded, which leaves the state unchanged and removes the timeout that triggered it."""
+        timeouts = {name: timeout for name, timeout in step.timeouts.items() if name != step.trigger.timeout}
         abandoned = structs.replace(step, done=True, discarded=True, timeouts=timeouts)
         await self.records.append(id, abandoned, version, record_id)
 
     async def _finish(
         self, id: str, step: Step, head: Head, record_id: str, event: Revealed | None, schedule: Schedule
     ) -> None:
+        """Run a step to completion: call its handler, send its commands, schedule timeouts and store the state."""
         version, is_new = head.version, step is not head.step
         state, before = await self._state(id, step, version)
         subjects = set(before.subjects)
@@ -311,16 +323,16 @@ class ProcessSteps:
             with suppress(TypeError):  # the handler may replace a default that does not fit its type
                 before = StateText(self.rules.encode_state(state).decode())
                 step = await self._states.write(structs.replace(step, markers=self._markers), before)
-        process = Process(id, state, step.now, {name: each.due for name, each in step.timeouts.items()})
+        process = Process(id, state, step.now, {name: timeout.due for name, timeout in step.timeouts.items()})
         if (cause := await self._trigger(process, step, event, subjects)) is None:
             await self._abandon(id, step, version, record_id)
             return
-        after = self.rules.encode_state(process.state)  # what is sure to fail does so before any effect
+        after = self.rules.encode_state(process.state)  # validate the state and the targets before any effect
         self._check_state(id, process.state, after)
         for sent in process.commands:
             self.sender.store_of(sent)
         keys = self._keys(process, step)
-        if is_new and not subjects:  # a checksum would outlast forgetting
+        if is_new and not subjects:  # a checksum of personal values could not be erased
             step = structs.replace(step, command_order=order_of(process.commands))
         if not is_new and process.commands and step.trigger.partition < 0:
             self._warn(
@@ -343,7 +355,7 @@ class ProcessSteps:
             done = structs.replace(done, was_rebuilt=True)
         done = await self._states.write(done, StateText(after.decode(), frozenset(subjects)), before.json)
         await self.records.append(id, done, version, record_id)
-        await schedule(id, {}, {name: each for name, each in step.timeouts.items() if timeouts.get(name) != each})
+        await schedule(id, {}, {name: old for name, old in step.timeouts.items() if timeouts.get(name) != old})
 
     async def _trigger(
         self, process: Process[Any], step: Step, event: Revealed | None, subjects: set[str]
@@ -353,9 +365,9 @@ class ProcessSteps:
         if trigger.timeout:
             process.timeouts.setdefault(trigger.timeout, step.now)  # in a rebuild, the handlers may have changed
             self.rules.expire(process, trigger.timeout)
-            own = f"{self.name}/{process.id}/{trigger.timeout}"
+            timeout_id = f"{self.name}/{process.id}/{trigger.timeout}"
             timeout = step.timeouts.get(trigger.timeout)
-            return {CORRELATION_ID: timeout.correlation_id if timeout else own, CAUSATION_ID: own}
+            return {CORRELATION_ID: timeout.correlation_id if timeout else timeout_id, CAUSATION_ID: timeout_id}
         if event is not None:
             subjects |= event.subjects
         events = [event.recorded] if event else await self._read_events(process.id, trigger, subjects)
@@ -368,6 +380,7 @@ class ProcessSteps:
     async def _send_commands(
         self, process: Process[Any], step: Step, version: int, keys: CommandKeys, correlation_id: str, *, is_new: bool
     ) -> tuple[Step, int]:
+        """Send a step's commands and handle their rejections. Return the updated step and the stream's version."""
         for key, sent in keys:
             if len(keys.names) != len(step.command_names):
                 step = structs.replace(step, command_names=keys.names)
@@ -377,7 +390,8 @@ class ProcessSteps:
             if isinstance(outcome, Exception):
                 if not self.rules.handles(sent, outcome):
                     raise outcome
-                # Stored first: a host to which the confirmed rejection looks like a success then fails to append.
+                # Store the rejection before confirming it. A host that mistakes the receipt for a success then gets a
+                # conflict when it appends.
                 reason = (type(outcome).__name__, "" if self.sender.is_private else printable(str(outcome)))
                 step = structs.replace(step, rejections={**step.rejections, key: reason})
                 version = await self.records.append(process.id, step, version)
@@ -402,7 +416,10 @@ class ProcessSteps:
     # -- states
 
     def _check_state(self, id: str, state: Any, data: bytes) -> None:
-        """It only warns, because an equal state of another form is often harmless, and earlier releases accept it."""
+        """Warn once if a state changes when it is stored and read back.
+
+        This is not an error, because such a change is often harmless, and earlier releases accepted it.
+        """
         if not self._checks_states or len(data) > _CHECKED_BYTES_MAX:
             return
         with suppress(ValueError):  # such a state is rebuilt
@@ -411,7 +428,10 @@ class ProcessSteps:
                 self._warn(id, f"will get another state at its next step: {problem}")
 
     async def _state(self, id: str, step: Step, version: int) -> tuple[Any, StateText]:
-        """Return the state after the steps that are done at `version`. A rebuilt one has no JSON."""
+        """Return a process's state at `version`, together with its stored text.
+
+        If the stored state is unusable, it is rebuilt by repeating the earlier steps, and the text has no JSON.
+        """
         text = await self._states.read(id, step, version)
         if text.json and version == DELETED_VERSION:  # it cannot be rebuilt, and no handler gets it
             with suppress(ValueError):
@@ -441,7 +461,10 @@ class ProcessSteps:
         return process.state, StateText("", frozenset(subjects))
 
     async def _read_events(self, id: str, trigger: Trigger, subjects: set[str]) -> list[Recorded]:
-        """There are several if an upcaster now splits an event that the process has had whole."""
+        """Read and decode a trigger's event. Return an empty list if its stream was deleted.
+
+        There are several events if an upcaster now splits a record that the process originally handled as a whole.
+        """
         if (stored := await self._history.event(trigger)) is None:
             logger.warning(
                 "process manager %s: process %r continues without version %d of the deleted stream %r, and without "
@@ -465,17 +488,20 @@ def _is_only_command(step: Step, process: Process[Any]) -> bool:
 
 
 def _due_before(last: Step | None, trigger: Trigger, expired: set[str]) -> Trigger | None:
-    """Return a timeout that must fire before this one. Its reminder may be in another partition."""
-    if last is None or not last.done or (own := last.timeouts.get(trigger.timeout)) is None:
+    """Return a timeout that is due before the timeout `trigger` and must fire first, or None.
+
+    The order needs this check, because the two timeouts may be scheduled in different partitions.
+    """
+    if last is None or not last.done or (this := last.timeouts.get(trigger.timeout)) is None:
         return None
     due, name = min((timeout.due, name) for name, timeout in last.timeouts.items() if name not in expired)
-    if due >= own.due or own.step != trigger.version or (own.digest and trigger.digest not in (0, own.digest)):
+    if due >= this.due or this.step != trigger.version or (this.digest and trigger.digest not in (0, this.digest)):
         return None
     return Trigger(last.timeouts[name].step, timeout=name, partition=trigger.partition)
 
 
 def _has_passed(head: Head, trigger: Trigger, time_ms: int) -> bool:
-    """Return whether a process has taken a step that belongs after an event."""
+    """Return whether a process has already taken a step that should have come after the event `trigger`."""
     if head.step is None or not head.step.number:
         return False
     if head.step.newest_events.get(trigger.partition, trigger).offset > trigger.offset:
@@ -493,11 +519,11 @@ def _beyond_repair(id: str, loss: str) -> str:
 def _timeouts(
     process: Process[Any], step: Step, cause: Mapping[str, str]
 ) -> tuple[dict[str, Timeout], dict[str, Timeout]]:
-    """The timeouts after a step, and those of them that it has set."""
+    """Return all timeouts that are pending after a step, and separately the ones that the step has set."""
     kept = {
-        name: each
-        for name, each in step.timeouts.items()
-        if process.timeouts.get(name) == each.due and name != step.trigger.timeout
+        name: timeout
+        for name, timeout in step.timeouts.items()
+        if process.timeouts.get(name) == timeout.due and name != step.trigger.timeout
     }
     added = {
         name: Timeout(due, step.number, cause[CORRELATION_ID], step.trigger.digest)

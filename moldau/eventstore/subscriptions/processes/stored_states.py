@@ -1,20 +1,9 @@
-"""The state of a process is stored as JSON with its steps, in the topic `TOPIC-processes`.
+"""Stores a process's state in its step records, in full or as a patch, and reads it back.
 
-The topic needs the same rights as `TOPIC-parked`. On Apache Kafka, it is read through a local index. A step adds one
-record, a second if it sends commands or sets a timeout, one for each rejection, and two small ones for each timeout.
+A large state is stored in full only when the records since the last full copy add up to about its size. Storage
+therefore grows with the changes, and a load reads only a small multiple of the state.
 
-A large state is mostly stored as its changes. The whole state must still fit into one record, and each step decodes and
-encodes it. A value that JSON changes, such as a `Counter` or a shared object, causes a warning.
-
-If events with personal fields have reached a process, its state is encrypted under the keys of all their subjects. Each
-step names those subjects, so keep their number small. Process ids and the names and times of timeouts are not
-encrypted. Steps from before a field became personal still contain its plain value.
-
-Implementation:
-Puts a process's state into its steps, whole or as a patch, and reads it back.
-
-A large state is stored whole only when the steps since the last whole one have about its size. So the stored bytes grow
-with the changes, and a load reads a small multiple of the state.
+A state that depends on personal values is encrypted under the keys of all their subjects.
 """
 
 from __future__ import annotations
@@ -39,7 +28,10 @@ class StateText(NamedTuple):
 
 
 def carried(step: Step, version: int) -> Step:
-    """Return the record at `version` as one that follows it with the same state."""
+    """Return a copy of the step at `version` to use as the next record, with the same state.
+
+    A large state is not copied. The result refers to it through `base`.
+    """
     if len(step.state) + len(step.sealed) > _SMALL_CHARS:
         return structs.replace(step, state="", sealed=b"", base=version)
     return structs.replace(step, patch="", sealed_patch=b"")
@@ -49,11 +41,11 @@ class StoredStates:
     def __init__(self, parts: StoreParts, log: StepLog) -> None:
         self._parts = parts
         self._log = log
-        self._cache: dict[str, str] = {}  # plain texts by their digest, so that no restore can outdate one
+        self._cache: dict[str, str] = {}  # keyed by the text's digest, so a restore cannot make an entry stale
         self._cached_chars = 0
 
     async def read(self, id: str, step: Step, version: int) -> StateText:
-        """Return the state of the record at `version`, or of one that is `carried` from it."""
+        """Return a step's state, decrypted and with all patches up to `version` applied."""
         if not step.base:
             return await self._open(step.state, step.sealed)
         if cached := self._take(step.state_digest):
@@ -70,7 +62,10 @@ class StoredStates:
         return text
 
     async def write(self, step: Step, text: StateText, before: str = "") -> Step:
-        """Return the step with another state. `before` is the JSON that it has now, or "" to store the state whole."""
+        """Return a copy of the step with `text` as its state.
+
+        If `before` holds the previous JSON, a large state may be stored as a patch against it.
+        """
         is_large = len(text.json) > _SMALL_CHARS
         key = self._remember(text.json) if is_large and not text.subjects else ""
         step = structs.replace(step, state="", sealed=b"", patch="", sealed_patch=b"", state_digest=key)
@@ -84,11 +79,13 @@ class StoredStates:
         return structs.replace(step, state=plain, sealed=sealed, base=0, patched_chars=0)
 
     async def _seal(self, text: str, subjects: frozenset[str]) -> tuple[str, bytes]:
+        """Return `(plain, encrypted)` with at most one of them set. Both are empty if a subject is forgotten."""
         if subjects and self._parts.privacy is not None:
             return "", await self._parts.privacy.seal(subjects, text.encode()) or b""
         return text, b""
 
     async def _open(self, plain: str, sealed: bytes) -> StateText:
+        """Return the plain text, or else decrypt `sealed`. The result is empty if a subject is forgotten."""
         if not sealed or self._parts.privacy is None:
             return StateText(plain)
         await self._parts.privacy.keyring.refresh()

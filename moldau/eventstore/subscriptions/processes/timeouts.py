@@ -1,14 +1,6 @@
-"""A timeout fires once, at or after its time, by the clock of the host that owns its partition.
+"""Runs a process manager on one partition: handles its events, and fires the timeouts that they have set.
 
-The host checks four times a second. The timeouts of a process fire in the order of their times. If a timeout's handler
-keeps failing, the timeout is parked under its process id. The later timeouts are then parked when they are due.
-
-A new owner reads about two records for each pending timeout. Pending timeouts take memory. A cancelled timeout is freed
-at once, or at its due time if an event of another partition cancelled it. Processes take no memory, apart from a cache
-of about 8 MB for large states.
-
-Implementation:
-A process manager's work on one partition: its events, and the timeouts that were set while handling them.
+A timeout fires at or after its time, by the clock of the host that owns the partition.
 
 Pending timeouts are listed in the table `NAME/TOPIC_ID/timeouts/PARTITION` of `TOPIC-processes`, so a new owner finds
 them without reading any process. An entry is only a reminder: the process's own stream decides whether it fires.
@@ -45,7 +37,7 @@ from moldau.eventstore.subscriptions.table import StreamTable
 
 logger = logging.getLogger("moldau.eventstore")
 
-_SPARE_ENTRIES = 64  # of cancelled timeouts in the heap
+_SPARE_ENTRIES = 64  # cancelled timeouts that the heap may hold before it is rebuilt
 _SHRINK_EVERY_S = 60.0
 _CHECKED_MAX = 10_000  # process ids that `recover` remembers
 
@@ -101,7 +93,10 @@ class ProcessPartition(Handling):
         await self._steps.discard(entry.lane, trigger, self._schedule)
 
     async def recover(self, start: Start) -> None:
-        """Check the processes with steps that the checkpoint does not cover. No further event may come for them."""
+        """Check the processes with steps after the checkpoint, and undo steps that depend on lost records.
+
+        This cannot wait for their next event, because none may come.
+        """
         steps, checked = self._steps, set[str]()
         steps.is_recovering |= start.follows_loss
         await self._reminders.refresh()
@@ -118,6 +113,7 @@ class ProcessPartition(Handling):
                     await steps.check(id, self._schedule)
 
     async def run(self) -> None:
+        """Fire timeouts as they become due, and shrink finished processes. With `once`, handle only what is due now."""
         context = self._worker.context
         if context.once:
             now = self._steps.clock()
@@ -150,13 +146,14 @@ class ProcessPartition(Handling):
             await self._fire_due(now)
 
     async def _wait_for_events(self) -> None:
-        """An event that cancels a timeout may be waiting in the log, above all after downtime."""
+        """Wait until all current events are handled, because one of them may cancel a due timeout."""
         context = self._worker.context
         end = context.last_offsets or await end_offsets(context.parts.log)
         while not await context.has_reached(end) or (context.once and self._worker.is_replaying):
             await asyncio.sleep(context.group.poll_s / 5)
 
     async def _refresh_holds(self) -> None:
+        """Look up which processes are blocked by parked events, and requeue the waiting timeouts of all others."""
         for table in self._backlogs:
             await table.refresh()
         holds = [hold for table in self._backlogs for hold in table.values() if isinstance(hold, Hold)]
@@ -174,6 +171,7 @@ class ProcessPartition(Handling):
             self._remember(key, self._waiting.pop(key))
 
     def _may_be_of_any_process(self, hold: Hold) -> bool:
+        """Return whether the process of a parked event is unknown, because `correlate` could not determine it."""
         if (name := hold.unrouted_type) is None:
             return False
         codec, rules = self._steps.parts.codec, self._steps.rules.event_rules
@@ -194,6 +192,7 @@ class ProcessPartition(Handling):
         await attempts.write(lambda: {parked.key: None})
 
     async def _step(self, id: str, trigger: Trigger, event: Revealed | None = None) -> None:
+        """Run a step. Wrap outages and data loss, so that they do not count as failures of the handler."""
         try:
             await self._steps.run(id, trigger, event, self._schedule)
         except MoldauError as error:
@@ -203,10 +202,11 @@ class ProcessPartition(Handling):
 
     def _has_due(self, now: datetime) -> bool:
         if len(self._heap) > 2 * len(self._reminders) + _SPARE_ENTRIES:
-            self._heap = sorted((each.due, key) for key, each in self._reminders.items())
+            self._heap = sorted((reminder.due, key) for key, reminder in self._reminders.items())
         return bool(self._heap) and self._heap[0][0] <= now
 
     async def _fire_due(self, now: datetime) -> None:
+        """Start a task for each due timeout. Postpone the timeouts of processes that a parked event blocks."""
         worker = self._worker
         while self._has_due(now):
             if len(self._firing) >= worker.context.options.buffer:
@@ -230,14 +230,15 @@ class ProcessPartition(Handling):
         del self._firing[key]
 
     async def _schedule(self, id: str, added: Mapping[str, Timeout], removed: Mapping[str, Timeout]) -> None:
+        """Store reminders for a process's `added` timeouts, and delete the reminders of `removed` ones."""
         if added:
             new = {
-                self._subject(id, name, each.step).key: Reminder(id, name, each.step, each.due, each.digest)
-                for name, each in added.items()
+                self._subject(id, name, timer.step).key: Reminder(id, name, timer.step, timer.due, timer.digest)
+                for name, timer in added.items()
             }
             await self._reminders.update(lambda: {key: new[key] for key in new if self._reminders.get(key) != new[key]})
         if removed:
-            await self._remove([self._subject(id, name, each.step).key for name, each in removed.items()])
+            await self._remove([self._subject(id, name, timer.step).key for name, timer in removed.items()])
 
     async def _remove(self, keys: list[str]) -> None:
         await self._reminders.update(lambda: {key: None for key in keys if self._reminders.get(key)})
@@ -246,4 +247,5 @@ class ProcessPartition(Handling):
         heapq.heappush(self._heap, (reminder.due, key))
 
     def _subject(self, id: str, name: str, step: int) -> Parked:
+        """Return the entry that would be stored if this timeout were parked."""
         return Parked(id, step, self._worker.partition, -1, "timeout", timeout=name)
