@@ -57,7 +57,10 @@ DRAIN_STEP_S = 0.01
 
 
 class BrokerServer:
-    """One node of a cluster, on the running event loop. `failed` is set when it cannot continue; `failure` says why."""
+    """One broker or controller node, on the running event loop.
+
+    The event `failed` is set when the node cannot continue, and `failure` then says why.
+    """
 
     def __init__(self, env: NodeEnvironment) -> None:
         self.env = env
@@ -65,7 +68,7 @@ class BrokerServer:
         metrics_endpoint(self.configs.broker)  # rejects a bad address before any directory is opened
         self.failed = asyncio.Event()
         self.failure = ""
-        self.on_left: Callable[[], None] = lambda: None  # it has left the cluster, and is to be stopped
+        self.on_left: Callable[[], None] = lambda: None  # stops the node after it has left the cluster
         self.joining = False  # startup is waiting for other nodes
         self._catching_up = False  # catching up with the metadata: images may be stale and are not applied
         self._ticker: Ticker | None = None
@@ -80,7 +83,7 @@ class BrokerServer:
     # -- startup: as a single node, as a broker in a cluster, or as a controller only
 
     async def start(self) -> None:
-        """Recover the logs, join the cluster, open the listeners. Cleans up on ConfigError and StorageError."""
+        """Recover the logs, join the cluster and open the listeners. Clean up if any step fails."""
         try:
             await self._start()
         except BaseException:
@@ -93,6 +96,7 @@ class BrokerServer:
             self.joining = False
 
     async def _start(self) -> None:
+        """Create the node's parts, load the metadata, and then start alone or join the cluster."""
         env, config = self.env, self.configs.broker
         formatter = create_formatter(config, env.files, env.clock, env.random)
         self.directories, identity = open_directories(config, formatter, env.log_directory)
@@ -128,7 +132,7 @@ class BrokerServer:
         self.directories.resume_moves()
 
     def _make_remote_log_manager(self) -> None:
-        """Raises ConfigError, StorageError."""
+        """Set up tiered storage if it is enabled. Raise ConfigError or StorageError if it cannot start."""
         if not self.configs.remote.enabled:
             return
         from moldau.core.server.remote.manager import RemoteLogManager  # most brokers never need it
@@ -139,6 +143,7 @@ class BrokerServer:
             raise StorageError(f"tiered storage cannot start: {error}") from error
 
     def _make_replica_manager(self) -> ReplicaManager:
+        """Create the replica manager and connect it to the other parts of the node."""
         env, config, lifecycle = self.env, self.configs.broker, self.member.lifecycle
         replicas = ReplicaManager(config.node_id, self.directories, self.live.view.log_config)
         replicas.validation_queues = ValidationQueues(env.recoder, env.clock, config.recoder_bytes_max)
@@ -162,6 +167,7 @@ class BrokerServer:
         return replicas
 
     async def _start_single_node(self) -> None:
+        """Start a broker that is also the only voter, and so needs to wait for no other node."""
         registration = self.member.local_registration(self.directories)
         outcome = await wait_for_pending(self.controller.start(registration))
         if isinstance(outcome, Refusal):
@@ -217,7 +223,11 @@ class BrokerServer:
         return f"{self.directories.metadata.path}/{RESTORED_FILE}"
 
     def _apply_to_restored(self, backup: MetadataImage) -> None:
-        """Apply the first image, minding reassignments that ended between the nodes' backups. Raises StorageError."""
+        """Apply the first metadata image on a node that was restored from a backup.
+
+        A reassignment that ended between the backups of two nodes can leave replicas incomplete. If records are lost as
+        a result, raise StorageError until the operator has deleted the marker file.
+        """
         image, files = self.controller.image, self.env.files
         self.storage.keep_unassigned_partitions()
         self.replicas.incomplete = restored_node.incomplete_replicas(backup, image, self.configs.broker.node_id)
@@ -234,20 +244,24 @@ class BrokerServer:
             raise ConfigError(problem)
 
     def _check_partitions(self) -> None:
-        """With current metadata: set stray partitions aside; warn about missing ones and ignored settings."""
+        """Set stray partitions aside, and warn about missing data and ignored settings.
+
+        The metadata must be current when this is called.
+        """
         self.directories.rename_strays(partial(self.replicas.is_assigned_here, self.controller.image))
         warn_about_missing_log_dirs(self.controller.image, self.configs.broker.node_id)
         warn_about_kafka_segments(self.controller.image)
-        given = self.configs.given.get(MIN_ISR_CONFIG)
-        minimum = overriding_min_isr(self.controller.image, given)
+        configured = self.configs.given.get(MIN_ISR_CONFIG)
+        minimum = overriding_min_isr(self.controller.image, configured)
         if minimum is not None:
             log.warning(
                 "%s=%s has no effect: %s was set for the whole cluster, at its first start or later. To change it: "
                 "moldau cluster alter --default --set %s=%s",
-                *(MIN_ISR_CONFIG, given, minimum, MIN_ISR_CONFIG, given),
+                *(MIN_ISR_CONFIG, configured, minimum, MIN_ISR_CONFIG, configured),
             )
 
     def _assemble(self, stored: MetadataImage | None) -> None:
+        """Create the request handlers and the listeners. `stored` is the metadata on disk, for early logins."""
         self.handling = RequestHandling(
             self.env, self.live, self.controller, self.member, self.replicas, self.coordinators, stored
         )
@@ -259,6 +273,7 @@ class BrokerServer:
         self._is_assembled = True
 
     def _start_ticking(self) -> None:
+        """Start the timer that drives the periodic work of all parts."""
         handling, listeners = self.handling, self.listeners
         status_log = StatusLog(self.configs.broker.status_log_interval_ms, self._status)
         # Separate callbacks, so that one that fails does not block the others.
@@ -276,7 +291,7 @@ class BrokerServer:
     # -- running
 
     def time_moved(self) -> None:
-        """Run due timers now. For tests that advance the clock."""
+        """Run the timers that are due. Tests call this after advancing the clock."""
         if self._ticker is not None:
             self._ticker.run_now()
 
@@ -286,7 +301,7 @@ class BrokerServer:
             self.listeners.tls.reload()
 
     def state(self) -> dict[str, object]:
-        """Diagnostics for a bug report that the Kafka protocol does not expose."""
+        """Return diagnostics that the Kafka protocol does not expose, for a bug report."""
         return process_diagnostics(self.configs, self.directories, self.controller, self.env.loop)
 
     def _status(self) -> BrokerStatus:
@@ -312,6 +327,7 @@ class BrokerServer:
             self.listeners.tls.load(configs.tls)
 
     def _image_changed(self, image: MetadataImage, before: MetadataImage) -> None:
+        """Apply a new metadata image to all parts of the node."""
         if problem := missing_authorizer(self.configs.broker, image):
             self._fail(problem)
             return
@@ -343,7 +359,7 @@ class BrokerServer:
     # -- stopping
 
     async def stop(self, *, keep: bool = True) -> bool:
-        """Drain, flush and close. True if everything is on disk and the clean shutdown marker is written.
+        """Drain, flush and close the node. Return whether all data and the clean shutdown marker are on disk.
 
         Draining gets half of the shutdown timeout, the disk the other half. `keep=False` means that the data is about
         to be removed, so no time is spent on preparing the next start.

@@ -1,8 +1,9 @@
 """Writes the audit log of a running broker.
 
-    trail --> journal (hash chain) --> files, in their own thread --> topic --> removed from the trail
+    event queue (`trail`) --> journal (hash chain) --> files, in their own thread --> audit topic
 
-One batch is in flight at a time. A failed write is retried in order while new events accumulate in the trail.
+Events leave the queue only after the last step. One batch is in flight at a time. A failed write is retried in order,
+while new events accumulate in the queue.
 """
 
 from __future__ import annotations
@@ -42,7 +43,10 @@ HEADERS = (("content-type", CONTENT_TYPE.encode()),)
 
 
 class AuditorDependencies(NamedTuple):
-    """What the auditor needs from its broker. `later` schedules a call in ms; `partition` finds the audit topic's."""
+    """The parts of the broker that the auditor uses.
+
+    `later(delay_ms, callback)` schedules a call. `partition(topic)` returns the local partition of the audit topic.
+    """
 
     files: Files
     clock: Clock
@@ -52,7 +56,10 @@ class AuditorDependencies(NamedTuple):
 
 
 class Auditor:
-    """Raises StorageError where the directory cannot be used."""
+    """Writes queued audit events to the audit files and the audit topic.
+
+    The constructor raises StorageError if the audit directory cannot be used.
+    """
 
     def __init__(self, config: AuditConfig, maker: AuditEventFactory, around: AuditorDependencies) -> None:
         self._config = config
@@ -78,13 +85,14 @@ class Auditor:
         self.trail.tick(now_ms)
 
     def close(self) -> Pending[bool]:
-        """Add the final event. Completes when everything is written."""
+        """Queue the final event, and return a Pending that completes when all events are written."""
         closing: Pending[bool] = Pending()
         self._closing = closing
         self.trail.closed()
         return closing
 
     def _wake(self) -> None:
+        """Schedule a write, unless one is already scheduled or running."""
         if not self._busy:
             self._busy = True
             self._around.later(0 if self._closing is not None else LINGER_MS, self._write_next)
@@ -103,8 +111,9 @@ class Auditor:
             self._closing.complete(True)
 
     def _write(self, events: list[bytes], writes: list[AuditWrite]) -> None:
+        """Write a batch to the audit files in the worker thread, and then to the audit topic."""
         files = self._files
-        lines = [line[:-1] for each in writes for line in each.lines]
+        lines = [line[:-1] for write in writes for line in write.lines]
         if files is None:
             self._publish(events, lines)
             return
@@ -118,7 +127,7 @@ class Auditor:
         self._around.worker.submit(lambda: files.write(writes), written)
 
     def _publish(self, events: list[bytes], lines: list[bytes]) -> None:
-        """Append the lines that are not in the audit topic yet."""
+        """Append the lines to the audit topic, and finish the batch once they are committed."""
         if not self._config.topic:
             self._done(events)
             return
@@ -147,6 +156,7 @@ class Auditor:
         )
 
     def _done(self, events: list[bytes]) -> None:
+        """Remove the written events from the queue and start the next batch."""
         if self.trail.failing:
             log.info("the audit log can be written again")
         self.trail.failing = False
@@ -154,6 +164,7 @@ class Auditor:
         self._write_next()
 
     def _failed(self, why: str, again: Callable[[], None]) -> None:
+        """Mark the audit log as failing and schedule `again` as a retry."""
         if not self.trail.failing:
             log.error("the audit log cannot be written: %s", why)
         self.trail.failing = True
@@ -161,7 +172,7 @@ class Auditor:
 
 
 def _append(partition: Partition, lines: list[bytes], now_ms: int) -> int:
-    """Append as many lines as fit in one batch and return their number. Raises KafkaError."""
+    """Append the first lines as one batch that fits the topic's size limit, and return their count."""
     count = len(lines)
     while True:
         batch = build_batch([Record(at, now_ms, None, line, HEADERS) for at, line in enumerate(lines[:count])])
@@ -182,16 +193,16 @@ def create_auditor(
     around: tuple[Files, Callable[[str], Executor]],
     run: str,
 ) -> Auditor | None:
-    """Create the auditor and wrap the table's handlers; None if the audit log is disabled."""
+    """Create the auditor and connect it to the handlers. Return None if the audit log is disabled."""
     if not configs.enabled:
         return None
     files, make_worker = around
 
     def partition(name: str) -> Partition | None:
-        found = services.replicas.get(name, 0)
-        if found is None:
+        replica = services.replicas.get(name, 0)
+        if replica is None:
             services.controller.ensure_topics([name])
-        return found
+        return replica
 
     def later(ms: int, call: Callable[[], None]) -> None:
         services.loop.call_later(ms / 1000, call)

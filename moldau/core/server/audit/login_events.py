@@ -21,7 +21,10 @@ def login_succeeded(ctx: ClientIdentity, mechanism: str) -> None:
 
 
 def tls_login_succeeded(ctx: ClientIdentity, principal: str) -> None:
-    """Set and record the principal from a client certificate. Raises PermissionError while logins are blocked."""
+    """Set the connection's principal from its client certificate, and audit the login.
+
+    Raise PermissionError while a full audit log blocks logins.
+    """
     if not login_allowed(ctx):
         raise PermissionError("the audit log cannot be written")
     ctx.principal = principal
@@ -29,13 +32,13 @@ def tls_login_succeeded(ctx: ClientIdentity, principal: str) -> None:
 
 
 def login_allowed(ctx: ClientIdentity) -> bool:
-    """False while the audit log is full and configured to block logins."""
+    """Return False while the audit log is full and configured to block logins."""
     trail = ctx.services.audit
     return trail is None or not trail.full
 
 
 def login_failed(ctx: ClientIdentity, mechanism: str, why: str, claimed: str | None = None) -> None:
-    """Record a failed login. `claimed`: the existing user that the client claimed to be.
+    """Audit a failed login. `claimed` is the user that the client claimed to be, if that user exists.
 
     An unknown user name is omitted, because it may be a password entered in the wrong field.
     """
@@ -54,6 +57,7 @@ def login_failed(ctx: ClientIdentity, mechanism: str, why: str, claimed: str | N
 
 
 def _tenant_field(ctx: ClientIdentity, principal: str) -> dict[str, str]:
+    """Return the `tenant` field of an audit event, or no field if the principal has no tenant."""
     if USER_SEPARATOR not in principal:
         return {}
     tenant = tenant_of_principal(ctx.services.controller.image.tenants, principal)
@@ -61,7 +65,7 @@ def _tenant_field(ctx: ClientIdentity, principal: str) -> dict[str, str]:
 
 
 def peer_fields(ctx: ClientIdentity) -> dict[str, Any]:
-    """The client's identity and address, as event fields."""
+    """Return the client's identity and address as fields of an audit event."""
     fields = {"principal": ctx.principal, "host": ctx.client_host, "listener": ctx.listener_name}
     fields |= _tenant_field(ctx, ctx.principal)
     return fields if ctx.client_id is None else {**fields, "client_id": ctx.client_id[:CLIENT_ID_MAX]}

@@ -1,4 +1,4 @@
-"""The content of the audit events about the balancer's moves. Pure."""
+"""Builds the audit events for the balancer's partition moves."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from moldau.security.tenants.tenant import NAME_SEPARATOR
 
 
 def move_event(event: MoveEvent, place: Place, move: LastMove, tenants: Container[str]) -> dict[str, Any]:
-    """It names the tenant that owns the topic, if there is one."""
+    """Return the audit fields of a partition move, including the tenant that owns the topic."""
     topic, partition = place
     data: dict[str, Any] = {
         "result": event,

@@ -43,7 +43,7 @@ Codes = Callable[[Any], set[int]]
 
 
 def install_audit(table: DispatchTable, trail: AuditEventQueue, config: AuditConfig) -> None:
-    """Wrap the table's handlers. Call after adding the guards."""
+    """Wrap the handlers so that they record audit events. Call this after adding the ACL guards."""
     wanted = {OFF: frozenset[int](), ALL: MUTATING_APIS | READ_ONLY_APIS}.get(config.administration, MUTATING_APIS)
     for key, api in table.apis.items():
         handler = table.handler(key)
@@ -56,6 +56,7 @@ def install_audit(table: DispatchTable, trail: AuditEventQueue, config: AuditCon
 
 
 def _codes(api: ApiSpec) -> Codes:
+    """Return a function that collects all error codes in a response of this API."""
     places = error_fields(api.response)
     return lambda answer: set() if places is None or type(answer) is not api.response else set(places.codes(answer))
 
@@ -65,7 +66,11 @@ def _about(tenants: list[str]) -> dict[str, list[str]]:
 
 
 def _audit_denials(api: ApiSpec, handler: Handler, trail: AuditEventQueue) -> Handler:
-    """Guards record denials in the context. They are audited only if the response has an authorization error."""
+    """Wrap a handler so that the operations denied by ACLs are audited.
+
+    The ACL guards record every denial in the context. The denials are audited only if the handler raises or the
+    response contains an authorization error.
+    """
     codes = _codes(api)
 
     def watched(ctx: RequestContext, request: Any, version: int) -> Any:
@@ -103,7 +108,7 @@ def _audit_denials(api: ApiSpec, handler: Handler, trail: AuditEventQueue) -> Ha
         ]
         tenants = ctx.services.controller.image.tenants
         owners = (owner_of(tenants, name) for _, _, name in denials[:DENIALS_MAX]) if ctx.tenant is None else ()
-        about = _about(sorted({each.name for each in owners if each is not None}))
+        about = _about(sorted({owner.name for owner in owners if owner is not None}))
         trail.denied(
             ctx.client_host, {**peer_fields(ctx), **about, "request": api.name, "denied": denied[:DENIALS_MAX]}
         )
@@ -112,18 +117,22 @@ def _audit_denials(api: ApiSpec, handler: Handler, trail: AuditEventQueue) -> Ha
 
 
 def _audit_administration(api: ApiSpec, handler: Handler, trail: AuditEventQueue) -> Handler:
+    """Wrap a handler so that each request is audited with its error codes.
+
+    While the audit log is full, the wrapper rejects requests with KAFKA_STORAGE_ERROR.
+    """
     codes = _codes(api)
 
     def watched(ctx: RequestContext, request: Any, version: int) -> Any:
         if trail.full:
             return (
                 error_response(api, request, version, ErrorCode.KAFKA_STORAGE_ERROR) or api.response()
-            )  # or an empty request
-        asked = summarize_request(request)  # now, because guards remove denied parts
+            )  # an empty request has no entry that could carry the error
+        asked = summarize_request(request)  # before the guards remove the denied parts
         about = _about(tenants_named(request, ctx.services.controller.image) if ctx.tenant is None else [])
 
-        def tell(found: set[int]) -> None:
-            errors = sorted(ErrorCode(code).name for code in found)
+        def tell(error_codes: set[int]) -> None:
+            errors = sorted(ErrorCode(code).name for code in error_codes)
             trail.administered({**peer_fields(ctx), **about, "request": api.name, "asked": asked, "errors": errors})
 
         def look(answer: Any) -> Any:

@@ -52,7 +52,7 @@ _WORDS = {29: _ACL_WORDS, 30: _ACL_WORDS, 31: _ACL_WORDS, 32: _CONFIG_WORDS, 33:
 
 
 def summarize_request(request: Any) -> dict[str, Any]:
-    """An administrative request as plain values. Fields with default values are omitted."""
+    """Return the fields of a request that are safe to log, omitting fields with default values."""
     return _RequestSummarizer(_WORDS.get(schema_of(type(request)).key, {})).part(request)
 
 
@@ -65,22 +65,23 @@ class _RequestSummarizer:
         self._in_tenant = False  # the current config resource is a tenant
 
     def part(self, part: Any) -> dict[str, Any]:
-        found: dict[str, Any] = {}
+        """Summarize one struct of the request. The key `more` marks a truncated summary."""
+        summary: dict[str, Any] = {}
         for field in schema_of(type(part)).fields:
             value = getattr(part, field.name)
             if self._left <= 0:
-                found["more"] = True
+                summary["more"] = True
                 break
             if field.name == "value" and isinstance(value, str):
                 value = _setting(getattr(part, "name", ""), value, of_tenant=self._in_tenant)
             else:
                 value = self._value(field, value)
             if value is not None:
-                found[field.name] = value
-        return found
+                summary[field.name] = value
+        return summary
 
     def _value(self, field: FieldSpec, value: Any) -> Any:
-        """A field's value; None to leave it out."""
+        """Return a field's value as the audit log shows it, or None to omit the field."""
         if value is None or (field.item is None and value == field.default):
             return None
         if field.item is not None:
@@ -100,17 +101,18 @@ class _RequestSummarizer:
         return word(kind(value)) if kind is not None and value in kind._value2member_map_ else value
 
     def _many(self, field: FieldSpec, item: FieldSpec, values: list[Any]) -> list[Any]:
-        found: list[Any] = []
+        """Summarize an array field. A final "more" marks a truncated list."""
+        summary: list[Any] = []
         for value in values:
             if self._left <= 0:
-                found.append("more")
+                summary.append("more")
                 break
             if item.struct is not None:
-                found.append(self.part(value))
+                summary.append(self.part(value))
             elif isinstance(value, int) or is_safe_to_log(field):
                 self._left -= 1
-                found.append(value[:TEXT_MAX] if isinstance(value, str) else value)
-        return found
+                summary.append(value[:TEXT_MAX] if isinstance(value, str) else value)
+        return summary
 
 
 def is_safe_to_log(field: FieldSpec) -> bool:
@@ -124,7 +126,7 @@ def _options() -> Mapping[str, Option]:
 
 
 def _setting(name: str, value: str, *, of_tenant: bool) -> str | None:
-    """A setting's value if it is known to be safe to log; otherwise None."""
+    """Return a setting's value if it is known to be safe to log, and None otherwise."""
     if of_tenant:
         return value[:TEXT_MAX] if name in _TENANT_SETTINGS or name.startswith(_TENANT_PREFIXES) else None
     option = _options().get(name)

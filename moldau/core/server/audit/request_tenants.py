@@ -1,4 +1,7 @@
-"""Finds the tenants that an administrative request of a principal without a tenant concerns. Pure."""
+"""Finds the tenants that an administrative request affects, for the audit log.
+
+This is needed only when the sender does not belong to a tenant.
+"""
 
 from __future__ import annotations
 
@@ -18,22 +21,27 @@ _PRINCIPALS = frozenset({"principal", "principal_filter"})
 
 
 def tenants_named(request: Any, image: MetadataImage) -> list[str]:
-    """The tenants that it manages, and those whose topics, groups, transactional ids or users it names."""
+    """Return the tenants that a request configures, or whose resources or users it names."""
     named: list[str] = []
     if schema_of(type(request)).key in _CONFIG_APIS:
-        named += [each.resource_name[:TEXT_MAX] for each in request.resources if each.resource_type == TENANT_RESOURCE]
+        named += [
+            resource.resource_name[:TEXT_MAX]
+            for resource in request.resources
+            if resource.resource_type == TENANT_RESOURCE
+        ]
     if image.tenants:
-        named += (each for each in _prefixes(request, image) if each in image.tenants)
+        named += (prefix for prefix in _prefixes(request, image) if prefix in image.tenants)
     return list(dict.fromkeys(named))[:VALUES_MAX]
 
 
 def _prefixes(part: Any, image: MetadataImage) -> Iterator[str]:
+    """Yield the possible tenant prefix of every name in a request struct, recursively."""
     for field in schema_of(type(part)).fields:
-        found = getattr(part, field.name)
-        if found is None:
+        content = getattr(part, field.name)
+        if content is None:
             continue
         kind = field.item or field
-        for value in [found] if field.item is None else found:
+        for value in [content] if field.item is None else content:
             if kind.struct is not None:
                 yield from _prefixes(value, image)
             elif isinstance(value, str):
@@ -43,6 +51,7 @@ def _prefixes(part: Any, image: MetadataImage) -> Iterator[str]:
 
 
 def _prefix(field: FieldSpec, text: str) -> str:
+    """Return the tenant prefix of a resource, principal or user name, or "" if it has none."""
     if field.name in _RESOURCES or (field.entity or (field.item or field).entity) in ENTITIES:
         return _before(NAME_SEPARATOR, text)
     if field.name in _PRINCIPALS:
@@ -51,5 +60,5 @@ def _prefix(field: FieldSpec, text: str) -> str:
 
 
 def _before(separator: str, text: str) -> str:
-    prefix, found, _ = text.partition(separator)
-    return prefix if found else ""
+    prefix, matched, _ = text.partition(separator)
+    return prefix if matched else ""

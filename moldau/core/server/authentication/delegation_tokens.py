@@ -1,17 +1,7 @@
-"""A delegation token is a temporary login that a user requests with `moldau user token create`.
+"""Manages delegation tokens on a broker: their settings, SCRAM credentials and expiry.
 
-- Brokers need `delegation.token.secret.key`. They store only a token's id, and derive its secret from the id and this
-  key. Changing the key invalidates all tokens.
-- A Java client logs in with SCRAM, the token's id and secret, and `tokenauth="true"` in `sasl.jaas.config`.
-  confluent-kafka, kcat, aiokafka and kafka-python do not support delegation tokens.
-- A client that logged in with a delegation token cannot create further tokens.
-- A delegation token has no groups. A user with groups cannot create one for itself, because the token would escape the
-  ACLs that deny those groups.
-- Anyone who may describe a token receives its secret, as in Kafka.
-- Deleting a user deletes its tokens.
-
-Implementation:
-Delegation tokens on a broker: their settings, their SCRAM credentials, and the removal of expired ones.
+A token's secret is never stored. It is derived from the token id and `delegation.token.secret.key`, so changing that
+key invalidates all tokens.
 """
 
 from __future__ import annotations
@@ -48,7 +38,7 @@ CACHED_MAX = 10_000
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DelegationTokenOptions:
-    """Delegation tokens are disabled without a secret key."""
+    """The settings for delegation tokens, which are disabled without a secret key."""
 
     secret: str = option(
         "delegation.token.secret.key",
@@ -79,7 +69,10 @@ class DelegationTokenOptions:
 
 
 class DelegationTokenManager:
-    """Token operations for handlers. `worker` derives credentials, which takes milliseconds and releases the GIL."""
+    """Creates, renews, expires and looks up delegation tokens.
+
+    SCRAM credentials are derived in the `worker` thread, because that takes milliseconds and releases the GIL.
+    """
 
     def __init__(
         self,
@@ -104,17 +97,17 @@ class DelegationTokenManager:
         )
 
     def renew(self, secret: bytes, principal: str, period_ms: int) -> Pending[int | Refusal]:
-        """Extend a token's lifetime; completes with its new expiry time."""
+        """Extend a token's lifetime. The result is its new expiry time."""
         return self._change(delegation_tokens.decide_renewal, secret, principal, period_ms)
 
     def expire(self, secret: bytes, principal: str, period_ms: int) -> Pending[int | Refusal]:
-        """Expire a token now or after `period_ms`; completes with its new expiry time."""
+        """Expire a token now or after `period_ms`. The result is its new expiry time."""
         return self._change(delegation_tokens.decide_expiry, secret, principal, period_ms)
 
     def known(
         self, image: MetadataImage, token_id: str, mechanism: ScramMechanism
     ) -> ScramLookupResult | Pending[ScramLookupResult]:
-        """A token's SCRAM credential. Its password is its HMAC in base64."""
+        """Look up the SCRAM credential of a delegation token, deriving and caching it on first use."""
         token = delegation_tokens.find(image, token_id, self._clock.wall_ms())
         if token is None or not token.owner.startswith(delegation_tokens.USER):
             return ScramLookupResult(None)
@@ -140,19 +133,20 @@ class DelegationTokenManager:
         if now_ms >= self._due_ms:
             self._due_ms = now_ms + self._interval_ms
             image, wall_ms = self._controller.image, self._clock.wall_ms()
-            if any(delegation_tokens.is_expired(each, wall_ms) for each in delegation_tokens.tokens(image)):
+            if any(delegation_tokens.is_expired(token, wall_ms) for token in delegation_tokens.tokens(image)):
                 self._controller.decide(delegation_tokens.decide_removal)
 
     def _change(
         self, decide: Callable[..., Decision[int | Refusal]], secret: bytes, principal: str, period_ms: int
     ) -> Pending[int | Refusal]:
+        """Ask the controller to change a token's expiry time, using the decision function `decide`."""
         return self._controller.decide(
             lambda image, now_ms: decide(image, secret, principal, period_ms, self.terms, now_ms)
         )
 
 
 def _credential(key: str, token_id: str, mechanism: ScramMechanism) -> ScramCredential:
-    """Runs in a thread."""
+    """Derive a token's SCRAM credential in the worker thread. The password is its HMAC in base64."""
     password = base64.b64encode(delegation_tokens.token_hmac(key, token_id)).decode()
     salt = os.urandom(SALT_BYTES)
     return credential(mechanism, salted_password(mechanism, password, salt, ITERATIONS_MIN), salt, ITERATIONS_MIN)

@@ -1,11 +1,7 @@
-"""PLAIN users, OAuth tokens and certificates outlive their tenant, so brokers keep rejecting them.
+"""Rejects logins with credentials that belonged to a deleted tenant.
 
-Deleting `red` adds it to the cluster-wide setting `moldau.deleted.tenants`, which keeps the last 900 names. A login as
-`red/alice` becomes an ordinary user only after you remove `red` from that list, or create a SCRAM user `red/alice`.
-
-A tenant that is created with a listed name, or while the list is full, accepts only its own SCRAM users and delegation
-tokens. Revoke the old credentials, and then run `moldau tenant alter red --external-logins`. `moldau tenant create` has
-the same option.
+PLAIN users, OAuth tokens and certificates are stored outside the metadata, so they outlive their tenant. The
+cluster-wide setting `moldau.deleted.tenants` therefore keeps the names of deleted tenants.
 """
 
 from __future__ import annotations
@@ -16,6 +12,9 @@ from moldau.security.tenants.logins import deleted_tenant_problem
 
 
 def leftover_problem(ctx: ClientIdentity, principal: str) -> str:
-    """Why it is rejected; empty if it is not. The tenant's SCRAM users went with it, so one that exists is new."""
+    """Return a reason to reject the principal if its tenant was deleted, and "" otherwise.
+
+    An existing SCRAM user is accepted. Deleting a tenant deletes its SCRAM users, so this user must be new.
+    """
     problem = deleted_tenant_problem(ctx.image.tenants, ctx.services.config.deleted_tenants, principal)
     return "" if not problem or scram.exists(ctx.image, principal.partition(":")[2]) else problem

@@ -1,7 +1,7 @@
-"""Deleting a user's last SCRAM credential closes the connections that logged in with its password or its tokens.
+"""Decides which connections to close when a user's last SCRAM credential is deleted.
 
-Connections of the cluster's nodes stay open, with a warning in the log. A connection counts as a node's if it is on the
-inter-broker or controller listener, and its user is the node's own or has `cluster-action`, as super users do.
+Connections that logged in with the user's password or delegation tokens are closed. Connections that may come from
+another node stay open, with a warning in the log.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ log = logging.getLogger("moldau.server")
 
 
 def deleted_principals(image: MetadataImage, before: MetadataImage) -> frozenset[str]:
+    """Return the principals whose last SCRAM credential was deleted between `before` and `image`."""
     if image.kept is before.kept:
         return frozenset()
     names = {str(key[1]) for key in before.kept.keys() - image.kept.keys() if key[0] == scram.KIND}
@@ -26,7 +27,7 @@ def deleted_principals(image: MetadataImage, before: MetadataImage) -> frozenset
 
 
 def must_close(ctx: RequestContext, deleted: frozenset[str]) -> bool:
-    """Whether the connection logged in with a deleted user's password or delegation token.
+    """Return whether to close a connection because it used a deleted user's password or token.
 
     Another node's connection stays open: it could not log in again, and the cluster would stop replicating.
     """
@@ -45,11 +46,15 @@ def must_close(ctx: RequestContext, deleted: frozenset[str]) -> bool:
 
 
 def _may_be_a_node(ctx: RequestContext) -> bool:
+    """Return whether the connection could come from another node of the cluster.
+
+    Such a connection uses a listener for nodes, and its user is this node's own user or has CLUSTER_ACTION.
+    """
     logins, authorizer = ctx.services.logins, ctx.services.authorizer
-    own = None if logins is None else logins.node_principals.get(ctx.listener_name)
-    if own is None or (len(ctx.image.brokers) < 2 and not ctx.on_controller_listener):
+    node_principal = None if logins is None else logins.node_principals.get(ctx.listener_name)
+    if node_principal is None or (len(ctx.image.brokers) < 2 and not ctx.on_controller_listener):
         return False
-    return ctx.principal == own or (
+    return ctx.principal == node_principal or (
         authorizer is not None
         and authorizer.allows(
             ctx.principal,

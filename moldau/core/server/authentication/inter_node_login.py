@@ -26,7 +26,10 @@ from moldau.security.sasl.sasl_client import MECHANISMS
 
 
 def login_at(listener: str, given: Mapping[str, str], config: BrokerConfig, cluster: ClusterConfig) -> NodeLogin:
-    """How to log in at a listener of this name. Raises ConfigError."""
+    """Return the credentials with which this node logs in at `listener` on other nodes.
+
+    Raise ConfigError if the SASL mechanism is unsupported or the credentials are missing.
+    """
     protocol = config.protocol(listener)
     tls = None
     if protocol in (SSL, SASL_SSL):
@@ -47,12 +50,12 @@ def login_at(listener: str, given: Mapping[str, str], config: BrokerConfig, clus
 
 
 def node_principals(given: Mapping[str, str], config: BrokerConfig, cluster: ClusterConfig) -> dict[str, str]:
-    """For each listener that nodes connect to, this node's SASL principal there; empty if it has none."""
+    """Return this node's SASL principal ("" if it has none) for each listener that nodes connect to."""
     return {name: login.user and f"User:{login.user}" for name, login in _own_logins(given, config, cluster).items()}
 
 
 def scram_logins(given: Mapping[str, str], config: BrokerConfig, cluster: ClusterConfig) -> dict[str, ScramLogin]:
-    """This node's SCRAM credentials, by the name of the listener that it uses them on."""
+    """Return this node's SCRAM credentials by listener name."""
     return {
         name: ScramLogin(login.user, SCRAM[login.mechanism], login.password)
         for name, login in _own_logins(given, config, cluster).items()
@@ -61,19 +64,23 @@ def scram_logins(given: Mapping[str, str], config: BrokerConfig, cluster: Cluste
 
 
 def _own_logins(given: Mapping[str, str], config: BrokerConfig, cluster: ClusterConfig) -> dict[str, NodeLogin]:
-    found = {}
+    """Return this node's credentials for the controller listener and the inter-broker listener."""
+    logins = {}
     for name in filter(None, (controller_listener(config), inter_broker_listener(config, cluster))):
         try:
-            found[name] = login_at(name, given, config, cluster)
+            logins[name] = login_at(name, given, config, cluster)
         except ConfigError:  # a single node needs no login
-            found[name] = NodeLogin()
-    return found
+            logins[name] = NodeLogin()
+    return logins
 
 
 def inter_node_logins(
     given: Mapping[str, str], config: BrokerConfig, cluster: ClusterConfig
 ) -> Callable[[str], NodeLogin]:
-    """`login_at` bound to this node's settings. Raises ConfigError if required credentials are missing."""
+    """Return a function that maps a listener name to this node's credentials for that listener.
+
+    In a multi-node cluster, raise ConfigError immediately if required credentials are missing.
+    """
     if is_multi_node(config):
         for name in filter(None, (controller_listener(config), inter_broker_listener(config, cluster))):
             login_at(name, given, config, cluster)

@@ -1,7 +1,8 @@
-"""Fetches the token signing keys (JWKS) from a file or by one HTTPS GET, limited in time and size. Blocking.
+"""Fetches the keys that sign OAuth tokens (JWKS) from a file or over HTTPS.
 
-No redirects, proxies or cookies: only the configured address is trusted. It does not share
-`moldau.client.net.http_client`: the broker may not import that layer, and needs a deadline for the whole response.
+The fetch blocks, and is limited in time and size. It uses no redirects, proxies or cookies, because only the configured
+address is trusted. `moldau.client.net.http_client` is not reused: the broker may not import that layer, and needs a
+deadline for the whole response.
 """
 
 from __future__ import annotations
@@ -21,7 +22,10 @@ class JwksFetchError(Exception):
 
 
 def fetch_jwks(url: str, timeout_ms: int, ca_path: str = "") -> bytes:
-    """The content at an https:// or file:// URL. `ca_path`: PEM file of trusted CAs; empty for the system's."""
+    """Return the key set at an https:// or file:// URL, or raise JwksFetchError.
+
+    `ca_path` is a PEM file of trusted CAs. If it is empty, the system's CAs are trusted.
+    """
     parts = urlsplit(url)
     try:
         if parts.scheme == "file":
@@ -33,6 +37,7 @@ def fetch_jwks(url: str, timeout_ms: int, ca_path: str = "") -> bytes:
 
 
 def _get(url: str, timeout_s: float, ca_path: str) -> bytes:
+    """Return the body of an HTTPS GET. The whole response must arrive within `timeout_s`."""
     from http.client import HTTPException, HTTPSConnection
 
     from moldau.security.tls.trust import client_context
@@ -53,7 +58,7 @@ def _get(url: str, timeout_s: float, ca_path: str) -> bytes:
     try:
         target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
         connection.request("GET", target, headers={"Accept": "application/json", "User-Agent": "moldau"})
-        with connection.getresponse() as answer:  # it holds the socket too
+        with connection.getresponse() as answer:  # the response also keeps the socket open
             if answer.status != OK:
                 raise JwksFetchError(f"the server responded with status {answer.status}")
             data = _bounded(answer.read(BYTES_MAX + 1))

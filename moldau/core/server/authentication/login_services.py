@@ -29,7 +29,10 @@ log = logging.getLogger("moldau.server")
 
 
 class LoginServices:
-    """`make_worker` creates a named thread. Raises ConfigError if a needed package is not installed."""
+    """The authentication state that all connections of a node share.
+
+    `make_worker` creates a named thread. The constructor raises ConfigError if a required package is not installed.
+    """
 
     def __init__(
         self,
@@ -53,27 +56,33 @@ class LoginServices:
         self.bearers: dict[str, OAuthTokenValidator] = {}  # by the listener's name
         if configs.tokens.secret:
             self.tokens = DelegationTokenManager(configs.tokens, controller, clock, random, make_worker("delegation"))
-        asked = {name: each.bearer for name, each in configs.sasl.items() if each.bearer is not None}
-        if asked:
+        oauth_settings = {name: sasl.bearer for name, sasl in configs.sasl.items() if sasl.bearer is not None}
+        if oauth_settings:
             from moldau.core.server.authentication.oauth_validator import (
                 OAuthTokenValidator,  # keeps startup fast without OAuth
             )
 
             workers = (make_worker("signatures"), make_worker("signature-keys"))
-            self.bearers = {name: OAuthTokenValidator(bearer, clock, workers) for name, bearer in asked.items()}
+            self.bearers = {
+                name: OAuthTokenValidator(bearer, clock, workers) for name, bearer in oauth_settings.items()
+            }
         self.tick(clock.monotonic_ms())
 
     @cached_property
     def initial_users(self) -> MetadataImage | None:
-        """The image with the users from `storage format`, if the controllers need them to start a new cluster.
+        """The metadata with the users from `storage format`, which controllers need to start a new cluster.
 
-        If this node itself logs in differently, they are outdated: its metadata was lost or removed.
+        The value is None if this node's own login does not match those users. They are then outdated, because the
+        node's metadata was lost or removed.
         """
         login = self._controller_login
         return self.initial if self.initial is not None and login is not None and login.works(self.initial) else None
 
     def _report_lockout(self, image: MetadataImage, before: MetadataImage) -> None:
-        """The active controller warns only about its own login, and this node may have another one."""
+        """Log an error if a metadata change invalidated the SCRAM password that this node logs in with.
+
+        Each node checks this itself, because the active controller knows only its own login.
+        """
         if (
             image.kept is before.kept
             or len(image.brokers) < 2

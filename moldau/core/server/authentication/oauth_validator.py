@@ -1,16 +1,11 @@
-"""The broker fetches the identity provider's public keys every hour, and when a token has an unknown key id.
+"""Validates OAUTHBEARER tokens off the event loop, and keeps the signing keys (JWKS) up to date.
 
-While the provider is unreachable, the broker keeps the last keys and logs the problem. If the provider uses a private
-CA, add `ssl.truststore.type="PEM"` and `ssl.truststore.location` to `listener.name.NAME.oauthbearer.sasl.jaas.config`.
-The reason for rejecting a token is logged, but not sent to the client. The `moldau.oauthbearer.*` settings for claims
-can be set for each listener.
+A signature check takes from 0.25 ms (RS256) to 2 ms (ES512). That is too long for the loop when many tokens arrive at
+once, so the check runs in a thread. A token with an unknown key id waits for the next key fetch and is checked once
+more. The reason for rejecting a token is logged, but not sent to the client.
 
-Implementation:
-Validates OAUTHBEARER tokens off the event loop, and keeps the signing keys (JWKS) up to date.
-
-A signature check takes from 0.25 ms (RS256) to 2 ms (ES512), too long for the loop when many arrive at once, so it runs
-in a thread. A token with an unknown key id waits for the next key fetch and is checked once more. Keys are fetched in a
-second thread, so a slow key server does not delay tokens whose key is known.
+Keys are fetched in a second thread, so a slow key server does not delay tokens whose key is known. If a fetch fails,
+the previous keys stay in use.
 """
 
 from __future__ import annotations
@@ -42,7 +37,11 @@ ValidationOutcome = ValidatedToken | InvalidToken
 
 
 class OAuthTokenValidator:
-    """For one listener. `workers`: one for signatures, one for key fetches. Raises ConfigError without python-jose."""
+    """Validates the OAuth tokens of one listener.
+
+    The first of `workers` checks signatures, and the second fetches keys. The constructor raises ConfigError if
+    python-jose is needed and not installed.
+    """
 
     def __init__(self, settings: OAuthListenerSettings, clock: Clock, workers: tuple[Executor, Executor]) -> None:
         self._settings = settings
@@ -56,7 +55,7 @@ class OAuthTokenValidator:
         self._waiting: list[Callable[[], None]] = []  # tokens whose key may come with the next fetch
 
     def check(self, token: str) -> Pending[ValidationOutcome]:
-        """The token's subject, or the reason why it is rejected."""
+        """Validate a token. The result is the validated token or the reason for rejecting it."""
         if self._checking >= WAITING_MAX:
             return completed(InvalidToken("too many tokens are being checked"))
         answer: Pending[ValidationOutcome] = Pending()
@@ -73,6 +72,7 @@ class OAuthTokenValidator:
     # -- tokens
 
     def _submit(self, token: str, answer: Pending[ValidationOutcome], *, again: bool) -> None:
+        """Verify a token in the worker thread. `again` allows one retry after fetching new keys."""
         self._checking += 1
         keys = self._keys
 
@@ -86,13 +86,14 @@ class OAuthTokenValidator:
         self._checks.submit(partial(self._verify, token, keys, self._clock.wall_ms()), verified)
 
     def _verify(self, token: str, keys: Any, now_ms: int) -> ValidatedToken:
-        """Runs in a thread."""
+        """Check a token's claims and, if required, its signature. This runs in the worker thread."""
         if self._signatures is None:
             return validate_claims(parse(token, unsigned=True).claims, self._settings.wanted, now_ms, unsigned=True)
         bearer: ValidatedToken = self._signatures.verify(token, keys, self._settings.wanted, now_ms)
         return bearer
 
     def _verified(self, token: str, answer: Pending[ValidationOutcome], again: bool, bearer: Any, error: Any) -> None:
+        """Complete `answer` with the result of a token check, or queue a retry if the key is unknown."""
         if again and isinstance(error, UnknownSigningKey) and self._may_wait():
             self._waiting.append(partial(self._submit, token, answer, again=False))
             self.tick(0)
@@ -107,16 +108,17 @@ class OAuthTokenValidator:
         answer.complete(error)
 
     def _may_wait(self) -> bool:
-        """Whether a fetch may bring new keys and the wait list has room."""
+        """Return whether a token with an unknown key id may wait for the next key fetch."""
         return len(self._waiting) < WAITING_MAX and self._times.unknown_key(self._clock.monotonic_ms())
 
     # -- keys
 
     def _fetch(self, url: str, timeout_ms: int) -> Any:
-        """Runs in a thread."""
+        """Fetch and parse the signing keys. This runs in the worker thread."""
         return _signatures().keys_from(fetch_jwks(url, timeout_ms, self._settings.ca_path))
 
     def _fetched(self, keys: Any, error: BaseException | None) -> None:
+        """Store the fetched keys or log the failure, and then recheck the tokens that were waiting."""
         now_ms = self._clock.monotonic_ms()
         if error is None:
             self._keys = keys
@@ -131,7 +133,7 @@ class OAuthTokenValidator:
 
 
 def _signatures() -> Any:
-    """Import the module that needs python-jose. Raises ConfigError if that is missing."""
+    """Import the module that verifies signatures. Raise ConfigError if python-jose is missing."""
     try:
         return import_module(SIGNATURES)
     except ImportError as error:

@@ -1,20 +1,14 @@
-"""Before a client has logged in, a SASL listener accepts only ApiVersions and SASL requests.
+"""Runs the SASL exchange of one connection and applies its result to the connection.
 
-- A client that has not logged in after `moldau.frame.stall.timeout.ms` is disconnected.
-- The response to a failed login is delayed by `connection.failed.authentication.delay.ms`. It is the same for an
-  unknown user and a wrong password.
-- A session ends when its token expires, or after `connections.max.reauth.ms` if that is set. Without that setting, a
-  password's session lasts as long as its connection.
-- Clients re-authenticate on the same connection (KIP-368). After a session has expired, the broker accepts only SASL
-  requests. Pending requests still get their responses, but a pending Fetch closes the connection.
-- Changing a password, or expiring a delegation token early, does not end open sessions, as in Kafka.
-
-Implementation:
-SASL authentication of one connection: drives the SASL exchange and applies its result to the connection.
+The connection's "gate" decides which APIs it accepts:
 
     gate shut (one ApiVersions, then only SASL) --authenticated--> gate open --session expired--> gate shut
 
-A failure is reported after a delay, then the connection is closed.
+A session expires with its token, or after `connections.max.reauth.ms`. Clients re-authenticate on the same connection
+(KIP-368). As in Kafka, changing a password does not end open sessions.
+
+A failure is reported after a delay, and then the connection is closed. An unknown user and a wrong password get the
+same response.
 """
 
 from __future__ import annotations
@@ -44,8 +38,8 @@ from moldau.security.tenants.logins import external_login_problem, group_princip
 from moldau.security.tenants.tenant import tenant_of_principal
 
 NONCE_BYTES = 24
-# Minimum time between two re-authentications, as in Kafka. The first one of an expiring session is allowed at any time.
-# Kafka rejects it altogether for a session that never expires.
+# The minimum time between two re-authentications, as in Kafka. A session that expires may re-authenticate for the first
+# time without waiting. Kafka allows no re-authentication at all for a session that never expires.
 REAUTH_INTERVAL_MIN_MS = 1000
 
 # Seeds the fake salts of unknown users, which only need to be stable within one process.
@@ -57,8 +51,9 @@ SaslOutcome = tuple[bytes, int] | AuthenticationFailed
 
 
 class SaslAuthenticator:
-    """`open_gate` allows all APIs on the connection, `shut_gate` only SASL.
+    """Authenticates one connection with SASL and tracks when its session expires.
 
+    The callback `open_gate` allows all APIs on the connection, and `shut_gate` allows only the SASL APIs.
     `session_over` is called when the client has not re-authenticated in time.
     """
 
@@ -88,7 +83,7 @@ class SaslAuthenticator:
         self._renewable_from_ms = 0
         self._session_ms = 0  # session lifetime, counted from authentication; 0: unlimited
         self.api_versions_requested = False
-        self.over_limit = False  # rejected by its tenant's limit, which logs that less often
+        self.over_limit = False  # rejected by a tenant limit, which does its own rate-limited logging
         self.throttle_ms = 0  # the delay of this login, if its tenant logs in too often
         self.raw_tokens = False  # after SaslHandshake v0, tokens have no request header
         self.dialogue = SaslServerAuthenticator(
@@ -106,7 +101,10 @@ class SaslAuthenticator:
         return self._settings.failure_delay_ms
 
     def handshake(self, mechanism: str, version: int) -> bool:
-        """Choose a mechanism; False for one that is not enabled. Raises IllegalSaslState."""
+        """Select a SASL mechanism and return whether it is enabled.
+
+        Raise IllegalSaslState if no handshake is allowed now.
+        """
         if self.authenticated:
             now_ms = self._ctx.clock.monotonic_ms()
             if version == 0 or now_ms < self._renewable_from_ms:
@@ -127,7 +125,10 @@ class SaslAuthenticator:
         return self.dialogue.mechanism not in SCRAM
 
     def step(self, token: bytes) -> SaslOutcome | Pending[SaslOutcome]:
-        """Process one SASL token from the client. Raises if none is expected."""
+        """Process one SASL message from the client, and return the reply or the failure.
+
+        Raise an error if no SASL message is expected.
+        """
         # Failures of other clients at the same address do not block re-authentication.
         waits = self.dialogue.state is SaslState.TOKENS and not self.authenticated
         if waits and self._logins.failed.too_many(self._ctx.client_host, self._ctx.clock.monotonic_ms()):
@@ -144,7 +145,10 @@ class SaslAuthenticator:
         return outcome
 
     def _delayed(self, outcome: SaslOutcome) -> SaslOutcome | Pending[SaslOutcome]:
-        """A throttled login completes late: muting alone would not slow a client that only logs in."""
+        """Delay the outcome of a login by the tenant's throttle time.
+
+        Muting the connection would not slow down a client that does nothing but log in.
+        """
         if not self.throttle_ms:
             return outcome
         delayed: Pending[SaslOutcome] = Pending()
@@ -153,7 +157,7 @@ class SaslAuthenticator:
         return delayed
 
     def _tenant_problem(self) -> str | None:
-        """Count a first login with valid credentials for its tenant. Returns why the tenant cannot connect."""
+        """Charge a connection's first login to its tenant. Return the reason if a limit rejects it."""
         ctx = self._ctx
         tenant = tenant_of_principal(ctx.image.tenants, f"User:{self.dialogue.user}")
         if tenant is None or ctx.services.tenant_limits is None or ctx.account is not None:
@@ -171,6 +175,7 @@ class SaslAuthenticator:
             return error
 
     def _on_step_result(self, answer: SaslResult) -> SaslOutcome:
+        """Apply the result of one SASL step: record a failure, continue, or start the session."""
         guessed = self.dialogue.state is not SaslState.DONE  # valid credentials do not count against the address
         if not guessed:
             problem = self._rejection_reason() or self._tenant_problem()
@@ -186,7 +191,8 @@ class SaslAuthenticator:
         if self.dialogue.state is not SaslState.DONE:
             return answer, 0
         self.raw_tokens = False
-        # A new string at each login: caches of decisions compare it by identity, and the groups may have changed.
+        # Build a new string at each login. ACL caches compare the principal by identity, and must miss now because the
+        # user's groups may have changed.
         self._ctx.principal = f"User:{self.dialogue.user}"
         self._ctx.principal_groups = group_principals(
             tenant_of_principal(self._ctx.image.tenants, self._ctx.principal), self.dialogue.groups
@@ -203,7 +209,7 @@ class SaslAuthenticator:
         return answer, lifetime_ms
 
     def _rejection_reason(self) -> str:
-        """Why a client with valid credentials is rejected anyway; empty if it is not."""
+        """Return the reason to reject a client despite its valid credentials, or "" if there is none."""
         expires_ms = self.dialogue.expires_ms
         if expires_ms is not None and expires_ms <= self._ctx.clock.wall_ms():  # it can expire during the exchange
             return "the token has expired"
@@ -219,18 +225,24 @@ class SaslAuthenticator:
         return "" if login_events.login_allowed(self._ctx) else "the broker cannot write its audit log"
 
     def _credential_exists(self, image: MetadataImage) -> bool:
-        """It can be deleted between the two messages of SCRAM, and a later tenant can have a user of that name."""
+        """Return whether the SCRAM user or delegation token of this login still exists.
+
+        It can be deleted between the two SCRAM messages, and a recreated tenant can have a user of the same name.
+        """
         if self.dialogue.by_token:
             return delegation_tokens.find(image, self._scram_name, self._ctx.clock.wall_ms()) is not None
         name = self._scram_name
         return scram.exists(self._credentials(name), name) and self._tenant_id(name) == self._scram_tenant
 
     def _credentials(self, user: str) -> MetadataImage:
-        """The image with a user's SCRAM credentials.
+        """Return the metadata image in which to look up a user's SCRAM credentials.
 
-        After a restart of all controllers nothing is known to be committed until they have logged in to each other. So
-        they use the metadata on disk, but not for a tenant's user, whom the committed image would not restrict.
-        A new cluster has only the users from `storage format`. They apply until the first metadata is committed.
+        This is normally the committed image. But controllers must log in to each other before they know what is
+        committed, so the controller listener has two exceptions:
+
+        - A new cluster uses the users from `storage format` until the first metadata is committed.
+        - A restarted controller uses the metadata on its disk. Users of tenants are excluded, because the committed
+          image could not yet confine them to their tenant.
         """
         image, stored = self._ctx.image, self._logins.stored
         on_controller_listener = self._ctx.services.of_clients is not None
@@ -242,7 +254,7 @@ class SaslAuthenticator:
 
     @property
     def has_outdated_credential(self) -> bool:
-        """Whether it logged in before the committed metadata was known, with a credential that this one lacks."""
+        """Whether the client logged in with a credential from uncommitted metadata that is no longer valid."""
         if self._provisional is None:
             return False
         name, (mechanism, used) = self._scram_name, self._provisional
@@ -253,7 +265,7 @@ class SaslAuthenticator:
         return None if tenant is None else tenant.id
 
     def _lifetime_ms(self) -> int:
-        """The session lifetime, capped at the expiry of the token."""
+        """Return the session lifetime, capped at the token's expiry. Zero means unlimited."""
         allowed_ms = self._settings.reauth_max_ms[self.dialogue.mechanism]
         if self.dialogue.expires_ms is None:
             return allowed_ms
@@ -263,7 +275,7 @@ class SaslAuthenticator:
     def cap_wait_ms(self, wait_ms: int) -> int:
         """Cap a request's wait time at half of the remaining session lifetime.
 
-        Clients re-authenticate when a tenth is left, but cannot finish until they have all earlier responses.
+        Clients re-authenticate when a tenth of the lifetime is left, and need all earlier responses to finish that.
         """
         if not self._session_ms:
             return wait_ms
@@ -288,6 +300,7 @@ class SaslAuthenticator:
             self._expiry = None
 
     def _exchange_factory(self, name: str) -> Callable[[], SaslServer]:
+        """Return a function that creates the server side of an exchange for the SASL mechanism `name`."""
         if name == PLAIN:
             return lambda: PlainSaslServer(self._settings.plain_users)
         if name == OAUTHBEARER:
@@ -296,16 +309,18 @@ class SaslAuthenticator:
         return lambda: ScramSaslServer(mechanism, self._lookup(mechanism), token_urlsafe(NONCE_BYTES), _SECRET)
 
     def _lookup(self, mechanism: ScramMechanism) -> ScramLookup:
+        """Return a function that finds the SCRAM credential of a user or a delegation token."""
+
         def known(name: str, by_token: bool) -> ScramLookupResult | Pending[ScramLookupResult]:
             self._scram_name, self._scram_tenant = name, self._tenant_id(name)
             if not by_token:
                 image = self._credentials(name)
-                found = scram.find(image, name, mechanism)
-                self._provisional = None if found is None or image is self._ctx.image else (mechanism, found)
+                credential = scram.find(image, name, mechanism)
+                self._provisional = None if credential is None or image is self._ctx.image else (mechanism, credential)
                 return (
                     ScramLookupResult(None, like=scram.any_credential(image, mechanism))
-                    if found is None
-                    else ScramLookupResult(found, name)
+                    if credential is None
+                    else ScramLookupResult(credential, name)
                 )
             tokens = self._logins.tokens
             return ScramLookupResult(None) if tokens is None else tokens.known(self._ctx.image, name, mechanism)

@@ -12,7 +12,8 @@ from moldau.core.server.dispatch.api_registry import Handler
 from moldau.core.server.dispatch.context import RequestContext
 from moldau.security.acl import CLUSTER_NAME, AclOperation, AclResourceType
 
-# Takes a handler and its arguments. Calls it with what the client may do, and rejects the rest.
+# A guard takes a handler and its arguments. It passes the authorized parts of the request to the handler and rejects
+# the rest.
 Guard = Callable[[Handler, RequestContext, Any, int], Any]
 
 DENIED: dict[AclResourceType, ErrorCode] = {
@@ -39,26 +40,33 @@ class AccessCheck:
         self._denials = ctx.denials
 
     def may(self, operation: AclOperation, resource: AclResourceType, name: str) -> bool:
+        """Return whether the ACLs allow the operation, and record a denial for the audit log."""
         allowed = self._authorizer.allows(self._principal, self._host, operation, resource, name, self._groups)
         if not allowed and self._denials is not None:
             self._denials.append((operation, resource, name))
         return allowed
 
     def topic(self, operation: AclOperation, name: str) -> bool:
+        """Return whether the client may perform the operation on the topic."""
         return self.may(operation, AclResourceType.TOPIC, name)
 
     def group(self, operation: AclOperation, name: str) -> bool:
+        """Return whether the client may perform the operation on the group."""
         return self.may(operation, AclResourceType.GROUP, name)
 
     def cluster(self, operation: AclOperation) -> bool:
+        """Return whether the client may perform the operation on the cluster."""
         return self.may(operation, AclResourceType.CLUSTER, CLUSTER_NAME)
 
     def reaches(self, operation: AclOperation, resource: AclResourceType, name: str) -> bool:
-        """Whether a right on the cluster extends to this resource: for a tenant, only to its own."""
+        """Return whether a permission on the cluster also covers this resource.
+
+        For a tenant's user, it covers only the tenant's own resources.
+        """
         return self._authorizer.reaches(self._principal, operation, resource, name)
 
     def uncreatable(self, topics: Iterable[str]) -> list[str]:
-        """The topics that neither CREATE on the cluster nor CREATE on the topic allows."""
+        """Return the topics that the client may not create. CREATE on the cluster or the topic allows it."""
         create = AclOperation.CREATE
         everywhere = self.cluster(create)
         return [
@@ -68,28 +76,31 @@ class AccessCheck:
         ]
 
     def any_topic(self, operation: AclOperation) -> bool:
-        """Whether the operation may be allowed on at least one topic."""
+        """Return whether the operation may be allowed on at least one topic."""
         return self._authorizer.allows_any_resource(
             self._principal, self._host, operation, AclResourceType.TOPIC, self._groups
         )
 
     def operations(self, resource: AclResourceType, name: str) -> int:
-        """`authorized_operations` of a resource."""
+        """Return the client's `authorized_operations` bit field for a resource."""
         return self._authorizer.operations(self._principal, self._host, resource, name, self._groups)
 
     def cluster_operations(self) -> int:
-        """`authorized_operations` of the cluster; none without DESCRIBE on it, as in Kafka."""
+        """Return the `authorized_operations` of the cluster. As in Kafka, this is 0 without DESCRIBE."""
         return self.operations(AclResourceType.CLUSTER, CLUSTER_NAME) if self.cluster(AclOperation.DESCRIBE) else 0
 
     def require_cluster(self, operation: AclOperation) -> None:
-        """Raises KafkaError unless the operation is allowed on the cluster."""
+        """Raise KafkaError unless the operation is allowed on the cluster."""
         if not self.cluster(operation):
             raise KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
 
 
 @lru_cache(maxsize=4096)
 def java_host(host: str) -> str:
-    """A client address as ACLs store it: Java writes all eight groups of an IPv6 address, without leading zeros."""
+    """Format a client address as Java does, because ACLs store that form.
+
+    Java writes all eight groups of an IPv6 address, without leading zeros.
+    """
     if ":" not in host:
         return host
     try:

@@ -1,4 +1,4 @@
-"""Guards for the cluster, config and producer id APIs."""
+"""ACL guards for the cluster, config and producer id APIs."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ ELECTION_ERROR_SINCE = 1
 
 
 def cluster(operation: AclOperation) -> Guard:
-    """A guard for a cluster API with a top-level error code."""
+    """Return a guard that requires `operation` on the cluster. The API needs a top-level error code."""
 
     def guard(handler: Handler, ctx: RequestContext, request: Any, version: int) -> Any:
         AccessCheck(ctx).require_cluster(operation)
@@ -47,7 +47,7 @@ def cluster(operation: AclOperation) -> Guard:
 
 
 def real_cluster(operation: AclOperation) -> Guard:
-    """Like `cluster`, for an API that a right on a tenant's virtual cluster must not open."""
+    """Return a guard that requires `operation` on the cluster and rejects all users of tenants."""
 
     def guard(handler: Handler, ctx: RequestContext, request: Any, version: int) -> Any:
         if not may_on_real_cluster(ctx, operation):
@@ -58,7 +58,7 @@ def real_cluster(operation: AclOperation) -> Guard:
 
 
 def list_config_resources(handler: Handler, ctx: RequestContext, request: Any, version: int) -> Any:
-    """DESCRIBE_CONFIGS on the cluster. A tenant's user needs nothing to learn the name of its own tenant."""
+    """Require DESCRIBE_CONFIGS on the cluster, except when a user asks for its own tenant's name."""
     tenant = ctx.tenant
     if tenant is not None and request.resource_types == [TENANT_RESOURCE]:
         return ListConfigResourcesResponse(config_resources=[ConfigResource(tenant.name, TENANT_RESOURCE)])
@@ -67,19 +67,23 @@ def list_config_resources(handler: Handler, ctx: RequestContext, request: Any, v
 
 
 def may_on_real_cluster(ctx: RequestContext, operation: AclOperation) -> bool:
+    """Return whether the client has `operation` on the cluster and does not belong to a tenant."""
     return AccessCheck(ctx).cluster(operation) and ctx.tenant is None
 
 
 def may_alter_users(ctx: RequestContext, users: Iterable[str]) -> bool:
-    """ALTER on the cluster; a tenant's reaches only its own users. An empty name is left for the handler to reject."""
+    """Return whether the client may change these users, which requires ALTER on the cluster.
+
+    A tenant may change only its own users. An empty name is left for the handler to reject.
+    """
     tenant = ctx.tenant
     inside = tenant is None or all(tenant.own_user(name) is not None for name in users if name)
     return AccessCheck(ctx).cluster(AclOperation.ALTER) and inside
 
 
 def create_acls(handler: Handler, ctx: RequestContext, request: CreateAclsRequest, version: int) -> Any:
-    """ALTER on the cluster."""
-    if may_alter_users(ctx, (each.principal.partition(":")[2] for each in request.creations)):
+    """Require ALTER on the cluster. A tenant may create ACLs only for its own users."""
+    if may_alter_users(ctx, (creation.principal.partition(":")[2] for creation in request.creations)):
         return handler(ctx, request, version)
     return CreateAclsResponse(
         results=[AclCreationResult(CLUSTER_DENIED, CLUSTER_DENIED_TEXT) for _ in request.creations]
@@ -87,7 +91,7 @@ def create_acls(handler: Handler, ctx: RequestContext, request: CreateAclsReques
 
 
 def delete_acls(handler: Handler, ctx: RequestContext, request: DeleteAclsRequest, version: int) -> Any:
-    """ALTER on the cluster."""
+    """Require ALTER on the cluster."""
     if AccessCheck(ctx).cluster(AclOperation.ALTER):
         return handler(ctx, request, version)
     return DeleteAclsResponse(
@@ -96,7 +100,7 @@ def delete_acls(handler: Handler, ctx: RequestContext, request: DeleteAclsReques
 
 
 def describe_cluster(handler: Handler, ctx: RequestContext, request: DescribeClusterRequest, version: int) -> Any:
-    """Open to everyone; fills in the client's authorized operations."""
+    """Allow every client, and add the client's authorized operations to the response."""
     answer: DescribeClusterResponse = handler(ctx, request, version)
     if request.include_cluster_authorized_operations and not answer.error_code:
         answer.cluster_authorized_operations = AccessCheck(ctx).cluster_operations()
@@ -104,14 +108,14 @@ def describe_cluster(handler: Handler, ctx: RequestContext, request: DescribeClu
 
 
 def describe_controllers(handler: Handler, ctx: RequestContext, request: DescribeClusterRequest, version: int) -> Any:
-    """Only administrators may list the controllers."""
+    """Require ALTER on the cluster to list the controllers, and reject users of tenants."""
     if not may_on_real_cluster(ctx, AclOperation.ALTER):
         raise KafkaError(CLUSTER_DENIED)
     return describe_cluster(handler, ctx, request, version)
 
 
 def describe_log_dirs(handler: Handler, ctx: RequestContext, request: DescribeLogDirsRequest, version: int) -> Any:
-    """DESCRIBE on the cluster. Old versions have no error field and get an empty response."""
+    """Require DESCRIBE on the cluster. Old versions have no error field and get an empty response."""
     if AccessCheck(ctx).cluster(AclOperation.DESCRIBE):
         return handler(ctx, request, version)
     return DescribeLogDirsResponse(error_code=CLUSTER_DENIED)
@@ -120,14 +124,14 @@ def describe_log_dirs(handler: Handler, ctx: RequestContext, request: DescribeLo
 def alter_replica_log_dirs(
     handler: Handler, ctx: RequestContext, request: AlterReplicaLogDirsRequest, version: int
 ) -> Any:
-    """ALTER on the cluster. The response has only per-partition errors."""
+    """Require ALTER on the cluster, and report a denial for each partition."""
     if may_on_real_cluster(ctx, AclOperation.ALTER):
         return handler(ctx, request, version)
     return answer_all(request, CLUSTER_DENIED)
 
 
 def elect_leaders(handler: Handler, ctx: RequestContext, request: ElectLeadersRequest, version: int) -> Any:
-    """ALTER on the cluster."""
+    """Require ALTER on the cluster, and reject users of tenants."""
     if may_on_real_cluster(ctx, AclOperation.ALTER):
         return handler(ctx, request, version)
     answer = ElectLeadersResponse()
@@ -140,19 +144,22 @@ def elect_leaders(handler: Handler, ctx: RequestContext, request: ElectLeadersRe
 
 
 def configs(operation: AclOperation) -> Guard:
-    """A guard for a config API: checks topics and groups individually, and other resources against the cluster."""
+    """Return a guard that requires `operation` for each resource of a config request.
+
+    Topics and groups are checked by name. All other resources need the permission on the cluster.
+    """
 
     def guard(handler: Handler, ctx: RequestContext, request: Any, version: int) -> Any:
         ask = AccessCheck(ctx)
         kept: list[Any] = []
         refused: list[Any] = []
-        for each in request.resources:
-            kind = _resource_of(each.resource_type)
-            name = CLUSTER_NAME if kind == AclResourceType.CLUSTER else each.resource_name
+        for resource in request.resources:
+            kind = _resource_of(resource.resource_type)
+            name = CLUSTER_NAME if kind == AclResourceType.CLUSTER else resource.resource_name
             allowed = ask.may(operation, kind, name)
             if allowed and kind == AclResourceType.CLUSTER:
-                allowed = _open_to(ctx.tenant, operation, each)
-            (kept if allowed else refused).append(each)
+                allowed = _open_to(ctx.tenant, operation, resource)
+            (kept if allowed else refused).append(resource)
         if not refused:
             return handler(ctx, request, version)
         request.resources = kept
@@ -163,9 +170,9 @@ def configs(operation: AclOperation) -> Guard:
         row = field.item.struct
         assert row is not None
         rows = []
-        for each in refused:
-            code = DENIED[_resource_of(each.resource_type)]
-            rows.append(row(code, _TEXTS[code], each.resource_type, each.resource_name))
+        for resource in refused:
+            code = DENIED[_resource_of(resource.resource_type)]
+            rows.append(row(code, _TEXTS[code], resource.resource_type, resource.resource_name))
 
         def add(answer: Any) -> Any:
             setattr(answer, field.name, getattr(answer, field.name) + rows)
@@ -177,7 +184,10 @@ def configs(operation: AclOperation) -> Guard:
 
 
 def _open_to(tenant: Tenant | None, operation: AclOperation, resource: Any) -> bool:
-    """Beyond topics and groups, a tenant changes no configs, and of all tenants it describes only itself."""
+    """Return whether a tenant may access a config resource other than a topic or a group.
+
+    A tenant may only describe such resources, and may not describe other tenants.
+    """
     if tenant is None:
         return True
     return operation == AclOperation.DESCRIBE_CONFIGS and (
@@ -193,13 +203,17 @@ _TEXTS = {
 
 
 def _resource_of(kind: int) -> AclResourceType:
+    """Return the ACL resource type that protects a config resource type."""
     if kind == ResourceType.TOPIC:
         return AclResourceType.TOPIC
     return AclResourceType.GROUP if kind == ResourceType.GROUP else AclResourceType.CLUSTER
 
 
 def init_producer_id(handler: Handler, ctx: RequestContext, request: InitProducerIdRequest, version: int) -> Any:
-    """WRITE on the transactional id; without one IDEMPOTENT_WRITE on the cluster, or WRITE on some topic (KIP-679)."""
+    """Require WRITE on the transactional id.
+
+    A producer without a transactional id needs IDEMPOTENT_WRITE on the cluster, or WRITE on any topic (KIP-679).
+    """
     ask = AccessCheck(ctx)
     name = request.transactional_id
     if name is not None:

@@ -1,4 +1,4 @@
-"""Guards for the heartbeats and descriptions of consumer groups (KIP-848) and share groups."""
+"""ACL guards for the heartbeat and describe APIs of consumer groups (KIP-848) and share groups."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ HIDDEN_TOPICS = "The group has described topic(s) that the client is not authori
 
 
 def heartbeat(handler: Handler, ctx: RequestContext, request: Any, version: int) -> Any:
-    """READ on the group, DESCRIBE on each topic that is subscribed by its name."""
+    """Require READ on the group, and DESCRIBE on each topic that is subscribed by name."""
     ask = AccessCheck(ctx)
     if not ask.group(AclOperation.READ, request.group_id):
         raise KafkaError(ErrorCode.GROUP_AUTHORIZATION_FAILED)
@@ -27,7 +27,7 @@ def heartbeat(handler: Handler, ctx: RequestContext, request: Any, version: int)
 
 
 def _describe(row: type[Any], handler: Handler, ctx: RequestContext, request: Any, version: int) -> Any:
-    """DESCRIBE on each group and on all topics assigned to its members."""
+    """Require DESCRIBE on each group and on all topics assigned to its members."""
     ask = AccessCheck(ctx)
     refused = {name for name in request.group_ids if not ask.group(AclOperation.DESCRIBE, name)}
     rows = [row(ErrorCode.GROUP_AUTHORIZATION_FAILED, group_id=name) for name in request.group_ids if name in refused]
@@ -45,6 +45,7 @@ def _describe(row: type[Any], handler: Handler, ctx: RequestContext, request: An
 
 
 def _described(ask: AccessCheck, group: Any) -> Any:
+    """Return the group's description, or an error entry if the client may not describe all its topics."""
     topics = {
         topic.topic_name
         for member in group.members

@@ -17,7 +17,11 @@ PARTITION_FIELDS = ("partition_index", "partition", "index", "partition_id")
 
 
 class TopicFields(NamedTuple):
-    """Where a message has its topics: array field, row struct, name field, whether rows have ids, partitions field."""
+    """Describes where a message type keeps its topics.
+
+    `array` names the field that lists the topics, and `struct` is the type of its entries. `name` and `parts` are an
+    entry's fields for the topic name and the partitions. `has_id` says whether entries have a topic id.
+    """
 
     array: str
     struct: type[Any]
@@ -28,22 +32,22 @@ class TopicFields(NamedTuple):
 
 @cache_by_type
 def topic_fields(message: type) -> TopicFields:
-    """Where a message has its topics. Raises InvariantBroken for one that has none."""
+    """Find the fields that hold a message type's topics. Raise InvariantBroken if there are none."""
     for field in schema_of(message).fields:
         struct = field.item.struct if field.item is not None else None
         if struct is None:
             continue
         fields = schema_of(struct).fields
-        name = next((each.name for each in fields if each.entity == "topicName"), None)
+        name = next((member.name for member in fields if member.entity == "topicName"), None)
         if name is None:
             continue
-        parts = next((each for each in fields if each.item is not None and not each.entity), None)
-        return TopicFields(field.name, struct, name, any(each.name == "topic_id" for each in fields), parts)
+        parts = next((member for member in fields if member.item is not None and not member.entity), None)
+        return TopicFields(field.name, struct, name, any(member.name == "topic_id" for member in fields), parts)
     raise InvariantBroken(f"{message.__name__} has no topics")
 
 
 def topic_name_of(ctx: RequestContext, row: Any, place: TopicFields) -> str | None:
-    """The name of a row's topic; None for an unknown topic id."""
+    """Return the topic name of a request entry, or None if its topic id is unknown."""
     name: str | None = getattr(row, place.name)
     if not name and place.has_id:
         image = ctx.image.topics_by_id.get(row.topic_id)
@@ -66,23 +70,27 @@ def remove_denied_topics(ctx: RequestContext, holder: Any, allowed: Callable[[st
 
 
 def add_denied_topics(holder: Any, asked: type[Any], rows: list[Any], code: ErrorCode, **values: Any) -> None:
-    """Add error rows to a response, or one of its groups, for topics removed from a request of type `asked`."""
-    there, here = topic_fields(asked), topic_fields(type(holder))
-    answers = getattr(holder, here.array)
+    """Add an error entry to `holder` for each topic in `rows`.
+
+    `holder` is a response or one of its groups. `rows` were removed from a request of type `asked`. `values` are
+    further fields to set next to each error code.
+    """
+    source, target = topic_fields(asked), topic_fields(type(holder))
+    answers = getattr(holder, target.array)
     for row in rows:
-        answer = here.struct()
-        setattr(answer, here.name, getattr(row, there.name))
-        if there.has_id and here.has_id:
+        answer = target.struct()
+        setattr(answer, target.name, getattr(row, source.name))
+        if source.has_id and target.has_id:
             answer.topic_id = row.topic_id
-        if here.parts is None or "error_code" in _names(here.struct):
+        if target.parts is None or "error_code" in _names(target.struct):
             _fill(answer, code, values)
         else:
-            assert here.parts.item is not None
-            assert here.parts.item.struct is not None
-            parts = getattr(answer, here.parts.name)
-            for index in _indexes(row, there):
-                part = here.parts.item.struct()
-                setattr(part, _index_field(here.parts.item.struct), index)
+            assert target.parts.item is not None
+            assert target.parts.item.struct is not None
+            parts = getattr(answer, target.parts.name)
+            for index in _indexes(row, source):
+                part = target.parts.item.struct()
+                setattr(part, _index_field(target.parts.item.struct), index)
                 _fill(part, code, values)
                 parts.append(part)
         answers.append(answer)
@@ -95,6 +103,7 @@ def _fill(answer: Any, code: ErrorCode, values: dict[str, Any]) -> None:
 
 
 def _indexes(row: Any, place: TopicFields) -> list[int]:
+    """Return the partition indexes in one topic entry of a request."""
     assert place.parts is not None
     assert place.parts.item is not None
     parts = getattr(row, place.parts.name)

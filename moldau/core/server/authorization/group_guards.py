@@ -1,4 +1,4 @@
-"""Guards for the classic group and offset APIs."""
+"""ACL guards for the classic group and offset APIs."""
 
 from __future__ import annotations
 
@@ -51,16 +51,19 @@ from moldau.security.tenants.tenant import owner_of
 
 DENIED = ErrorCode.GROUP_AUTHORIZATION_FAILED
 TOPIC_DENIED = ErrorCode.TOPIC_AUTHORIZATION_FAILED
-SEVERAL_SINCE = 8  # groups in one OffsetFetch
-WHOLE_ERROR_SINCE = 2  # of OffsetFetch
-KEYS_SINCE = 4  # of FindCoordinator
+SEVERAL_SINCE = 8  # the first OffsetFetch version with several groups
+WHOLE_ERROR_SINCE = 2  # the first OffsetFetch version with a top-level error code
+KEYS_SINCE = 4  # the first FindCoordinator version with several keys
 KEY_TYPES = {0: AclResourceType.GROUP, 1: AclResourceType.TRANSACTIONAL_ID}  # of FindCoordinator
 VERSION_BYTES = 2  # prefix of a member's subscription or assignment
 NO_OFFSET = {"committed_offset": -1, "metadata": ""}
 
 
 def group(operation: AclOperation) -> Guard:
-    """A guard for an API with one group id and a top-level error code."""
+    """Return a guard that requires `operation` on the request's group.
+
+    The API must have a top-level error code.
+    """
 
     def guard(handler: Handler, ctx: RequestContext, request: Any, version: int) -> Any:
         if not AccessCheck(ctx).group(operation, request.group_id):
@@ -71,7 +74,7 @@ def group(operation: AclOperation) -> Guard:
 
 
 def offset_commit(handler: Handler, ctx: RequestContext, request: OffsetCommitRequest, version: int) -> Any:
-    """READ on the group and on the topics."""
+    """Require READ on the group and on each topic."""
     ask = AccessCheck(ctx)
     if not ask.group(AclOperation.READ, request.group_id):
         answer = OffsetCommitResponse()
@@ -81,7 +84,7 @@ def offset_commit(handler: Handler, ctx: RequestContext, request: OffsetCommitRe
 
 
 def offset_delete(handler: Handler, ctx: RequestContext, request: OffsetDeleteRequest, version: int) -> Any:
-    """DELETE on the group, READ on the topics."""
+    """Require DELETE on the group and READ on each topic."""
     ask = AccessCheck(ctx)
     if not ask.group(AclOperation.DELETE, request.group_id):
         raise KafkaError(DENIED)
@@ -89,17 +92,18 @@ def offset_delete(handler: Handler, ctx: RequestContext, request: OffsetDeleteRe
 
 
 def offset_fetch(handler: Handler, ctx: RequestContext, request: OffsetFetchRequest, version: int) -> Any:
-    """DESCRIBE on the groups and topics. A request for all topics silently omits unauthorized ones."""
+    """Require DESCRIBE on the groups and topics. A request for all topics omits the denied topics."""
     ask = AccessCheck(ctx)
     if version < SEVERAL_SINCE:
         return _fetch_one(handler, ctx, request, version, ask)
-    answers = gather_pending([_fetch_group(handler, ctx, request, version, ask, each) for each in request.groups])
+    answers = gather_pending([_fetch_group(handler, ctx, request, version, ask, group) for group in request.groups])
     return map_pending(answers, lambda groups: OffsetFetchResponse(groups=groups))
 
 
 def _fetch_one(
     handler: Handler, ctx: RequestContext, request: OffsetFetchRequest, version: int, ask: AccessCheck
 ) -> Any:
+    """Authorize and serve an OffsetFetch of an old version, which has only one group."""
     if not ask.group(AclOperation.DESCRIBE, request.group_id):
         if version >= WHOLE_ERROR_SINCE:
             raise KafkaError(DENIED)
@@ -117,6 +121,7 @@ def _fetch_group(
     ask: AccessCheck,
     group: OffsetFetchRequestGroup,
 ) -> Any:
+    """Authorize and serve one group of an OffsetFetch."""
     if not ask.group(AclOperation.DESCRIBE, group.group_id):
         return OffsetFetchResponseGroup(group.group_id, error_code=DENIED)
     alone = OffsetFetchRequest(groups=[group], require_stable=request.require_stable)
@@ -126,6 +131,10 @@ def _fetch_group(
 
 
 def _fetch_topics(ctx: RequestContext, ask: AccessCheck, asked: Any, fetch: Any) -> Any:
+    """Call `fetch` for the offsets of the topics in `asked` that the client may describe.
+
+    A denied topic gets an error if the client named it, and is omitted otherwise.
+    """
     allowed = partial(ask.topic, AclOperation.DESCRIBE)
     everything = asked.topics is None
     kind = type(asked)
@@ -144,7 +153,7 @@ def _fetch_topics(ctx: RequestContext, ask: AccessCheck, asked: Any, fetch: Any)
 
 
 def find_coordinator(handler: Handler, ctx: RequestContext, request: FindCoordinatorRequest, version: int) -> Any:
-    """DESCRIBE on the group or transactional id. CLUSTER_ACTION for a share-partition."""
+    """Require DESCRIBE on the group or transactional id, or CLUSTER_ACTION for a share-partition."""
     ask = AccessCheck(ctx)
     kind = KEY_TYPES.get(request.key_type)
     if kind is None:
@@ -177,7 +186,7 @@ def find_coordinator(handler: Handler, ctx: RequestContext, request: FindCoordin
 
 
 def list_groups(handler: Handler, ctx: RequestContext, request: ListGroupsRequest, version: int) -> Any:
-    """All groups with DESCRIBE on the cluster; otherwise those that the client may describe."""
+    """List only the groups that the client may describe. DESCRIBE on the cluster covers all groups."""
     ask = AccessCheck(ctx)
 
     everywhere = ask.cluster(AclOperation.DESCRIBE)
@@ -187,7 +196,7 @@ def list_groups(handler: Handler, ctx: RequestContext, request: ListGroupsReques
         return inside and (everywhere or ask.group(AclOperation.DESCRIBE, name))
 
     def narrow(answer: ListGroupsResponse) -> ListGroupsResponse:
-        answer.groups = [each for each in answer.groups if listed(each.group_id)]
+        answer.groups = [group for group in answer.groups if listed(group.group_id)]
         return answer
 
     answer = handler(ctx, request, version)
@@ -195,9 +204,10 @@ def list_groups(handler: Handler, ctx: RequestContext, request: ListGroupsReques
 
 
 def describe_groups(handler: Handler, ctx: RequestContext, request: DescribeGroupsRequest, version: int) -> Any:
-    """DESCRIBE on each group. Subscriptions and assignments with unauthorized topics are omitted.
+    """Require DESCRIBE on each group, and hide subscriptions and assignments with denied topics.
 
-    An operator gets the assignments of a tenant's group with full topic names, like the group's offsets.
+    A client without a tenant sees the assignments of a tenant's group with prefixed topic names, which match the names
+    in the group's offsets.
     """
     ask = AccessCheck(ctx)
     rows = [DescribedGroup(DENIED, None, name) for name in request.groups if not ask.group(AclOperation.DESCRIBE, name)]
@@ -206,13 +216,13 @@ def describe_groups(handler: Handler, ctx: RequestContext, request: DescribeGrou
 
     def add(answer: DescribeGroupsResponse) -> DescribeGroupsResponse:
         if request.include_authorized_operations:
-            for each in answer.groups:
-                if not each.error_code:
-                    each.authorized_operations = ask.operations(AclResourceType.GROUP, each.group_id)
-        for each in answer.groups:
-            owner = owner_of(ctx.image.tenants, each.group_id)
+            for group in answer.groups:
+                if not group.error_code:
+                    group.authorized_operations = ask.operations(AclResourceType.GROUP, group.group_id)
+        for group in answer.groups:
+            owner = owner_of(ctx.image.tenants, group.group_id)
             prefix = "" if owner is None else owner.prefix
-            for member in each.members if each.protocol_type == CONSUMER else ():
+            for member in group.members if group.protocol_type == CONSUMER else ():
                 if not _may_read(ask, member.member_metadata, ConsumerProtocolSubscription, prefix):
                     member.member_metadata = b""
                 if owner is not None and ctx.tenant is None:
@@ -227,12 +237,15 @@ def describe_groups(handler: Handler, ctx: RequestContext, request: DescribeGrou
     return map_pending(handler(ctx, request, version), add)
 
 
-def _may_read(ask: AccessCheck, said: bytes, kind: type[Any], prefix: str) -> bool:
-    """Whether the client may describe all topics in a subscription or assignment. False if it cannot be decoded."""
-    if not said:
+def _may_read(ask: AccessCheck, encoded: bytes, kind: type[Any], prefix: str) -> bool:
+    """Return whether the client may describe all topics in an encoded subscription or assignment.
+
+    Return False if it cannot be decoded.
+    """
+    if not encoded:
         return True
     try:
-        message, _ = decoder(kind, 0)(said, VERSION_BYTES, len(said))  # newer versions begin like the first
+        message, _ = decoder(kind, 0)(encoded, VERSION_BYTES, len(encoded))  # newer versions begin like the first
     except CorruptData:
         return False
     names = message.topics if kind is ConsumerProtocolSubscription else [t.topic for t in message.assigned_partitions]
@@ -240,7 +253,7 @@ def _may_read(ask: AccessCheck, said: bytes, kind: type[Any], prefix: str) -> bo
 
 
 def delete_groups(handler: Handler, ctx: RequestContext, request: DeleteGroupsRequest, version: int) -> Any:
-    """DELETE on each group."""
+    """Require DELETE on each group."""
     ask = AccessCheck(ctx)
     names = dict.fromkeys(request.groups_names)
     denied = {name: None for name in names if not ask.group(AclOperation.DELETE, name)}

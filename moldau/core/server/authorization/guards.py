@@ -1,4 +1,4 @@
-"""Assigns a guard to each API. With an authorizer, an API without a guard is disabled."""
+"""Assigns an ACL guard to each API. If an authorizer is configured, unlisted APIs are disabled."""
 
 from __future__ import annotations
 
@@ -137,7 +137,10 @@ def install_guards(table: DispatchTable) -> None:
 def create_authorizer(
     config: BrokerConfig, image: MetadataImage, previous: Authorizer | None = None
 ) -> Authorizer | None:
-    """The authorizer for the ACLs and tenants in `image`; None if none is configured. It replaces `previous`."""
+    """Create the authorizer for the ACLs and tenants in `image`, or return None if none is configured.
+
+    `previous` is the authorizer that is being replaced.
+    """
     if not config.authorizer_class_name:
         return None
     users, open_to_all = parse_super_users(config.super_users), config.allow_everyone_without_acl

@@ -17,7 +17,7 @@ DENIED = ErrorCode.TOPIC_AUTHORIZATION_FAILED
 
 
 def describable(ctx: RequestContext) -> Callable[[str], bool] | None:
-    """A predicate for the topics that the client may describe; None without an authorizer."""
+    """Return a test for whether the client may describe a topic, or None if there is no authorizer."""
     if ctx.services.authorizer is None:
         return None
     ask = AccessCheck(ctx)
@@ -25,7 +25,7 @@ def describable(ctx: RequestContext) -> Callable[[str], bool] | None:
 
 
 def may_read(ctx: RequestContext, topic: str, topic_id: bytes, *, follower: bool = False) -> bool:
-    """Whether the client may read a topic, given by name or else by id. An unknown id is not rejected here.
+    """Return whether the client may read a topic, given by name or id. An unknown id is allowed.
 
     A follower needs CLUSTER_ACTION, which covers all topics.
     """
@@ -40,7 +40,10 @@ def may_read(ctx: RequestContext, topic: str, topic_id: bytes, *, follower: bool
 
 
 def denial_of(ctx: RequestContext, topic_id: bytes) -> ErrorCode:
-    """The error for a topic that `may_read` has denied. To a tenant, a foreign topic does not exist."""
+    """Return the error code for a topic that the client may not read.
+
+    A tenant gets UNKNOWN_TOPIC_ID for another owner's topic, so that it cannot tell that the topic exists.
+    """
     tenant = ctx.tenant
     is_foreign = tenant is not None and tenant.own_topic(ctx.image.topics_by_id[topic_id].name) is None
     return ErrorCode.UNKNOWN_TOPIC_ID if is_foreign else DENIED

@@ -1,4 +1,4 @@
-"""Guards for Metadata and DescribeTopicPartitions. A request for all topics omits unauthorized ones."""
+"""ACL guards for Metadata and DescribeTopicPartitions. A request for all topics omits denied topics."""
 
 from __future__ import annotations
 
@@ -30,9 +30,9 @@ DENIED = ErrorCode.TOPIC_AUTHORIZATION_FAILED
 
 
 def metadata(_handler: Handler, ctx: RequestContext, request: MetadataRequest, version: int) -> Any:
-    """DESCRIBE on each topic, and CREATE for one that would be auto-created.
+    """Serve Metadata, requiring DESCRIBE on each topic and CREATE on topics to auto-create.
 
-    Encoded responses are shared by clients that see the same topics. Those with authorized operations are not cached.
+    Clients that see the same topics share an encoded response. Responses with authorized operations are not cached.
     """
     topics = request.topics
     if topics and (refused := metadata_handler.refuse_ids(topics, version)) is not None:
@@ -48,8 +48,8 @@ def metadata(_handler: Handler, ctx: RequestContext, request: MetadataRequest, v
         request.topics = [topic for topic in request.topics or () if topic.name not in uncreatable]
         missing = [name for name in missing if name not in uncreatable]
     if not missing:
-        own = denied or _wants_authorized_operations(request)
-        if own:
+        is_client_specific = denied or _wants_authorized_operations(request)
+        if is_client_specific:
             return _visible_metadata(ctx, ask, request, denied)
         return RedactedResponse(metadata_handler.answer(ctx, request, version, look=redact))
     creating = ctx.controller.ensure_topics(missing, ctx.mutations(strict=True).admit)
@@ -65,9 +65,9 @@ def _wants_authorized_operations(request: MetadataRequest) -> bool:
 def _all_visible_topics(
     ctx: RequestContext, ask: AccessCheck, request: MetadataRequest, version: int
 ) -> MetadataResponse | RedactedResponse:
-    """Every topic that the sender may describe."""
+    """Return the metadata of all topics that the client may describe, from the cache if possible."""
     image, cache = ctx.image, ctx.services.answer_cache
-    own = (
+    cache_key = (
         MetadataRequest,
         ctx.principal,
         ctx.principal_groups,
@@ -77,7 +77,7 @@ def _all_visible_topics(
         ctx.advertised_host(),
     )
     keeps = not _wants_authorized_operations(request)
-    known = cache.get(image, ctx.services.authorizer, own) if keeps else None
+    known = cache.get(image, ctx.services.authorizer, cache_key) if keeps else None
     if known is not None:
         return RedactedResponse(known)
     names = [name for name in sorted(image.topics_by_name) if ask.topic(AclOperation.DESCRIBE, name)]
@@ -85,7 +85,7 @@ def _all_visible_topics(
     if not keeps or not names:  # in v0, an empty list would mean all topics
         return _visible_metadata(ctx, ask, request, [])
     encoded = metadata_handler.answer(ctx, request, version, popular=True, look=redact)
-    cache.share(own, encoded)
+    cache.share(cache_key, encoded)
     return RedactedResponse(encoded)
 
 
@@ -119,6 +119,7 @@ def _denied(name: str | None, topic_id: bytes) -> MetadataResponseTopic:
 def _visible_metadata(
     ctx: RequestContext, ask: AccessCheck, request: MetadataRequest, denied: list[MetadataResponseTopic]
 ) -> MetadataResponse:
+    """Build a Metadata response with the client's authorized operations and the `denied` topics."""
     response = metadata_handler.build(ctx, ctx.image, request, asks_for_all=False)
     if request.include_topic_authorized_operations:
         for topic in response.topics:
@@ -133,7 +134,7 @@ def _visible_metadata(
 def describe_topic_partitions(
     handler: Handler, ctx: RequestContext, request: DescribeTopicPartitionsRequest, version: int
 ) -> Any:
-    """DESCRIBE on each topic."""
+    """Require DESCRIBE on each topic, and add the authorized operations to the response."""
     ask = AccessCheck(ctx)
     cursor = request.cursor
     first = "" if cursor is None else cursor.topic_name

@@ -1,4 +1,4 @@
-"""Removes names that the client may not see from responses, as a safety net after the guards.
+"""Removes names that the client may not see from responses, as a safety net after the ACL guards.
 
 Name fields are those declared with an entity type. A row, or a name in a list, is removed if the client may not see the
 name and did not send it in the request. An error message with such a topic name is replaced by the error's name.
@@ -40,8 +40,8 @@ class NameFields(NamedTuple):
 
 @cache_by_type
 def name_fields(message: type) -> NameFields | None:
-    """Where a message type has names; None if it has none."""
-    own: list[tuple[str, AclResourceType]] = []
+    """Return the fields of a message type that hold names or error messages, or None if there are none."""
+    singles: list[tuple[str, AclResourceType]] = []
     lists: list[tuple[str, AclResourceType]] = []
     inside: list[tuple[str, bool, NameFields]] = []
     fields = schema_of(message).fields
@@ -54,15 +54,15 @@ def name_fields(message: type) -> NameFields | None:
             continue
         kind = ENTITIES.get(field.entity or item.entity or "brokerId")
         if kind is not None:
-            (own if field.item is None else lists).append((field.name, kind))
+            (singles if field.item is None else lists).append((field.name, kind))
     messages = [(field.name, _CODE_OF_MESSAGE[field.name]) for field in fields if field.name in _CODE_OF_MESSAGE]
-    if not (own or lists or inside or messages):
+    if not (singles or lists or inside or messages):
         return None
-    return NameFields(tuple(own), tuple(lists), tuple(inside), tuple(messages))
+    return NameFields(tuple(singles), tuple(lists), tuple(inside), tuple(messages))
 
 
 def names_of(places: NameFields | None, part: Any) -> Iterator[tuple[AclResourceType, str]]:
-    """The names that a message holds."""
+    """Yield the resource type and name of every topic, group and transactional id in a message."""
     if places is None or part is None:
         return
     for field, kind in places.own:
@@ -70,15 +70,18 @@ def names_of(places: NameFields | None, part: Any) -> Iterator[tuple[AclResource
     for field, kind in places.lists:
         yield from ((kind, name) for name in getattr(part, field) or ())
     for field, many, inner in places.inside:
-        for each in (getattr(part, field) or ()) if many else (getattr(part, field),):
-            yield from names_of(inner, each)
+        for child in (getattr(part, field) or ()) if many else (getattr(part, field),):
+            yield from names_of(inner, child)
 
 
 class ResponseRedactor:
-    """For one response. Its lists may belong to the server: they are replaced, never changed.
+    """Removes the names that a client may not see from one response.
 
-    `requested`: finds the names in the request. `topics`: the topics that exist, by name. A word of `request` is never
-    hidden in a message, or a client could probe for names with the values that messages repeat.
+    Lists in the response may be shared with the server's state, so they are replaced and never modified. `requested`
+    returns the names in the request, and `topics` holds the existing topics by name.
+
+    A word that occurs in `request` is never hidden. Otherwise a client could test whether a topic exists, by sending
+    its name in a value that an error message repeats.
     """
 
     __slots__ = ("_find_requested", "_request", "_requested", "_sent", "_topics", "_visibility")
@@ -98,7 +101,7 @@ class ResponseRedactor:
         self._requested: frozenset[tuple[AclResourceType, str]] | None = None
 
     def redact(self, part: Any, places: NameFields) -> bool:
-        """Remove from a part what the reader may not see; False if the part itself has to go."""
+        """Remove hidden names from a response struct. Return False if the whole struct must be removed."""
         for field, kind in places.own:
             name = getattr(part, field)
             if name and not self._may_be_named(kind, name):
@@ -115,7 +118,7 @@ class ResponseRedactor:
                 if not self.redact(value, inner):
                     force_setattr(part, field, None)
                 continue
-            left = [each for each in value if self.redact(each, inner)]
+            left = [child for child in value if self.redact(child, inner)]
             if len(left) != len(value):
                 force_setattr(part, field, left)
         for field, code in places.messages:
@@ -125,6 +128,7 @@ class ResponseRedactor:
         return True
 
     def _may_be_named(self, kind: AclResourceType, name: str) -> bool:
+        """Return whether the client may see this name or sent it in the request."""
         if self._visibility.sees(kind, name):
             return True
         if self._requested is None:
@@ -132,6 +136,7 @@ class ResponseRedactor:
         return (kind, name) in self._requested
 
     def _text_allowed(self, text: str) -> bool:
+        """Return whether an error message reveals no topic name that is hidden from the client."""
         words = words_of(text)
         hidden = {
             word for word in words if word in self._topics and not self._may_be_named(AclResourceType.TOPIC, word)
@@ -142,7 +147,7 @@ class ResponseRedactor:
 
 
 def words_of(request: Any) -> set[str]:
-    """Everything in a request's strings that could be a topic name."""
+    """Return all words in a request's strings that could be topic names."""
     if isinstance(request, str):
         return {form for word in _TOPIC.findall(request) for form in (word, word.rstrip("."))}
     parts = astuple(request) if isinstance(request, Struct) else request if isinstance(request, list) else ()
@@ -150,13 +155,13 @@ def words_of(request: Any) -> set[str]:
 
 
 class RedactedResponse(NamedTuple):
-    """An encoded response with only those names that this reader may see. Its creator has checked each name."""
+    """An encoded response that was already checked to contain only names that the client may see."""
 
     encoded: bytes
 
 
 def redact(ctx: RequestContext, request: Any, answer: Any) -> None:
-    """Remove what its reader may not see from a response, before it is encoded and cached."""
+    """Remove the names that the client may not see from a response, before it is encoded and cached."""
     visibility, places = visibility_for(ctx), name_fields(type(answer))
     if visibility is not None and places is not None:
         in_request = name_fields(type(request))
@@ -166,7 +171,7 @@ def redact(ctx: RequestContext, request: Any, answer: Any) -> None:
 
 
 def with_redaction(api: ApiSpec, handler: Handler) -> Handler:
-    """The handler with its responses redacted."""
+    """Wrap a handler so that its responses contain only names that the client may see."""
     places = name_fields(api.response)
     if places is None or api.key in (PRODUCE, FETCH):
         return handler
@@ -176,10 +181,10 @@ def with_redaction(api: ApiSpec, handler: Handler) -> Handler:
     def redacting(ctx: RequestContext, request: Any, version: int) -> Any:
         # Guards replace lists in the request and its nested structs, so keep what the client sent.
         before = copy(request)
-        found = frozenset(names_of(in_request, request)) if nested else None
+        sent_names = frozenset(names_of(in_request, request)) if nested else None
 
         def requested() -> frozenset[tuple[AclResourceType, str]]:
-            return frozenset(names_of(in_request, before)) if found is None else found
+            return frozenset(names_of(in_request, before)) if sent_names is None else sent_names
 
         def redacted(answer: Any) -> Any:
             if type(answer) is RedactedResponse:

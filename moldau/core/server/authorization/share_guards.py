@@ -1,4 +1,4 @@
-"""Guards for the offsets and the state of share groups."""
+"""ACL guards for the fetch, offset and state APIs of share groups."""
 
 from __future__ import annotations
 
@@ -27,14 +27,14 @@ TOPIC_DENIED = "Topic authorization failed."
 
 
 def member(handler: Handler, ctx: RequestContext, request: Any, version: int) -> Any:
-    """READ on the group. The handlers check READ on each topic, and reject a null group id."""
+    """Require READ on the group. The handlers check READ on each topic, and reject a null group id."""
     if request.group_id is not None and not AccessCheck(ctx).group(AclOperation.READ, request.group_id):
         raise KafkaError(ErrorCode.GROUP_AUTHORIZATION_FAILED)
     return handler(ctx, request, version)
 
 
 def state(handler: Handler, ctx: RequestContext, request: Any, version: int) -> Any:
-    """CLUSTER_ACTION. These responses have error codes only in their partitions."""
+    """Require CLUSTER_ACTION for the share group state APIs, and report a denial for each partition."""
     if AccessCheck(ctx).cluster(AclOperation.CLUSTER_ACTION):
         return handler(ctx, request, version)
     api, code = APIS[schema_of(type(request)).key], ErrorCode.CLUSTER_AUTHORIZATION_FAILED
@@ -42,7 +42,7 @@ def state(handler: Handler, ctx: RequestContext, request: Any, version: int) -> 
 
 
 def change_offsets(operation: AclOperation) -> Guard:
-    """A guard that requires `operation` on the group, and READ on each topic."""
+    """Return a guard that requires `operation` on the group and READ on each topic."""
 
     def guard(handler: Handler, ctx: RequestContext, request: Any, version: int) -> Any:
         ask = AccessCheck(ctx)
@@ -57,7 +57,7 @@ def change_offsets(operation: AclOperation) -> Guard:
 def describe_offsets(
     handler: Handler, ctx: RequestContext, request: DescribeShareGroupOffsetsRequest, version: int
 ) -> Any:
-    """DESCRIBE on each group and topic. Topics that were not named are left out instead of denied."""
+    """Require DESCRIBE on each group and topic. Denied topics that the client did not name are omitted."""
     ask = AccessCheck(ctx)
     describable = partial(ask.topic, AclOperation.DESCRIBE)
     asked = [(group, ask.group(AclOperation.DESCRIBE, group.group_id)) for group in request.groups]

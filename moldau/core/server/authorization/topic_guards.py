@@ -1,4 +1,4 @@
-"""Guards for the APIs that list topics in the request."""
+"""ACL guards for the APIs that list topics in the request."""
 
 from __future__ import annotations
 
@@ -43,12 +43,13 @@ TRANSACTIONAL = 0x10
 WRITABLE_MAX = 16  # cached writable topics per connection
 IDS_SINCE = 6
 
-# The handler after each Produce fast path. A tenant's fast path repeats the check of a single batch and calls it.
+# Maps each Produce fast path to the handler that it wraps. The fast path for tenants checks a single batch itself, and
+# then calls that handler directly.
 AFTER_FAST_PATH: WeakKeyDictionary[Handler, Handler] = WeakKeyDictionary()
 
 
 def topics(operation: AclOperation, **values: Any) -> Guard:
-    """A guard that requires `operation` on each topic. `values`: extra fields of an error row."""
+    """Return a guard that requires `operation` on each topic. Its errors get the extra fields `values`."""
 
     def guard(handler: Handler, ctx: RequestContext, request: Any, version: int) -> Any:
         return serve_allowed_topics(
@@ -79,7 +80,7 @@ def serve_allowed_topics(
 def offset_for_leader_epoch(
     handler: Handler, ctx: RequestContext, request: OffsetForLeaderEpochRequest, version: int
 ) -> Any:
-    """CLUSTER_ACTION, or DESCRIBE on each topic."""
+    """Require either CLUSTER_ACTION, or DESCRIBE on each topic."""
     ask = AccessCheck(ctx)
     if ask.cluster(AclOperation.CLUSTER_ACTION):
         return handler(ctx, request, version)
@@ -87,7 +88,7 @@ def offset_for_leader_epoch(
 
 
 def produce(handler: Handler, ctx: RequestContext, request: ProduceRequest, version: int) -> Any:
-    """WRITE on the topics, and on the transactional id if a batch is transactional."""
+    """Require WRITE on each topic, and on the transactional id if a batch is transactional."""
     ask = AccessCheck(ctx)
     name = request.transactional_id
     if _transactional(request) and (
@@ -115,7 +116,10 @@ def produce(handler: Handler, ctx: RequestContext, request: ProduceRequest, vers
 
 
 def _is_writable(ctx: RequestContext, ask: AccessCheck, topic: str) -> bool:
-    """Brokers produce dead letters to each other, and need no more than CLUSTER_ACTION."""
+    """Return whether the client may produce to a topic.
+
+    CLUSTER_ACTION is enough for a dead-letter topic, because brokers produce dead letters to each other.
+    """
     return ask.topic(AclOperation.WRITE, topic) or (
         topic in ctx.image.topics_by_name
         and ctx.config_view.log_config(ctx.image, topic).takes_dead_letters
@@ -160,7 +164,7 @@ def _may_write(ctx: RequestContext, topic: TopicProduceData) -> bool:
 
 
 def _transactional(request: ProduceRequest) -> bool:
-    """Whether any batch is transactional."""
+    """Return whether any batch in the request is transactional."""
     for topic in request.topic_data:
         for part in topic.partition_data:
             if part.records is not None and _is_transactional_batch(part.records):
@@ -173,7 +177,7 @@ def _is_transactional_batch(records: Any) -> bool:
 
 
 def create_topics(handler: Handler, ctx: RequestContext, request: CreateTopicsRequest, version: int) -> Any:
-    """CREATE on the cluster or the topic. Its configs are returned only with DESCRIBE_CONFIGS."""
+    """Require CREATE on the cluster or the topic. Seeing the new topic's configs needs DESCRIBE_CONFIGS."""
     ask = AccessCheck(ctx)
     refused = ask.uncreatable(topic.name for topic in request.topics)
     denied = set(refused)
@@ -197,7 +201,7 @@ def create_topics(handler: Handler, ctx: RequestContext, request: CreateTopicsRe
 
 
 def delete_topics(handler: Handler, ctx: RequestContext, request: DeleteTopicsRequest, version: int) -> Any:
-    """DELETE on the cluster or the topic. Without DESCRIBE, the name for a topic id is not revealed."""
+    """Require DELETE on the cluster or the topic. Without DESCRIBE, a topic id's name stays hidden."""
     ask = AccessCheck(ctx)
     everywhere = ask.cluster(AclOperation.DELETE)
     if everywhere and ctx.tenant is None:

@@ -1,4 +1,4 @@
-"""Guards for the transaction APIs."""
+"""ACL guards for the transaction APIs."""
 
 from __future__ import annotations
 
@@ -41,7 +41,10 @@ def _may(ask: AccessCheck, operation: AclOperation, name: str) -> bool:
 
 
 def add_partitions(handler: Handler, ctx: RequestContext, request: AddPartitionsToTxnRequest, version: int) -> Any:
-    """WRITE on the transactional id and on every topic. From version 4, which brokers send, CLUSTER_ACTION."""
+    """Require WRITE on the transactional id and on every topic.
+
+    Only brokers send version 4 and later, which require CLUSTER_ACTION instead.
+    """
     ask = AccessCheck(ctx)
     if version >= SEVERAL_SINCE:
         ask.require_cluster(AclOperation.CLUSTER_ACTION)
@@ -62,6 +65,7 @@ def add_partitions(handler: Handler, ctx: RequestContext, request: AddPartitions
 
 
 def _refused(request: AddPartitionsToTxnRequest, error: Callable[[str, int], ErrorCode]) -> AddPartitionsToTxnResponse:
+    """Build a response in which each partition has the code `error(topic, index)`."""
     return AddPartitionsToTxnResponse(
         results_by_topic_v3_and_below=[
             AddPartitionsToTxnTopicResult(
@@ -74,7 +78,7 @@ def _refused(request: AddPartitionsToTxnRequest, error: Callable[[str, int], Err
 
 
 def add_offsets(handler: Handler, ctx: RequestContext, request: AddOffsetsToTxnRequest, version: int) -> Any:
-    """WRITE on the transactional id, READ on the group."""
+    """Require WRITE on the transactional id and READ on the group."""
     ask = AccessCheck(ctx)
     if not _may(ask, AclOperation.WRITE, request.transactional_id):
         raise KafkaError(DENIED)
@@ -84,14 +88,14 @@ def add_offsets(handler: Handler, ctx: RequestContext, request: AddOffsetsToTxnR
 
 
 def end(handler: Handler, ctx: RequestContext, request: EndTxnRequest, version: int) -> Any:
-    """WRITE on the transactional id."""
+    """Require WRITE on the transactional id."""
     if not _may(AccessCheck(ctx), AclOperation.WRITE, request.transactional_id):
         raise KafkaError(DENIED)
     return handler(ctx, request, version)
 
 
 def write_markers(handler: Handler, ctx: RequestContext, request: Any, version: int) -> Any:
-    """ALTER on the cluster, for administrators, or CLUSTER_ACTION, for brokers."""
+    """Require either ALTER on the cluster (for administrators) or CLUSTER_ACTION (for brokers)."""
     ask = AccessCheck(ctx)
     if (ctx.tenant is None and ask.cluster(AclOperation.ALTER)) or ask.cluster(AclOperation.CLUSTER_ACTION):
         return handler(ctx, request, version)
@@ -99,7 +103,7 @@ def write_markers(handler: Handler, ctx: RequestContext, request: Any, version: 
 
 
 def commit_offsets(handler: Handler, ctx: RequestContext, request: TxnOffsetCommitRequest, version: int) -> Any:
-    """WRITE on the transactional id, READ on the group and on the topics."""
+    """Require WRITE on the transactional id, and READ on the group and on each topic."""
     ask = AccessCheck(ctx)
     code = ErrorCode.NONE
     if not _may(ask, AclOperation.WRITE, request.transactional_id):
@@ -114,7 +118,7 @@ def commit_offsets(handler: Handler, ctx: RequestContext, request: TxnOffsetComm
 
 
 def describe(handler: Handler, ctx: RequestContext, request: DescribeTransactionsRequest, version: int) -> Any:
-    """DESCRIBE on each transactional id. Unauthorized topics are omitted."""
+    """Require DESCRIBE on each transactional id, and omit topics that the client may not describe."""
     ask = AccessCheck(ctx)
     allowed: list[str] = []
     denied: list[str] = []
@@ -124,7 +128,7 @@ def describe(handler: Handler, ctx: RequestContext, request: DescribeTransaction
 
     def add(answer: DescribeTransactionsResponse) -> DescribeTransactionsResponse:
         for state in answer.transaction_states:
-            state.topics = [each for each in state.topics if ask.topic(AclOperation.DESCRIBE, each.topic)]
+            state.topics = [row for row in state.topics if ask.topic(AclOperation.DESCRIBE, row.topic)]
         answer.transaction_states += [TransactionState(DENIED, name) for name in denied]
         return answer
 
@@ -132,7 +136,7 @@ def describe(handler: Handler, ctx: RequestContext, request: DescribeTransaction
 
 
 def list_all(handler: Handler, ctx: RequestContext, request: Any, version: int) -> Any:
-    """Lists only the transactional ids that the client may describe."""
+    """List only the transactional ids that the client may describe."""
     ask = AccessCheck(ctx)
 
     def narrow(answer: ListTransactionsResponse) -> ListTransactionsResponse:

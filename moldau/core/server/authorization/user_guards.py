@@ -1,4 +1,4 @@
-"""Guards for the SCRAM credential, quota and delegation token APIs."""
+"""ACL guards for the SCRAM credential, quota and delegation token APIs."""
 
 from __future__ import annotations
 
@@ -34,8 +34,8 @@ from moldau.security.tenants.tenant import Tenant
 def alter_scram_credentials(
     handler: Handler, ctx: RequestContext, request: AlterUserScramCredentialsRequest, version: int
 ) -> Any:
-    """ALTER on the cluster."""
-    names = dict.fromkeys([*(each.name for each in request.deletions), *(each.name for each in request.upsertions)])
+    """Require ALTER on the cluster. A tenant may change only its own users."""
+    names = dict.fromkeys([*(user.name for user in request.deletions), *(each.name for each in request.upsertions)])
     if may_alter_users(ctx, names):
         return handler(ctx, request, version)
     return AlterUserScramCredentialsResponse(
@@ -44,26 +44,30 @@ def alter_scram_credentials(
 
 
 def alter_quotas(handler: Handler, ctx: RequestContext, request: AlterClientQuotasRequest, version: int) -> Any:
-    """ALTER_CONFIGS on the cluster; a tenant's reaches only the entities with one of its users."""
+    """Require ALTER_CONFIGS on the cluster. A tenant may change only the quotas of its own users."""
     tenant = ctx.tenant
-    inside = tenant is None or all(_is_tenants(tenant, each.entity) for each in request.entries)
+    inside = tenant is None or all(_is_tenants(tenant, entry.entity) for entry in request.entries)
     if AccessCheck(ctx).cluster(AclOperation.ALTER_CONFIGS) and inside:
         return handler(ctx, request, version)
     return AlterClientQuotasResponse(
-        entries=[AlterResponseEntryData(CLUSTER_DENIED, CLUSTER_DENIED_TEXT, each.entity) for each in request.entries]
+        entries=[AlterResponseEntryData(CLUSTER_DENIED, CLUSTER_DENIED_TEXT, entry.entity) for entry in request.entries]
     )
 
 
 def _is_tenants(tenant: Tenant, entity: list[AlterEntityData]) -> bool:
-    """An empty entity or user name is left for the handler to reject."""
+    """Return whether a quota entity names one of the tenant's users.
+
+    An empty entity or user name also passes, so that the handler can reject it.
+    """
     user = {part.entity_type: part.entity_name for part in entity}.get(USER)
     return not entity or user == "" or tenant.own_user(user or "") is not None
 
 
 def create_token(handler: Handler, ctx: RequestContext, request: CreateDelegationTokenRequest, version: int) -> Any:
-    """Users may create tokens for themselves; for another user they need CREATE_TOKENS on that user (KIP-373).
+    """Require CREATE_TOKENS on the token's owner, unless the owner is the requester (KIP-373).
 
-    A token has no groups, so a member of groups gets none for itself: it would escape the ACLs that deny them.
+    A user who belongs to groups cannot create its own token. Tokens have no groups, so the token would escape the ACLs
+    that deny those groups.
     """
     owner = owner_of(ctx, request)
     if ctx.principal_groups and owner == ctx.principal:

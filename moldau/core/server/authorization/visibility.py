@@ -1,12 +1,10 @@
-"""A client sees the name of a topic, group or transactional id only if it may describe it.
+"""Decides which names of topics, groups and transactional ids a client may see.
 
-- This holds for responses, error messages and metrics. The broker's log may contain any name.
-- Anyone who may describe the cluster or its configs sees all names, because Kafka's listings for administrators contain
-  everything. A tenant's cluster contains only the tenant's own names.
-- Members of a consumer group see each other's subscriptions, because one of them assigns the partitions. Other clients
-  see the subscriptions only if they may describe the group and all topics in them.
-- The metrics listener shows the names that `moldau.metrics.principal` may see. Grant it `describe` on the topics and
-  groups of your dashboards. Totals over all topics are visible to everyone who reaches the listener.
+A client sees a name if it may describe that resource. This holds for responses, error messages and metrics, but not for
+the broker's log.
+
+A client that may describe the cluster or its configs sees all names, because Kafka's listings for administrators
+contain them anyway. For a tenant's user, this covers only the tenant's own names.
 """
 
 from __future__ import annotations
@@ -27,7 +25,7 @@ ENTITIES: dict[EntityType, AclResourceType] = {
 
 
 class NameVisibility(NamedTuple):
-    """What one reader may see."""
+    """Decides which resource names one client may see."""
 
     authorizer: Authorizer
     principal: str
@@ -35,7 +33,7 @@ class NameVisibility(NamedTuple):
     groups: frozenset[str] = NO_GROUPS
 
     def sees(self, kind: AclResourceType, name: str) -> bool:
-        """Whether the client may learn that this resource exists."""
+        """Return whether the client may learn that this resource exists."""
         if self._may(AclOperation.DESCRIBE, kind, name):
             return True
         return self.authorizer.reaches(self.principal, AclOperation.DESCRIBE, kind, name) and (
@@ -48,7 +46,7 @@ class NameVisibility(NamedTuple):
 
 
 def visibility_for(ctx: RequestContext) -> NameVisibility | None:
-    """What the sender of a request may see; None without an authorizer, when everything is visible."""
+    """Return the check for which names the client may see, or None if there is no authorizer."""
     authorizer = ctx.services.authorizer
     if authorizer is None:
         return None

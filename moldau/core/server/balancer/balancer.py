@@ -1,8 +1,10 @@
-"""Runs on the active controller: plans in every interval, and has the planned moves started.
+"""Runs the balancer on the active controller: plans partition moves periodically and starts them.
 
-A plan is carried out to its end, because its moves build on each other. Meanwhile only the goals that keep data safe
-are planned, and such a plan replaces it. It is dropped when a setting or a broker's state changes. While the balancer
-is off, it plans only when somebody asks for its status.
+A plan is carried out to its end, because its moves build on each other. While it runs, the balancer plans only for the
+goals that keep data safe. If these goals need moves, the new plan replaces the running plan.
+
+A plan is dropped when a setting or a broker's state changes. A disabled balancer plans only when its status is
+requested.
 """
 
 from __future__ import annotations
@@ -46,7 +48,7 @@ class BalancerHost(Protocol):
 
 
 class Findings(NamedTuple):
-    """Of the last plan. `pause` says why no move may start."""
+    """The outcome of the last planning run. If `pause` is set, it says why no move may start."""
 
     result: PlanResult = PlanResult()
     pause: str | None = None
@@ -55,7 +57,10 @@ class Findings(NamedTuple):
 
 
 class Balancer:
-    """`findings` is None until there is a plan for the present settings and brokers."""
+    """Plans and starts partition moves while this node is the active controller.
+
+    `findings` is None until there is a plan for the current settings and brokers.
+    """
 
     def __init__(self, env: BalancerHost, controller: QuorumController, config: Callable[[], BalancerConfig]) -> None:
         self.config = config()
@@ -74,7 +79,10 @@ class Balancer:
         self._waiting: list[Pending[bool]] = []
 
     def tick(self, now_ms: int) -> None:
-        """Every controller notes since when brokers are down, so that a new active one need not start over."""
+        """Track the brokers' states and, on the active controller, plan and start moves.
+
+        Standby controllers also record when each broker went down, so that a failover does not restart those timers.
+        """
         brokers = self.controller.latest.brokers.values()
         down = ((broker.id, broker.epoch) for broker in brokers if not broker.live)
         self._down_since = {key: self._down_since.get(key, now_ms) for key in down}
@@ -94,7 +102,7 @@ class Balancer:
             self.moves.start(self.config)
 
     def when_planned(self) -> Pending[bool]:
-        """Completes when there are current findings, or there can be none for now."""
+        """Return a Pending that completes when `findings` is current, or when planning is not possible."""
         result: Pending[bool] = Pending()
         self._waiting = [waiting for waiting in self._waiting if not waiting.done]
         if self.findings is not None and (self.config.enabled or self._env.clock.monotonic_ms() < self._due_ms):
@@ -104,19 +112,22 @@ class Balancer:
         return result
 
     def heal_in_ms(self, broker: BrokerImage) -> int | None:
-        """None for a broker that is running."""
+        """Return the time until a down broker's replicas are moved away, or None if it is running."""
         since_ms = self._down_since.get((broker.id, broker.epoch))
         return (
             None if since_ms is None else max(0, since_ms + self.config.heal_after_ms - self._env.clock.monotonic_ms())
         )
 
     def unreported(self) -> list[int]:
-        """The running brokers whose load is unknown."""
+        """Return the ids of the running brokers whose load is unknown."""
         loads = self.controller.membership.loads
         return [broker.id for broker in self.controller.latest.live_brokers() if loads.of(broker) is None]
 
     def _note_unreported(self, now_ms: int) -> None:
-        """A rolling upgrade changes the brokers' states all the time, which must not restart the wait."""
+        """Record since when each broker's load report has been missing.
+
+        The times outlive a dropped plan, because a rolling upgrade would otherwise keep restarting the wait.
+        """
         since = self._unreported_since
         self._unreported_since = {id: since.get(id, now_ms) for id in self.unreported()}
 
@@ -126,6 +137,7 @@ class Balancer:
         return BrokerState.DOWN if self.heal_in_ms(broker) else BrokerState.GONE
 
     def _change_role(self) -> None:
+        """Reset the balancer when this node becomes, or stops being, the active controller."""
         self.is_active = not self.is_active
         self._drop_plan()
         self.moves.forget()
@@ -149,6 +161,7 @@ class Balancer:
     # Planning
 
     def _begin_plan(self, now_ms: int) -> None:
+        """Start a planning run once all running brokers have reported their load."""
         controller, image = self.controller, self.controller.latest
         if unreported := self._unreported_since:
             if now_ms >= min(unreported.values()) + REPORT_WAIT_MS:
@@ -165,6 +178,7 @@ class Balancer:
         self._scan(self._generation, survey, survey.scan())
 
     def _scan(self, generation: int, survey: Survey, slices: Iterator[None]) -> None:
+        """Scan one slice of the partitions per loop iteration, and run the planner after the last slice."""
         self._is_planning = False  # also if the scan fails
         if generation != self._generation:
             return
@@ -183,6 +197,7 @@ class Balancer:
     def _planned(
         self, generation: int, survey: Survey, is_continuing: bool, encoded: bytes, failure: BaseException | None
     ) -> None:
+        """Queue the moves that the planner returned and record its problems. Ignore an outdated result."""
         self._is_planning = False
         if generation != self._generation:
             return
@@ -206,6 +221,7 @@ class Balancer:
         self._finish(Findings(result, pause, tuple(problems), tuple(survey.notes())))
 
     def _finish(self, findings: Findings) -> None:
+        """Publish the outcome of a planning run, log new problems, and wake the callers that wait for it."""
         before, self.findings = self.findings or Findings(), findings
         if self.config.enabled:
             if findings.pause not in (None, before.pause):

@@ -19,11 +19,14 @@ if TYPE_CHECKING:
 
 REPLICAS_PER_TICK = 200
 PERIOD_MS, PERIOD_ALONE_MS = 5000, 60_000
-DELETION_SLACK_MS = 10_000  # due files are removed a little later
+DELETION_SLACK_MS = 10_000  # files are deleted slightly after they are due
 
 
 class _Sample(NamedTuple):
-    """`produced` bytes and `elapsed_ms` fade over the traffic window, so their quotient is a moving average."""
+    """One measurement of a replica's size and traffic.
+
+    `produced` (bytes) and `elapsed_ms` decay over the traffic window, so their quotient is a moving average.
+    """
 
     at_ms: int
     end: EndMark | None  # None while the replica catches up, which is not traffic
@@ -38,6 +41,8 @@ class _Sample(NamedTuple):
 
 
 class LoadReporter:
+    """Builds the periodic reports of this broker's disk usage and traffic for the balancer."""
+
     def __init__(self, directories: LogManager, controller: QuorumController, live: DynamicBrokerConfig) -> None:
         self._directories = directories
         self._controller = controller
@@ -50,7 +55,7 @@ class LoadReporter:
         self._unsent: BrokerLoadReport | None = None
 
     def take(self) -> list[BrokerLoadReport]:
-        """The newest report, once."""
+        """Return the unsent report in a list, which is empty if there is no new report."""
         report, self._unsent = self._unsent, None
         return [] if report is None else [report]
 
@@ -59,6 +64,7 @@ class LoadReporter:
         return 0 if sample is None else max(0, sample.traffic)
 
     def tick(self, now_ms: int) -> None:
+        """Start a measurement when one is due, and advance it by one slice of replicas."""
         controller, self._now_ms = self._controller, now_ms
         is_alone = len(controller.image.brokers) < 2
         period_ms = PERIOD_ALONE_MS if is_alone else min(PERIOD_MS, self._live.current.balancer.interval_ms)
@@ -69,6 +75,7 @@ class LoadReporter:
             self._cycle = None
 
     def _measure(self) -> Iterator[None]:
+        """Measure all replicas and build a load report, yielding after each slice of replicas."""
         report = BrokerLoadReport(own_topic=self._live.current.audit.topic)
         samples, rows = {}, []
         for count, log in enumerate(list(self._directories.logs()), 1):
@@ -94,6 +101,7 @@ class LoadReporter:
             self._controller.membership.loads.record(self._controller.broker_id, self._controller.broker_epoch, report)
 
     def _sample(self, log: PartitionLog, before: _Sample | None, *, is_in_sync: bool) -> _Sample:
+        """Measure a replica's size and update the moving average of its traffic."""
         sample = _Sample(self._now_ms, log.end_mark if is_in_sync else None, log.size, log.config.file_delete_delay_ms)
         if before is None or before.end is None or not is_in_sync:
             return sample
@@ -105,6 +113,7 @@ class LoadReporter:
         )
 
     def _note_deleted(self, logs: list[_Sample]) -> None:
+        """Remember the sizes of deleted logs for as long as their files may still be on disk."""
         self._deleted = [deleted for deleted in self._deleted if deleted[0] > self._now_ms]
         self._deleted += [(self._now_ms + log.delete_delay_ms + DELETION_SLACK_MS, log.size) for log in logs]
 

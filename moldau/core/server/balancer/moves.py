@@ -1,6 +1,7 @@
-"""Starts planned moves within the limits, and follows the running ones.
+"""Starts planned partition moves within the concurrency limits, and tracks the running moves.
 
-The metadata says which reassignments are the balancer's, so a new controller continues them and brokers throttle them.
+The metadata marks the reassignments that the balancer started, so that a new controller can continue them and brokers
+can throttle them.
 """
 
 from __future__ import annotations
@@ -29,13 +30,13 @@ MoveEvent: TypeAlias = Literal["started", "done", "cancelled"]
 
 LOOKAHEAD = 200  # planned moves that are examined in one tick
 STALL_MS = 300_000
-# Healing runs beside these moves, with limits of its own, instead of cancelling them. Their copying would have to be
-# repeated, and after a cancellation a partition stays on its full disk for the cooldown.
+# Moves with these goals are not cancelled to make room for an evacuation, and do not count against its limits.
+# Cancelling them would waste the copied data, and would leave a partition on its full disk during the cooldown.
 KEPT_WHILE_HEALING = (Goal.FACTOR, Goal.DISK)
 
 
 class _Progress(NamedTuple):
-    """The fewest bytes that were left so far, those that were copied by then, and since when."""
+    """A move's best progress so far: the bytes left, the bytes copied, and when it got that far."""
 
     least_left: int
     copied: int
@@ -43,7 +44,10 @@ class _Progress(NamedTuple):
 
 
 class Moves:
-    """`planned` wait for their turn. `on_event` is called for each of the balancer's moves."""
+    """The balancer's planned and running partition moves.
+
+    `on_event` is called when a move starts, finishes or is cancelled.
+    """
 
     def __init__(self, controller: QuorumController, clock: Clock) -> None:
         self.planned: deque[PartitionMove] = deque()
@@ -67,7 +71,7 @@ class Moves:
         self._progress.clear()
 
     def follow(self) -> None:
-        """Notice the moves that have ended, or that an operator has taken over."""
+        """Stop tracking the moves that have ended or that an operator has taken over."""
         for place, move in list(self.running.items()):
             state = self._controller.latest.partition(*place)
             if state is None or state.last_move != move:
@@ -100,7 +104,7 @@ class Moves:
             self._submit(shortened)
 
     def start(self, config: BalancerConfig) -> None:
-        """Start the first planned moves for which there is room. Those that no longer apply are dropped."""
+        """Start as many planned moves as the limits allow, and drop the moves that no longer apply."""
         image = self._controller.latest
         # A move that waits for a broker to return must not hold up the others.
         active = [
@@ -133,7 +137,10 @@ class Moves:
             self._make_room()
 
     def _make_room(self) -> None:
-        """Healing must not wait for moves for racks or balance. Those with a new replica in sync are nearly done."""
+        """Cancel moves for rack placement or balance, so that an evacuation need not wait for them.
+
+        A move whose new replica is already in sync is nearly done, so it continues.
+        """
         cancelled = [
             ReassignmentTarget(*place, None)
             for place, state in self._partitions()
@@ -146,7 +153,10 @@ class Moves:
             self._controller.reassign(cancelled, factor_may_change=True)
 
     def _submit(self, targets: list[ReassignmentTarget]) -> None:
-        """A change that is rejected or lost is not repeated here: the next plan has it again."""
+        """Ask the controller for the reassignments, and track the moves that it starts.
+
+        A rejected or lost change is not retried, because the next plan will contain it again.
+        """
         before = self._controller.latest
         self._controller.reassign(targets, factor_may_change=True)
         for topic, index, *_ in targets:
@@ -158,6 +168,7 @@ class Moves:
                 self._note("started", (topic, index), move)
 
     def _applies(self, move: PartitionMove, image: MetadataImage) -> bool:
+        """Return whether the partition still has the planned replicas and is healthy enough to move."""
         state = image.partition(move.topic, move.partition)
         if state is None or state.replicas != move.before or state.adding or state.removing:
             return False
@@ -166,7 +177,10 @@ class Moves:
     def _fits(
         self, move: PartitionMove, copying: Iterable[tuple[tuple[int, ...], int]], config: BalancerConfig
     ) -> bool:
-        """A disk may have filled since the plan. Required moves are planned anew in each interval."""
+        """Return whether the target disks still have room for a move, as they may have filled since planning.
+
+        Required moves are not checked, because they are planned again in each interval.
+        """
         if move.goal <= Goal.RACKS or not move.adding:
             return True
         sources_are_full = any(self._usage(id, 0) > config.disk_percent_max / 100 for id in move.before)
@@ -175,11 +189,13 @@ class Moves:
         return all(self._usage(id, size) <= limit for id, size in sizes.items())
 
     def _usage(self, broker_id: int, more_bytes: int) -> float:
+        """Return the used fraction of a broker's disks after adding `more_bytes`, or 0 if it is unknown."""
         broker = self._controller.latest.brokers.get(broker_id)
         report = None if broker is None else self._controller.membership.loads.of(broker)
         return (report.used_bytes + more_bytes) / report.disk_bytes if report and report.disk_bytes else 0
 
     def _partitions(self) -> Iterator[tuple[Place, PartitionImage]]:
+        """Yield the partitions that the balancer is still moving, with their current state."""
         for place in self.running:
             if (state := self._controller.latest.partition(*place)) is not None and state.is_balancing:
                 yield place, state
@@ -192,7 +208,7 @@ class Moves:
     # Progress
 
     def sizes(self) -> dict[tuple[bytes, int], dict[int, int]]:
-        """The reported size of each replica of the moving partitions."""
+        """Return the reported replica sizes of each moving partition, by broker id."""
         sizes: dict[tuple[bytes, int], dict[int, int]] = {}
         for broker in self._controller.latest.brokers.values():
             report = self._controller.membership.loads.of(broker)
@@ -201,7 +217,7 @@ class Moves:
         return sizes
 
     def stalled(self) -> list[Place]:
-        """The running moves that have come no closer to their end for a while. Call it regularly."""
+        """Return the running moves that have made no progress for `STALL_MS`. Call this regularly."""
         now_ms, sizes, topics = self._clock.monotonic_ms(), self.sizes(), self._controller.latest.topics_by_name
         for place, state in self._partitions():
             replica_sizes = sizes.get((topics[place[0]].id, place[1]), {})
@@ -216,7 +232,7 @@ class Moves:
 
 
 def bytes_left(state: PartitionImage, sizes: Mapping[int, int]) -> dict[int, int]:
-    """What each new replica of a moving partition has yet to copy."""
+    """Return the bytes that each new replica of a moving partition still has to copy, by broker id."""
     known = [size for id, size in sizes.items() if id in state.isr]
     whole = max(known, default=state.last_move.size if state.last_move else 0)
     return {id: 0 if id in state.isr else max(0, whole - sizes.get(id, 0)) for id in state.adding}

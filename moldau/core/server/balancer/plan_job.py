@@ -1,6 +1,6 @@
-"""The work of the planner's process: joins the metadata with the brokers' reports, and plans. Pure.
+"""Combines the metadata with the brokers' load reports and computes a plan, in the planner process.
 
-Reports are a few seconds old. So the disks are corrected for replicas that have yet to arrive, or to be deleted.
+Reports are a few seconds old, so disk usage is corrected for replicas that are still to be copied or deleted.
 """
 
 from __future__ import annotations
@@ -15,12 +15,15 @@ from moldau.core.placement.model import Broker, Partition, Plan, Tolerances
 from moldau.core.placement.planner import plan
 from moldau.core.protocol.messages.broker_heartbeat import REPLICA_LOAD
 
-MOVES_MAX = 5000  # that the controller decodes; the next plan has the others
+MOVES_MAX = 5000  # limits the controller's decoding work; the next plan has the remaining moves
 PROBLEMS_MAX = 20
 
 
 class PlanJob(Struct):
-    """`partitions` are encoded lists of `Partition` with their target replicas, and `reports` are by broker."""
+    """The input of the planner process.
+
+    `partitions` holds encoded lists of `Partition` with their target replicas. `reports` is keyed by broker id.
+    """
 
     tolerances: Tolerances
     brokers: list[Broker]
@@ -30,7 +33,10 @@ class PlanJob(Struct):
 
 
 class PlanResult(Struct, frozen=True):
-    """`plan` is shortened. The omitted moves are counted, and their bytes by the broker that gets them."""
+    """The output of the planner process: a plan with at most `MOVES_MAX` moves.
+
+    `omitted` counts the remaining moves, and `omitted_bytes` holds their sizes by target broker.
+    """
 
     plan: Plan = Plan()
     omitted: int = 0
@@ -38,6 +44,7 @@ class PlanResult(Struct, frozen=True):
 
 
 def run_job(encoded: bytes) -> bytes:
+    """Compute the plan for an encoded `PlanJob`, and return an encoded `PlanResult`."""
     job = msgspec.msgpack.decode(encoded, type=PlanJob)
     whole = plan(*_with_loads(job), job.tolerances)
     omitted: Counter[int] = Counter()
@@ -51,6 +58,7 @@ def run_job(encoded: bytes) -> bytes:
 
 
 def _with_loads(job: PlanJob) -> tuple[list[Broker], list[Partition]]:
+    """Return the brokers and partitions of a job, with sizes and traffic from the load reports."""
     loads: dict[tuple[bytes, int], dict[int, tuple[int, int]]] = {}
     for broker_id, rows in job.reports.items():
         for topic_id, index, size, traffic in REPLICA_LOAD.iter_unpack(rows):

@@ -39,12 +39,12 @@ _BROKER_STATES: dict[BrokerState, Literal["active", "cordoned", "down", "gone"]]
 
 
 def balancer_status(balancer: Balancer) -> BalancerStatus:
-    """Reads every partition once."""
+    """Build the balancer's status report. This scans every partition once."""
     image, findings, sizes = balancer.controller.latest, balancer.findings or Findings(), balancer.moves.sizes()
     replicas: Counter[int] = Counter()
     leaders: Counter[int] = Counter()
     incoming, outgoing = Counter(findings.result.omitted_bytes), Counter[int]()
-    own: list[MoveStatus] = []
+    balancer_moves: list[MoveStatus] = []
     of_operators: list[MoveStatus] = []
     past = []
     displaced = 0
@@ -58,7 +58,7 @@ def balancer_status(balancer: Balancer) -> BalancerStatus:
                 reported = sizes.get((topic.id, index), {})
                 left = bytes_left(state, reported)
                 size = max((size for id, size in reported.items() if id in state.isr), default=move.size)
-                (own if state.is_balancing else of_operators).append(
+                (balancer_moves if state.is_balancing else of_operators).append(
                     _started((topic.name, index), move, size, sum(left.values()))
                 )
                 if state.is_balancing:
@@ -75,7 +75,7 @@ def balancer_status(balancer: Balancer) -> BalancerStatus:
         balancer.config.enabled,
         *_state(balancer, count, total, displaced),
         [_broker(balancer, image.brokers[id], replicas[id], leaders[id]) for id in sorted(image.brokers)],
-        own + of_operators[:LISTED_MAX],
+        balancer_moves + of_operators[:LISTED_MAX],
         [_planned(move) for move in islice(balancer.moves.planned, LISTED_MAX)],
         count,
         total,
@@ -105,6 +105,10 @@ def _can_elect_preferred(state: PartitionImage) -> bool:
 
 
 def _state(balancer: Balancer, planned: int, total: int, displaced: int) -> tuple[BalancerState, str]:
+    """Return the balancer's state and a short explanation for operators.
+
+    `total` is the number of bytes left to copy. `displaced` counts partitions not led by their preferred replica.
+    """
     findings, running = balancer.findings, len(balancer.moves.running)
     if findings is None:
         unreported = some_of([str(id) for id in balancer.unreported()])
@@ -129,6 +133,7 @@ def _state(balancer: Balancer, planned: int, total: int, displaced: int) -> tupl
 
 
 def _broker(balancer: Balancer, broker: BrokerImage, replicas: int, leaders: int) -> BrokerLoad:
+    """Describe one broker's state and load for the status report."""
     state = _BROKER_STATES[balancer.states.get(broker.id, BrokerState.DOWN)]
     in_maintenance = broker.id in map(int, balancer.config.maintenance_nodes)
     known = (broker.id, broker.rack, state, in_maintenance, replicas, leaders)
@@ -140,12 +145,13 @@ def _broker(balancer: Balancer, broker: BrokerImage, replicas: int, leaders: int
 
 
 def goal_name(goal: int) -> str:
-    """A later release may know more goals."""
+    """Return the name of a move's goal, or its number if the goal comes from a later release."""
     names = {OPERATOR: "operator"} | {known.value: known.name.lower() for known in Goal}
     return names.get(goal, str(goal))
 
 
 def _started(place: Place, move: LastMove, replica_size: int, left: int) -> MoveStatus:
+    """Describe a running or finished move for the status report."""
     size = max(left, replica_size * len(set(move.after) - set(move.before)))
     state = _MOVE_STATES[move.state]
     return MoveStatus(

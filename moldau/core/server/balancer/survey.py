@@ -1,4 +1,4 @@
-"""Turns the metadata into the planner's input: decides what each partition may do, and whether to pause. Pure."""
+"""Turns the metadata into the planner's input, and decides whether the balancer must pause."""
 
 from __future__ import annotations
 
@@ -32,9 +32,11 @@ PARTITIONS_PER_SLICE = 500  # about two milliseconds
 
 @dataclass(slots=True)
 class Survey:
-    """`states` and `reports` are by broker. `factors`: the configured ones of the coordinators' topics.
+    """One scan of all partitions, which yields the planner's input and the problems to report.
 
-    `side_by_side`: the brokers of a rack share a machine, where further replicas add no safety.
+    `states` and `reports` are keyed by broker id. `factors` holds the configured replication factors of the
+    coordinators' topics. `side_by_side` means that the brokers of a rack share a machine, so a second replica in that
+    rack adds no safety.
     """
 
     image: MetadataImage
@@ -46,7 +48,7 @@ class Survey:
     wall_ms: int
     holders: set[int] = field(default_factory=set)  # the brokers that have replicas
     stranded: Counter[int] = field(default_factory=Counter)  # leaderless partitions, by broker that is gone
-    lost: Counter[int] = field(default_factory=Counter)  # those of them that have no running replica
+    lost: Counter[int] = field(default_factory=Counter)  # stranded partitions that have no running replica
     blocked: dict[int, list[str]] = field(default_factory=dict)  # operators' moves, by target that is gone
     held_back: int = 0  # partitions that an operator has recently moved
     short_tenants: set[str] = field(default_factory=set)  # whose internal topics lack replicas
@@ -67,7 +69,7 @@ class Survey:
             if tenant is not None and tenant.limits.storage_bytes is not None:
                 if any(len(state.replicas) < min(wanted, places) for state in topic.partitions):
                     self.short_tenants.add(tenant.name)
-                wanted = 0  # further replicas could use up its limit, and so stop its writes
+                wanted = 0  # more replicas could exhaust the tenant's storage limit and stop its writes
             hosts = self._hosts(topic)
             for index, state in enumerate(topic.partitions):
                 rows.append(self._partition(topic.name, index, state, hosts, min(wanted, places), is_fixed=is_fixed))
@@ -78,6 +80,7 @@ class Survey:
         self._chunks.append(msgspec.msgpack.encode(rows))
 
     def _hosts(self, topic: TopicImage) -> tuple[int, ...] | None:
+        """Return the brokers that support the topic's settings, or None if all brokers do."""
         settings = self.image.config(ResourceType.TOPIC, topic.name)
         if not moldau_configs(settings):
             return None
@@ -94,6 +97,10 @@ class Survey:
         *,
         is_fixed: bool,
     ) -> Partition:
+        """Describe a partition for the planner, including how freely it may be moved.
+
+        Also record the partition if it has no leader or its reassignment is blocked.
+        """
         self.holders.update(state.replicas)
         replicas, move = tuple(id for id in state.replicas if id not in state.removing), state.last_move
         mobility = Mobility.LOAD
@@ -126,7 +133,7 @@ class Survey:
     # After the scan
 
     def job(self, *, evens_out: bool) -> bytes:
-        """The input of `run_job`."""
+        """Return the encoded input of `run_job`. `evens_out` allows moves that only balance the load."""
         brokers = []
         for id, state in self.states.items():
             report = self.reports.get(id) or BrokerLoadReport()
@@ -143,7 +150,7 @@ class Survey:
         return msgspec.msgpack.encode(job)
 
     def pause(self) -> str | None:
-        """Why no move may start."""
+        """Return the reason why no move may start, or None if moves are allowed."""
         if nodes := self.config.maintenance_nodes:
             return f"maintenance of node {', '.join(nodes)}. `moldau cluster maintenance {nodes[0]} --end` ends it"
         down = self._with_replicas(BrokerState.DOWN) + self._with_replicas(BrokerState.GONE)
@@ -156,6 +163,7 @@ class Survey:
         return None
 
     def problems(self) -> list[str]:
+        """Return messages about full disks and lost brokers that need an operator's action."""
         electable = [
             f"broker {id} is gone, and {count} of its partitions have no leader to copy from. Bring it back, or accept "
             "the loss with `moldau cluster elect --unclean`"
@@ -180,6 +188,7 @@ class Survey:
         return full + electable + lost + blocked
 
     def notes(self) -> list[str]:
+        """Return messages that explain what the balancer deliberately leaves unchanged."""
         notes = [f"load is not evened out while broker {id} is down" for id in self._with_replicas(BrokerState.DOWN)]
         if self.held_back:
             notes.append(
@@ -194,6 +203,7 @@ class Survey:
         return notes
 
     def _with_replicas(self, wanted: BrokerState) -> list[int]:
+        """Return the ids of the brokers that are in the `wanted` state and hold replicas."""
         return sorted(id for id, state in self.states.items() if state is wanted and id in self.holders)
 
 

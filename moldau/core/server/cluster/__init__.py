@@ -1,1 +1,1 @@
-"""This node in its cluster: registration, heartbeats, and the channel to the active controller."""
+"""Manages this node's cluster membership: registration, heartbeats and the controller channel."""

@@ -41,9 +41,10 @@ class BrokerLifecycleState(IntEnum):
 
 
 class BrokerLifecycleManager:
-    """`later` schedules a call in ms. `metadata_offset` returns the last offset that this broker has applied.
+    """Registers a broker with the controller, sends its heartbeats, and runs its controlled shutdown.
 
-    `alone`: whether this node is the only broker and the only voter, in which case heartbeats are skipped.
+    `later(delay_ms, callback)` schedules a call. `metadata_offset` returns the last offset that this broker has
+    applied. `alone` returns whether this node is the only broker and the only voter, which needs no heartbeats.
     """
 
     def __init__(
@@ -94,7 +95,7 @@ class BrokerLifecycleManager:
     # -- called by the broker
 
     def confirmed_ms(self) -> int:
-        """When the last heartbeat was sent that the controller accepted, and that left this broker unfenced."""
+        """Return the send time of the last heartbeat that confirmed this broker as unfenced."""
         return self._now_ms() if self._is_alone() else self._confirmed_ms
 
     def register(self, registration: BrokerRegistrationRequest) -> None:
@@ -121,9 +122,8 @@ class BrokerLifecycleManager:
 
     def request_fencing(self, aside: bool) -> None:
         """Ask to be fenced while running, or withdraw that request."""
-        aside = (
-            aside and self.state is BrokerLifecycleState.RUNNING
-        )  # startup waits for unfencing; shutdown has its own handover
+        # Only a running broker may ask: startup waits to be unfenced, and shutdown moves the leaderships itself.
+        aside = aside and self.state is BrokerLifecycleState.RUNNING
         if aside != self._want_fence:
             self._want_fence = aside
             self.run_now()
@@ -159,12 +159,13 @@ class BrokerLifecycleManager:
         self._later(wait_ms, lambda: self._send_next() if turn == self._turn else None)
 
     def _is_alone(self) -> bool:
-        """Once another node has joined, heartbeats are never skipped again."""
+        """Return whether this has always been the only node. Once False, the result stays False."""
         if self._alone is not _never and not self._alone():
             self._alone = _never
         return self._alone()
 
     def _send_next(self) -> None:
+        """Send the registration if one is needed, and otherwise a heartbeat."""
         introduced = self.epoch >= 0 or self._registration is not None
         if self._in_flight or self.state is BrokerLifecycleState.SHUTTING_DOWN or not introduced:
             return
@@ -190,6 +191,7 @@ class BrokerLifecycleManager:
         self._channel.ask(request, self._on_heartbeat_response, self._interval_ms)
 
     def _on_registration_response(self, outcome: Any) -> None:
+        """Adopt the new broker epoch, retry the registration, or stop if this node was removed."""
         self._in_flight = False
         if not isinstance(outcome, RequestFailure) and outcome.error_code == ErrorCode.BROKER_ID_NOT_REGISTERED:
             self.stop()
@@ -208,9 +210,10 @@ class BrokerLifecycleManager:
         self._schedule(0)
 
     def _report_predecessor(self, outcome: Any) -> bool:
-        """Ask the controller, once, to fence this broker's dead incarnation, so that its leaderships move.
+        """Ask the controller once to fence this broker's dead predecessor. Return whether a request was sent.
 
-        Apache Kafka's controller would wait for the session timeout, and accepts no new registration until then.
+        Fencing moves the dead process's leaderships at once. Apache Kafka's controller would otherwise wait for the
+        session timeout, and it accepts no new registration until then.
         """
         if isinstance(outcome, RequestFailure) or outcome.error_code != ErrorCode.DUPLICATE_BROKER_REGISTRATION:
             return False
@@ -230,6 +233,7 @@ class BrokerLifecycleManager:
         self._schedule(min(RETRY_MS, self._interval_ms))
 
     def _on_heartbeat_response(self, outcome: Any) -> None:
+        """Advance the lifecycle state and schedule the next heartbeat."""
         self._in_flight = False
         if self._failed("send a heartbeat", outcome):
             self._hurry = False
@@ -262,8 +266,9 @@ class BrokerLifecycleManager:
     def _check_registration(self) -> None:
         """Register again if this process's registration was replaced, or removed by an operator.
 
-        It is replaced if a dead incarnation's request arrives late, possibly followed by a retry of ours whose response
-        is lost. The controller never replaces a broker that sends heartbeats: that would be two nodes with one id.
+        A registration is replaced when a request from a dead predecessor arrives late. A retry from this process can
+        then replace it again, unnoticed if the response is lost. The controller never replaces a broker that sends
+        heartbeats, because two nodes would then have one id.
         """
         if self.state is BrokerLifecycleState.PENDING_CONTROLLED_SHUTDOWN and self.is_unregistered():
             self.stop()  # it has nothing to hand over
@@ -277,7 +282,7 @@ class BrokerLifecycleManager:
             self._registers = True
 
     def _failed(self, what: str, outcome: Any) -> bool:
-        """Whether the request failed. Each cause is logged once, however often it repeats."""
+        """Return whether a request failed, and log the cause unless it repeats the previous cause."""
         if isinstance(outcome, RequestFailure):
             problem = f"could not {what}: {outcome.value}"
         elif outcome.error_code:

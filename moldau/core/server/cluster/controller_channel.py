@@ -27,14 +27,20 @@ class LocalController(Enum):
 
 
 class ControllerLocator(NamedTuple):
-    """`active` locates the active controller (None if unknown); `handle` processes a request on this node."""
+    """The callbacks with which a channel reaches the active controller.
+
+    `active` returns its location, or None if that is unknown. `handle` processes a request on this node.
+    """
 
     active: Callable[[], NodeAddress | LocalController | None]
     handle: Callable[[Any], Any]
 
 
 class NodeToControllerChannel:
-    """A `ControllerChannel` for one purpose, whose responses arrive in order. `later` schedules a call in ms."""
+    """Sends requests for one purpose to the active controller. Their responses arrive in order.
+
+    `later(delay_ms, callback)` schedules a call.
+    """
 
     __slots__ = ("_clock", "_controllers", "_later", "_links", "_purpose")
 
@@ -53,9 +59,11 @@ class NodeToControllerChannel:
         self._purpose = purpose
 
     def ask(self, request: Any, then: Callable[[RequestOutcome], None], timeout_ms: int) -> None:
+        """Send a request to the active controller, and call `then` with the response or failure."""
         self._send(request, then, self._clock.monotonic_ms() + timeout_ms)
 
     def _send(self, request: Any, then: Callable[[RequestOutcome], None], deadline_ms: int) -> None:
+        """Send a request, and retry until the active controller responds or the deadline passes."""
         left_ms = deadline_ms - self._clock.monotonic_ms()
         if left_ms <= 0:
             self._later(0, lambda: then(RequestFailure.TIMED_OUT))

@@ -1,7 +1,7 @@
 """Registers this node's controller, with its listeners and supported features, at the active controller.
 
-It does so whenever the metadata lacks this incarnation. It waits while `is_deferred`: in a single-node cluster,
-and while the id of a joining node is only a proposal.
+It registers whenever the metadata lacks this process's incarnation id. Registration is deferred in a single-node
+cluster, and while the id of a joining node is not yet confirmed.
 """
 
 from __future__ import annotations
@@ -18,7 +18,10 @@ RETRY_MS = 1000
 
 
 class ControllerRegistrationManager:
-    """`image_changed` must be called for every image. `later` schedules a call in ms."""
+    """Keeps this node's controller registered with the active controller.
+
+    `image_changed` must be called for every metadata image. `later(delay_ms, callback)` schedules a call.
+    """
 
     def __init__(
         self,
@@ -35,8 +38,8 @@ class ControllerRegistrationManager:
         self._known = False
 
     def image_changed(self, image: MetadataImage, _before: MetadataImage) -> None:
-        found = image.kept.get(("controller", self._request.controller_id))
-        self._known = found is not None and found.incarnation_id == self._request.incarnation_id
+        registration = image.kept.get(("controller", self._request.controller_id))
+        self._known = registration is not None and registration.incarnation_id == self._request.incarnation_id
         self._register()
 
     def _register(self) -> None:
@@ -50,6 +53,9 @@ class ControllerRegistrationManager:
         self._later(RETRY_MS if failed else WAIT_MS, self._again)
 
     def _again(self) -> None:
-        """Retry if still needed. Delayed even after a success, because the metadata arrives after the response."""
+        """Register again if the metadata still lacks this controller.
+
+        This call is delayed even after a success, because the metadata arrives after the response.
+        """
         self._in_flight = False
         self._register()

@@ -1,14 +1,15 @@
-"""How a running node leaves its cluster for good, on behalf of `moldau cluster leave`.
+"""Makes a running node leave its cluster permanently, for `moldau cluster leave`.
 
     1. The command sets LEAVE_REQUESTED on the broker. From then on the node does not join the voters.
     2. The command removes the voter, and unregisters the broker.
     3. The node writes LEFT_FILE into its metadata directory, and shuts down. It does not start while that file exists.
 
-Only a request that arrives while the node runs counts. So a restart cancels an interrupted one, and a later node with
-the same id ignores one that the controller has not deleted.
+The node acts only on a request that arrives while it runs. A restart therefore cancels an interrupted departure, and a
+later node with the same id ignores a leftover request.
 
-A node that was removed while it was down takes step 3 when the controller rejects its registration. It
-needs a setting to return. One that saw its removal also writes NOTICED_FILE, with which deleting LEFT_FILE is enough.
+A node that was removed while it was down takes step 3 when the controller rejects its registration. It can return only
+with the REJOIN setting. A node that saw its own removal also writes NOTICED_FILE, and can return as soon as LEFT_FILE
+is deleted.
 """
 
 from __future__ import annotations
@@ -29,12 +30,15 @@ NOTICED_FILE = "removal-noticed"  # until the next registration
 
 
 def left_notice(node_id: int, directory: str) -> str:
-    """The log line of a node that has left."""
+    """Return the log message for a node that has left its cluster."""
     return f"node {node_id} has left its cluster, so it stops. To add it again, delete {directory}/{LEFT_FILE}"
 
 
 class Departure:
-    """`image_changed` must be called for every image. `on_left` stops the node."""
+    """Stops this node when `moldau cluster leave` removes it from the cluster.
+
+    `image_changed` must be called for every metadata image. The callback `on_left` stops the node.
+    """
 
     def __init__(self, node_id: int, lifecycle: BrokerLifecycleManager, files: Files, directory: str) -> None:
         self.is_requested = False
@@ -46,6 +50,7 @@ class Departure:
         self._has_left = False
 
     def image_changed(self, image: MetadataImage, before: MetadataImage) -> None:
+        """Track the request to leave, and leave once this broker has been unregistered."""
         if self._has_left or self._lifecycle.epoch < 0 or before.offset < self._lifecycle.epoch:
             return  # older metadata is about an earlier process
         if self._node_id not in image.brokers:
@@ -76,6 +81,7 @@ class Departure:
         return image.config(ResourceType.BROKER, str(self._node_id)).get(LEAVE_REQUESTED)
 
     def _leave(self, *, has_noticed: bool) -> None:
+        """Record on disk that this node has left the cluster, and stop the node."""
         self._has_left = True
         self._lifecycle.stop()  # before it registers again
         path = f"{self._directory}/{LEFT_FILE}"

@@ -20,7 +20,10 @@ DirectoryAssignments = Mapping[tuple[bytes, int], bytes]  # directories by topic
 
 
 class DirectoryAssignmentReporter:
-    """`assign` sends the request; `soon` schedules a call for a later loop iteration."""
+    """Tells the controller which log directory holds each replica.
+
+    `assign` sends the request, `soon` schedules a call for a later loop iteration, and `now_ms` is a monotonic clock.
+    """
 
     def __init__(
         self,
@@ -28,7 +31,6 @@ class DirectoryAssignmentReporter:
         soon: Callable[[Callable[[], None]], None],
         now_ms: Callable[[], int],
     ) -> None:
-        """`now_ms` is monotonic."""
         self._assign = assign
         self._soon = soon
         self._now_ms = now_ms
@@ -52,6 +54,7 @@ class DirectoryAssignmentReporter:
             self._soon(self._send)
 
     def _send(self) -> None:
+        """Send all unsent assignments, and queue them again if the request fails."""
         placed, self._unsent = self._unsent, {}
 
         def answered(outcome: Refusal | bool) -> None:

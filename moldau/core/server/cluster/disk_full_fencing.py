@@ -1,8 +1,10 @@
 """Decides whether a broker with a full disk asks to be fenced, so that the other replicas continue without it.
 
-As a leader it would reject records, and as a follower it would delay acknowledgements. While fenced it still applies
-topic and record deletions, which free space. It stays unfenced, or returns, if the cluster would be worse off without
-it: the disks of all replicas tend to fill together, and some broker must still serve reads and deletions.
+As a leader, such a broker would reject records. As a follower, it would delay acknowledgements. While fenced, it still
+applies topic and record deletions, which free space.
+
+The broker is not fenced if the cluster would be worse off without it. The disks of all replicas tend to fill together,
+and some broker must still serve reads and deletions.
 """
 
 from __future__ import annotations
@@ -22,7 +24,10 @@ IsFull = Callable[[str, int], bool]  # whether a replica's disk is full, by topi
 
 
 class DiskFullFencing:
-    """Call `evaluate` often while a disk is full, and `reset` while none is. `wanted` is the result."""
+    """Decides whether this broker should be fenced because of a full disk. `wanted` holds the decision.
+
+    Call `evaluate` often while a disk is full, and `reset` while no disk is full.
+    """
 
     def __init__(self, broker_id: int, settings: TopicConfigLookup, is_full: IsFull) -> None:
         self._me = broker_id
@@ -38,6 +43,7 @@ class DiskFullFencing:
         self.wanted, self._due_ms, self._seen = False, None, None
 
     def evaluate(self, image: MetadataImage, full_disks: int, now_ms: int) -> None:
+        """Update `wanted`, the decision whether to fence this broker for its full disk."""
         if self._seen != (image.offset, full_disks):
             self._seen = (image.offset, full_disks)
             self._reconsider(image, now_ms)
@@ -48,7 +54,8 @@ class DiskFullFencing:
             self.wanted, self._due_ms = True, None
 
     def _reconsider(self, image: MetadataImage, now_ms: int) -> None:
-        if any(self._is_needed(each) for topic in image.topics_by_id.values() for each in topic.partitions):
+        """Cancel the fencing if a partition needs this broker, or else schedule it if it would help."""
+        if any(self._is_needed(state) for topic in image.topics_by_id.values() for state in topic.partitions):
             if self.wanted:
                 log.warning("the disk is still full, but a partition has no other leader: unfencing this broker")
             self.wanted, self._due_ms = False, None
@@ -60,7 +67,7 @@ class DiskFullFencing:
                 self._due_ms = now_ms + turn * STAGGER_MS
 
     def _is_needed(self, partition: PartitionImage) -> bool:
-        """Whether a partition has other replicas, none of which can lead it now."""
+        """Return whether this broker is needed to lead a replicated partition."""
         if len(partition.replicas) == 1:
             return False
         if partition.leader == NO_LEADER:
@@ -68,7 +75,10 @@ class DiskFullFencing:
         return partition.isr == (self._me,)
 
     def _turn(self, image: MetadataImage) -> int | None:
-        """How many replicas go before this one. None if fencing helps no partition, or stops a healthy one."""
+        """Return this broker's position in the order in which replicas with full disks are fenced.
+
+        Return None if fencing would help no partition, or would push a healthy partition below its minimum ISR.
+        """
         turn = None
         for topic in image.topics_by_id.values():
             least = election_rules(image, topic, self._settings).min_in_sync

@@ -1,4 +1,4 @@
-"""Derives the security settings of a joining node from those of a running broker. Does no I/O.
+"""Derives a joining node's security settings from the settings of a running broker, without I/O.
 
 A node that lacks them cannot log in to the others, or would serve the cluster's data without logins and ACLs.
 """
@@ -34,7 +34,10 @@ _NAMES = frozenset(
 
 
 class JoinSecurity(NamedTuple):
-    """`secrets`: the settings whose values no broker reveals. `listeners`: the names of a broker's listeners."""
+    """The security settings that a joining node takes over from a running broker.
+
+    `secrets` names the settings whose values brokers do not reveal. `listeners` names the broker's listeners.
+    """
 
     settings: dict[str, str]
     secrets: list[str]
@@ -50,9 +53,10 @@ def is_security_setting(name: str) -> bool:
 def security_to_join(
     configured: Mapping[str, str | None], controller_listener: str, *, is_complete: bool = True
 ) -> JoinSecurity:
-    """`configured`: a broker's settings that are not defaults; a secret's value is None.
+    """Extract the security settings that a joining node needs from a running broker's settings.
 
-    `is_complete`: they include the per-listener settings.
+    `configured` holds the broker's non-default settings, with None for secret values. `is_complete` says whether it
+    includes the per-listener settings.
     """
     security = {name: value for name, value in configured.items() if is_security_setting(name)}
     settings = {name: value for name, value in sorted(security.items()) if value is not None}
@@ -73,12 +77,15 @@ def security_to_join(
 
 
 def for_node(security: JoinSecurity, own: Mapping[str, str]) -> JoinSecurity:
-    """Without what a node with the settings `own` does not need: another node's key, and secrets of other listeners."""
+    """Adapt the cluster's security settings to a joining node whose own settings are `own`.
+
+    A node with its own TLS key does not take over the key store. It also needs no secrets for listeners that it lacks.
+    """
     has_key = any(_KEY_STORE.search(name) and not name.endswith(".type") for name in own)
     settings = {name: value for name, value in security.settings.items() if not (has_key and _KEY_STORE.search(name))}
-    if has_key:  # its format is probably the cluster's
+    if has_key:  # the node's key store probably has the same format as the cluster's
         settings |= {name: value for name, value in security.settings.items() if name.endswith("keystore.type")}
-    # A single node may lack the listener that its settings name. Then the others use its first one.
+    # A single node may lack the configured inter-broker listener. Other nodes then use its first listener.
     if security.listeners and inter_broker_name(settings) not in security.listeners:
         settings["inter.broker.listener.name"] = security.listeners[0]
     used = {inter_broker_name(settings), *_listener_names(own.get("listeners"))}
@@ -90,7 +97,10 @@ def for_node(security: JoinSecurity, own: Mapping[str, str]) -> JoinSecurity:
 
 
 def logins_from_client(settings: Mapping[str, str], client: Mapping[str, str]) -> dict[str, str]:
-    """The JAAS settings with which a node logs in to other nodes as a client does. `client` has librdkafka's names."""
+    """Return the JAAS settings that let a node log in to other nodes with a client's credentials.
+
+    `client` uses librdkafka's setting names.
+    """
     mechanism = client.get("sasl.mechanism") or client.get("sasl.mechanisms", "")
     user, password = client.get("sasl.username"), client.get("sasl.password")
     if not user or not password:
@@ -109,19 +119,19 @@ def logins_from_client(settings: Mapping[str, str], client: Mapping[str, str]) -
 
 
 def inter_broker_name(settings: Mapping[str, str]) -> str:
-    """The name of the listener at which brokers reach each other."""
+    """Return the name of the listener at which brokers reach each other."""
     name = settings.get("inter.broker.listener.name") or settings.get("security.inter.broker.protocol")
     return (name or "PLAINTEXT").upper()
 
 
 def protocol_of(settings: Mapping[str, str], listener: str) -> str:
-    """A listener's security protocol, or its name if the settings have none for it."""
+    """Return a listener's security protocol, which defaults to the listener's name."""
     protocols = dict(entry.upper().partition(":")[::2] for entry in _items(settings.get(PROTOCOL_MAP)))
     return protocols.get(listener.upper(), listener.upper())
 
 
 def _node_mechanisms(settings: Mapping[str, str], controller: str) -> dict[str, str | None]:
-    """The SASL mechanism with which nodes log in, by listener name."""
+    """Return the SASL mechanisms with which nodes log in to each other, by listener name."""
     return {
         inter_broker_name(settings): settings.get("sasl.mechanism.inter.broker.protocol"),
         controller: settings.get("sasl.mechanism.controller.protocol"),
@@ -137,7 +147,10 @@ def _listener_names(listeners: str | None) -> list[str]:
 
 
 def _login_settings(settings: Mapping[str, str], listeners: list[str], controller: str) -> list[str]:
-    """The JAAS settings with PLAIN's users, and with the node's own login. Earlier releases do not list their names."""
+    """Return the names of the JAAS settings that hold the PLAIN users and the node's own login.
+
+    The names are derived here because brokers of earlier releases do not list them.
+    """
     own_logins = _node_mechanisms(settings, controller)
     names = []
     for listener in (*listeners, controller):

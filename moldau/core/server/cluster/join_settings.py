@@ -1,4 +1,4 @@
-"""Derives the settings of a node that joins an existing cluster, or the reason why it cannot. Does no I/O."""
+"""Derives the settings of a node that joins an existing cluster, and checks that it can join."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ HostPort = tuple[str, int]
 
 
 class ExistingCluster(NamedTuple):
-    """A running cluster. `brokers` includes fenced ones; `controllers` are the voters."""
+    """The cluster that a node joins. `brokers` includes fenced brokers, and `controllers` are the voters."""
 
     id: str
     levels: Mapping[str, int]
@@ -25,12 +25,12 @@ class ExistingCluster(NamedTuple):
 
 
 def next_node_id(cluster: ExistingCluster) -> int:
-    """An id that the cluster has never had."""
+    """Return a node id that the cluster has never used."""
     return max((*cluster.brokers, *cluster.controllers, cluster.former_max_id)) + 1
 
 
 def static_quorum_problem(levels: Mapping[str, int]) -> str | None:
-    """Why the set of voters cannot change at these feature levels; None if it can."""
+    """Return an error message if the voters cannot change at these feature levels, and None otherwise."""
     if levels.get(KRAFT_VERSION, 0) > 0:
         return None
     return (
@@ -40,9 +40,9 @@ def static_quorum_problem(levels: Mapping[str, int]) -> str | None:
 
 
 def settings_to_join(cluster: ExistingCluster, node_id: int, controller: str = "") -> dict[str, str]:
-    """The settings of a new node. `controller`: its controller address; empty for a broker-only node.
+    """Return the settings of a new node, or raise ConfigError if it cannot join.
 
-    Raises ConfigError if it cannot join.
+    `controller` is the new node's controller address, which is empty for a broker-only node.
     """
     if node_id in cluster.brokers or node_id in cluster.controllers:
         raise ConfigError(
@@ -68,22 +68,22 @@ def settings_to_join(cluster: ExistingCluster, node_id: int, controller: str = "
     if controller and fixed:
         raise ConfigError(fixed)
     places = {id: f"{host}:{port}" for id, (host, port) in sorted(cluster.controllers.items())}
-    found = {
+    settings = {
         "moldau.cluster.id": cluster.id,
         "node.id": str(node_id),
         "process.roles": "broker,controller" if controller else "broker",
         "controller.listener.names": cluster.listener,
     }
     if fixed:
-        return {**found, VOTERS: ",".join(f"{id}@{place}" for id, place in places.items())}
+        return {**settings, VOTERS: ",".join(f"{id}@{place}" for id, place in places.items())}
     if not controller:
-        return {**found, BOOTSTRAP: ",".join(places.values())}
-    own = {BOOTSTRAP: ",".join((*places.values(), controller)), "controller.quorum.auto.join.enable": "true"}
-    return {**found, **own}
+        return {**settings, BOOTSTRAP: ",".join(places.values())}
+    voter_settings = {BOOTSTRAP: ",".join((*places.values(), controller)), "controller.quorum.auto.join.enable": "true"}
+    return {**settings, **voter_settings}
 
 
 def _check_controller_address(cluster: ExistingCluster, controller: str) -> None:
-    """Raises ConfigError if other nodes could not reach a new controller at this address."""
+    """Raise ConfigError if other nodes could not reach a new controller at this address."""
     try:
         host, port = parse_address(BOOTSTRAP, controller)
     except ConfigError:

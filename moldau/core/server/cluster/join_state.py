@@ -1,10 +1,10 @@
-"""What `moldau serve --join` stores in the metadata directory, so that the node restarts without asking the cluster.
+"""Stores the result of `moldau serve --join`, so that the node can restart without asking the cluster.
 
     join.pending    written before the first start: the node id is only a proposal, which another node may take first
     join.json       the same file, renamed once the controller has accepted this node under that id
 
-Both are JSON, with the fields of `JoinState`. Crash safety: a node stores no partition and has no vote before the
-rename, so its id may change while join.pending exists.
+Both files are in the metadata directory and hold the fields of `JoinState` as JSON. Before the rename, a node stores no
+partition and has no vote. Its id can therefore safely change while join.pending exists.
 """
 
 from __future__ import annotations
@@ -28,9 +28,10 @@ class NodeIdTaken(ConfigError):
 
 
 class JoinState(NamedTuple):
-    """`settings`: those derived from the cluster. `secrets`: the names of those that brokers do not reveal.
+    """The settings that a node took over from the cluster when it joined.
 
-    `repeated`: the names of the shared settings that the user gave too, with the stored value.
+    `secrets` names the settings whose values brokers do not reveal. `repeated` names the shared settings that the user
+    also specified, with the same value as is stored.
     """
 
     settings: dict[str, str]
@@ -39,12 +40,15 @@ class JoinState(NamedTuple):
 
 
 def read_joined(files: Files, directory: str) -> JoinState | None:
-    """The state of a node that has joined, or None. Raises StorageError."""
+    """Return the stored join state, or None if there is none. Raise StorageError if it is unreadable."""
     return _read(files, f"{directory}/{JOINED_FILE}")
 
 
 def read_proposal(files: Files, directory: str) -> JoinState | None:
-    """The state of an unfinished first start; None for a new directory. Raises ConfigError for that of another node."""
+    """Return the state of an unfinished join, or None for a new directory.
+
+    Raise ConfigError if the directory already belongs to a node.
+    """
     state = _read(files, f"{directory}/{JOIN_PENDING_FILE}")
     if state is None and files.exists(f"{directory}/{META_FILE}"):
         raise ConfigError(
@@ -68,7 +72,7 @@ def _read(files: Files, path: str) -> JoinState | None:
 def propose(files: Files, directory: str, log_dirs: list[str], state: JoinState) -> None:
     """Store the settings for a first start, and give the directories of an earlier attempt the new node id.
 
-    Raises StorageError.
+    Raise StorageError if the directories cannot be prepared.
     """
     try:
         files.make_directory(directory)
@@ -86,6 +90,10 @@ def propose(files: Files, directory: str, log_dirs: list[str], state: JoinState)
 
 
 def _renumber(files: Files, directory: str, state: JoinState) -> None:
+    """Write the proposed node id into a directory that an earlier join attempt formatted.
+
+    Raise StorageError if the directory has partitions or belongs to another cluster.
+    """
     path, node_id = f"{directory}/{META_FILE}", int(state.settings["node.id"])
     if not files.exists(path):
         return
@@ -100,12 +108,12 @@ def _renumber(files: Files, directory: str, state: JoinState) -> None:
 
 
 def is_pending(files: Files, directory: str) -> bool:
-    """Whether the node's id is only a proposal."""
+    """Return whether the node is joining, with an id that the controller has not accepted yet."""
     return files.exists(f"{directory}/{JOIN_PENDING_FILE}")
 
 
 def confirm(files: Files, directory: str) -> None:
-    """Record that the id belongs to this node. Raises StorageError."""
+    """Record that the controller accepted this node's id. Raise StorageError if the write fails."""
     try:
         files.rename(f"{directory}/{JOIN_PENDING_FILE}", f"{directory}/{JOINED_FILE}")
         files.sync_directory(directory)

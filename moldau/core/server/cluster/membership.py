@@ -1,4 +1,4 @@
-"""This node's membership in its cluster: locating the active controller, registration, and the controller listeners."""
+"""Manages this node's cluster membership: finds the active controller, registers, and leaves."""
 
 from __future__ import annotations
 
@@ -63,7 +63,10 @@ CONTROLLED_SHUTDOWN_POLL_MS = 50
 
 
 class ClusterMembership:
-    """Owns the broker's lifecycle manager and the controller's dispatch table."""
+    """Connects this node to its cluster, from registration to controlled shutdown.
+
+    It owns the broker's lifecycle manager and the dispatch table of the controller listeners.
+    """
 
     def __init__(self, env: NodeEnvironment, controller: QuorumController) -> None:
         configs = self._configs = env.configs
@@ -88,7 +91,7 @@ class ClusterMembership:
         self.lifecycle.is_unregistered = self._is_unregistered
         self.lifecycle.predecessor = self._predecessor
         self._incarnation_id = b""  # set with the broker's registration request
-        self._directories: frozenset[bytes] = frozenset()  # likewise
+        self._directories: frozenset[bytes] = frozenset()  # also set with the registration request
         self._warnings = LogLimiter(log)
         controller.quorum.may_join = self._may_vote
         _, self._directory = log_dir_paths(configs.broker)
@@ -98,7 +101,7 @@ class ClusterMembership:
         controller.on_image.append(self.departure.image_changed)
 
     def channel(self, purpose: str) -> NodeToControllerChannel:
-        """A channel to the active controller. Responses for one purpose arrive in order."""
+        """Create a channel to the active controller. Responses for one `purpose` arrive in order."""
         return NodeToControllerChannel(
             ControllerLocator(self._active, self._handle), self._env.links, self._env.clock, self._later, purpose
         )
@@ -110,24 +113,26 @@ class ClusterMembership:
             self._env.soon(call)
 
     def _is_alone(self) -> bool:
+        """Return whether this node is the only voter and there is no other broker."""
         me = self._configs.broker.node_id
         return self._controller.quorum.voters.ids == (me,) and not self._controller.image.brokers.keys() - {me}
 
     def _is_replaced(self) -> bool:
+        """Return whether the metadata has a different registration for this broker's id."""
         known = self._controller.image.brokers.get(self._configs.broker.node_id)
         return known is not None and (
             known.incarnation_id != self._incarnation_id or known.epoch > self.lifecycle.epoch
         )
 
     def _is_unregistered(self) -> bool:
-        """Whether this broker was unregistered. False while the image is older than its registration."""
+        """Return whether this broker was unregistered. An image older than its registration does not count."""
         image = self._controller.image
         return image.offset >= self.lifecycle.epoch >= 0 and self._configs.broker.node_id not in image.brokers
 
     def _predecessor(self) -> int:
-        """The epoch of a dead incarnation of this broker that still shares an ISR with other brokers, or -1.
+        """Return the epoch of this broker's dead predecessor if it still shares an ISR, and -1 otherwise.
 
-        It must be dead if it used one of our log directories, because only one process can lock those.
+        A registered process that used one of our log directories must be dead, because we now hold their locks.
         """
         image = self._controller.image
         known = image.brokers.get(self._configs.broker.node_id)
@@ -137,7 +142,10 @@ class ClusterMembership:
         return known.epoch if ended and shares_an_isr(image, known.id) else -1
 
     def _may_vote(self) -> bool:
-        """Whether this node may become a voter: it supports the cluster's features and its broker is registered."""
+        """Return whether this node may become a voter.
+
+        It must support the cluster's features, and its broker, if it has one, must be registered.
+        """
         if self._is_id_proposed or self.departure.is_requested:
             return False
         levels = self._controller.image.features
@@ -148,7 +156,10 @@ class ClusterMembership:
         return registered and METADATA_VERSION in levels
 
     def warn_unless_voter(self) -> None:
-        """Warn about a controller that neither votes nor will by itself. Call it once the metadata is up to date."""
+        """Warn if this controller is not a voter and will not become one automatically.
+
+        Call this once the metadata is up to date.
+        """
         config = self._configs.broker
         will_vote = config.node_id in self._controller.quorum.voters.ids or self._controller.quorum.config.auto_join
         if CONTROLLER in config.process_roles and not will_vote:
@@ -168,18 +179,19 @@ class ClusterMembership:
 
     @property
     def other_controller(self) -> NodeAddress | None:
-        """Where the active controller is, if it is another node."""
+        """The address of the active controller, or None if it is this node or unknown."""
         active = self._active()
         return active if isinstance(active, NodeAddress) else None
 
     def _active(self) -> NodeAddress | LocalController | None:
+        """Return the location of the active controller, or None if it is unknown."""
         if self._controller.writer.active:
             return None if self._ctx is None else LocalController.HERE  # it can be active before its handlers exist
-        found = self._controller.quorum.leadership.at(self._listener)
+        leader = self._controller.quorum.leadership.at(self._listener)
         return (
             None
-            if found is None or found[0] == self._configs.broker.node_id
-            else NodeAddress(*found[1:], self._listener)
+            if leader is None or leader[0] == self._configs.broker.node_id
+            else NodeAddress(*leader[1:], self._listener)
         )
 
     def _handle(self, request: Any) -> Any:
@@ -192,13 +204,13 @@ class ClusterMembership:
         config, membership = self._configs.broker, self._controller.membership
         listener = inter_broker_listener(config, self._configs.cluster)
         known = [*config.advertised_endpoints(), *config.endpoints(), *advertised_controllers(config)]
-        host = next((each.host for each in known if each.name == listener), known[0].host)
+        host = next((endpoint.host for endpoint in known if endpoint.name == listener), known[0].host)
         membership.own_id = config.node_id
         membership.defer = self._env.soon
         membership.liveness_probe = LivenessProbe(self._env.links, listener, host or "localhost", membership.fence)
 
     def register_controller(self, incarnation_id: bytes) -> None:
-        """Register this node's controller with the active one, unless it is the only node."""
+        """Keep this node's controller registered with the active controller, once there are other nodes."""
         config = self._configs.broker
         if CONTROLLER not in config.process_roles:
             return
@@ -207,8 +219,8 @@ class ClusterMembership:
             config.node_id,
             incarnation_id,
             listeners=[
-                Listener(each.name, each.host, each.port, security_protocol_id(config.protocol(each.name)))
-                for each in advertised_controllers(config)
+                Listener(address.name, address.host, address.port, security_protocol_id(config.protocol(address.name)))
+                for address in advertised_controllers(config)
             ],
             features=[Feature(name, *levels) for name, levels in supported.items()],
         )
@@ -267,7 +279,10 @@ class ClusterMembership:
         )
 
     async def register_broker(self, directories: LogManager) -> None:
-        """Register with the active controller. Raises ConfigError if that takes too long, and NodeIdTaken."""
+        """Register this broker with the active controller.
+
+        Raise ConfigError on a timeout, and NodeIdTaken if another joining node took the proposed id first.
+        """
         registration = self.local_registration(directories)
         if self._is_id_proposed:
             self.lifecycle.on_duplicate = self._give_up_id
@@ -288,13 +303,16 @@ class ClusterMembership:
             await self._confirm_id()
 
     def _give_up_id(self) -> None:
-        """End the waits of `register_broker` with False."""
+        """Abort the registration, because another node already has the proposed id."""
         self.lifecycle.stop()
         self.lifecycle.registered.complete(False)
         self.lifecycle.caught_up.complete(False)
 
     async def _confirm_id(self) -> None:
-        """Wait for accepted heartbeats: until then, another node with the same id can replace the registration."""
+        """Make a joining node's proposed id permanent, or raise NodeIdTaken.
+
+        This waits for accepted heartbeats, because until then another node with the id can replace the registration.
+        """
         if not await wait_for_pending(self.lifecycle.caught_up):
             raise join_state.NodeIdTaken(f"another node has just joined with the id {self._configs.broker.node_id}")
         join_state.confirm(self._env.files, self._directory)
@@ -303,7 +321,10 @@ class ClusterMembership:
         self._warn_about_inherited_configs()
 
     def _warn_about_inherited_configs(self) -> None:
-        """The id's dynamic configs outlive a lost disk and UnregisterBroker, and only this node can describe them."""
+        """Warn about dynamic configs that this node inherits from an earlier node with the same id.
+
+        Such configs survive a lost disk and UnregisterBroker, and only this node can describe them.
+        """
         node_id = self._configs.broker.node_id
         for name, value in self._controller.image.config(ResourceType.BROKER, str(node_id)).items():
             if is_shared(name):
@@ -328,7 +349,7 @@ class ClusterMembership:
             await asyncio.sleep(CATCH_UP_MS / 1000)
 
     async def leave(self, allowed_ms: int) -> None:
-        """Controlled shutdown: move this broker's leaderships to other brokers, then stop taking part in the quorum."""
+        """Shut down gracefully: move this broker's leaderships away, then stop taking part in the quorum."""
         if self._configs.cluster.controlled_shutdown_enable:
             self.lifecycle.begin_controlled_shutdown()
             released = asyncio.ensure_future(wait_for_pending(self.lifecycle.released))
@@ -348,7 +369,7 @@ class ClusterMembership:
         quorum.retire()
 
     def registration_request(self, registration: LocalRegistration, previous_epoch: int) -> BrokerRegistrationRequest:
-        """Build this broker's registration request. `previous_epoch`: from a clean shutdown, or -1."""
+        """Build this broker's registration request. `previous_epoch` is from a clean shutdown, or is -1."""
         self._incarnation_id = registration.incarnation_id
         self._directories = frozenset(registration.directories)
         return BrokerRegistrationRequest(
@@ -365,6 +386,6 @@ class ClusterMembership:
 
 
 def _registration_hint(image: MetadataImage, *, has_remote: bool) -> str:
-    """Why the controller may not support this broker. Its response has no message."""
+    """Return the likely reason for an UNSUPPORTED_VERSION response, which has no message of its own."""
     problem = None if has_remote else broker_problem(image, ())
     return f". {problem.message}" if problem and problem.message else downgrade_hint(image)

@@ -83,7 +83,7 @@ def make_controller(
 
 
 def known_nodes(configs: NodeConfig, cluster_id: str) -> QuorumNodes:
-    """The metadata quorum according to the settings."""
+    """Return the voters, bootstrap servers and own controller endpoints from the settings."""
     config = configs.broker
     listener = controller_listener(config) or "CONTROLLER"
     return QuorumNodes(
@@ -99,7 +99,7 @@ def known_nodes(configs: NodeConfig, cluster_id: str) -> QuorumNodes:
 
 
 def _internal_topics(configs: NodeConfig) -> dict[str, NewTopic]:
-    """How to create the coordinators' internal topics."""
+    """Return the definitions of the coordinators' internal topics, by name."""
     groups, transactions, share = configs.groups, configs.transactions, configs.share
     return {
         TRANSACTIONS_TOPIC: NewTopic(

@@ -1,8 +1,8 @@
 """Finds the replicas that a restored node lacks, because a reassignment ended between the backups of its cluster.
 
-`moldau restore` leaves RESTORED_FILE. At the next start the node compares the metadata of its own backup with the
-cluster's. A replica that counts as complete only in the cluster's was still being copied, or was already given up.
-If it cannot be copied again, the node stops, and the file keeps the reason for later starts.
+`moldau restore` leaves RESTORED_FILE. At the next start, the node compares the metadata in its backup with the
+cluster's metadata. If only the cluster counts a replica as complete, the backup holds at most a part of it. If that
+replica cannot be copied again, the node stops, and RESTORED_FILE keeps the reason for later starts.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from moldau.core.metadata.image.metadata_image import MetadataImage
 
 
 def incomplete_replicas(backup: MetadataImage, current: MetadataImage, node_id: int) -> set[tuple[bytes, int]]:
-    """The replicas, by topic id and partition, that the cluster relies on although the backup has only a part."""
+    """Return the replicas that the cluster counts as complete, but that the node's backup holds only partly."""
     return {
         (topic.id, index)
         for topic in current.topics_by_id.values()
@@ -23,7 +23,7 @@ def incomplete_replicas(backup: MetadataImage, current: MetadataImage, node_id: 
 
 
 def loss_notice(current: MetadataImage, incomplete: set[tuple[bytes, int]]) -> str:
-    """What to tell the operator if an incomplete replica is its partition's only one; otherwise empty."""
+    """Return a message about the partitions whose only replica is incomplete, or "" if there are none."""
     topics = current.topics_by_id
     names = sorted(
         f"{topics[id].name}-{index}" for id, index in incomplete if len(topics[id].partitions[index].replicas) == 1

@@ -20,7 +20,10 @@ from moldau.core.quorum.snapshot import SnapshotStore
 
 
 def stored_image(files: Files, directory: str) -> MetadataImage:
-    """The image of all stored records, committed or not. Empty if `directory` has no metadata log."""
+    """Return the metadata stored in a directory, including uncommitted records.
+
+    The image is empty if the directory has no metadata log.
+    """
     place = f"{directory}/{partition_directory(CLUSTER_METADATA, 0)}"
     loader = MetadataLoader(MetadataImage())
     with contextlib.suppress(CorruptData):
@@ -31,6 +34,7 @@ def stored_image(files: Files, directory: str) -> MetadataImage:
 
 
 def _entries(files: Files, place: str) -> Iterator[LogEntry]:
+    """Yield the entries of the stored metadata snapshot, followed by the later log entries."""
     if not files.is_directory(place):
         return
     snapshots = SnapshotStore(files, place)

@@ -36,7 +36,7 @@ def parse_super_users(text: str) -> frozenset[str]:
 
 
 def super_users_warning(text: str) -> str | None:
-    """A warning for a `super.users` entry that is valid but probably a mistake, and would silently match nobody."""
+    """Return a warning if a `super.users` entry is valid but would probably match nobody."""
     for user in sorted(parse_super_users(text)):
         if user[0] in "\"'":
             return f"the quotes are part of the name {user}: remove them"
@@ -49,6 +49,8 @@ def super_users_warning(text: str) -> str | None:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BrokerConfig:
+    """The general settings of a node: its identity, listeners, directories and limits."""
+
     node_id: int = int32_option("node.id", 1, at_least=0, doc="The id of this node in its cluster.")
     process_roles: tuple[str, ...] = option(
         "process.roles",
@@ -382,45 +384,45 @@ class BrokerConfig:
     )
 
     def endpoints(self) -> list[ListenerAddress]:
-        """The listeners for clients and other brokers. Raises ConfigError for an invalid one."""
+        """Return the listeners for clients and other brokers. Raise ConfigError if they are invalid."""
         if BROKER not in self.process_roles:
             return []
-        found = self.client_listeners()
-        if not found:
+        listeners = self.client_listeners()
+        if not listeners:
             raise ConfigError(
                 "Invalid value for configuration listeners: at least one listener is needed that is not in "
                 "controller.listener.names"
             )
-        for endpoint in found:
+        for endpoint in listeners:
             self.protocol(endpoint.name)
-        return found
+        return listeners
 
     def client_listeners(self) -> list[ListenerAddress]:
-        """The entries of `listeners` that are not controller listeners."""
-        given = _parse_listeners("listeners", self.listeners)
-        return [endpoint for endpoint in given if endpoint.name not in self._controller_names]
+        """Return the entries of `listeners` that are not controller listeners."""
+        listeners = _parse_listeners("listeners", self.listeners)
+        return [endpoint for endpoint in listeners if endpoint.name not in self._controller_names]
 
     def controller_endpoints(self) -> list[ListenerAddress]:
-        """The controller listeners of this node. Raises ConfigError."""
-        given = {endpoint.name: endpoint for endpoint in _parse_listeners("listeners", self.listeners)}
+        """Return this node's controller listeners. Raise ConfigError if they are invalid."""
+        by_name = {endpoint.name: endpoint for endpoint in _parse_listeners("listeners", self.listeners)}
         names = [name.upper() for name in self.controller_listener_names]
-        found = [given[name] for name in dict.fromkeys(names) if name in given]
-        for endpoint in found:
+        listeners = [by_name[name] for name in dict.fromkeys(names) if name in by_name]
+        for endpoint in listeners:
             self.protocol(endpoint.name)
-        return found
+        return listeners
 
     def protocol(self, listener: str) -> str:
-        """The security protocol of a listener, by its name. Raises ConfigError."""
-        found = self._protocols().get(listener)
-        if found is None:  # a typo must not result in an unsecured listener
+        """Return a listener's security protocol. Raise ConfigError if none is defined."""
+        protocol = self._protocols().get(listener)
+        if protocol is None:  # a typo must not result in an unsecured listener
             raise ConfigError(
                 f"No security protocol is defined for listener {listener}: "
                 f"add {listener}:PROTOCOL to listener.security.protocol.map, with one of {', '.join(_PROTOCOLS)}"
             )
-        return found
+        return protocol
 
     def shared_endpoints(self) -> list[ListenerAddress]:
-        """The addresses shared with other brokers on this machine. Raises ConfigError."""
+        """Return the addresses that the brokers on this machine share. Raise ConfigError if they are invalid."""
         known = {endpoint.name for endpoint in self.endpoints()}
         shared = _parse_listeners("moldau.shared.listeners", self.shared_listeners)
         for endpoint in shared:
@@ -429,11 +431,14 @@ class BrokerConfig:
         return shared
 
     def advertised_endpoints(self) -> list[ListenerAddress]:
-        """All entries of `advertised.listeners`, including those of controllers."""
+        """Return all entries of `advertised.listeners`, including the controller listeners."""
         return _parse_listeners("advertised.listeners", self.advertised_listeners)
 
     def advertised(self) -> dict[str, ListenerAddress]:
-        """Advertised addresses by listener name. Other listeners advertise the address the client connected to."""
+        """Return the configured advertised addresses by listener name, without controller listeners.
+
+        A listener without an entry advertises the address that the client connected to.
+        """
         known = {endpoint.name for endpoint in self.endpoints()}
         advertised: dict[str, ListenerAddress] = {}
         for endpoint in self.advertised_endpoints():
@@ -449,7 +454,7 @@ class BrokerConfig:
         return advertised
 
     def check(self) -> None:
-        """Raises ConfigError for an invalid combination of settings."""
+        """Raise ConfigError for an invalid combination of settings."""
         self.advertised()
         self.shared_endpoints()
         problem = cordon_problem(self.cordoned_log_dirs, self.log_dirs)
@@ -467,10 +472,11 @@ class BrokerConfig:
         return frozenset(name.upper() for name in self.controller_listener_names)
 
     def _protocols(self) -> dict[str, str]:
-        found = {name: name for name in _PROTOCOLS}
+        """Return the security protocol of each listener name, including the defaults."""
+        protocols = {name: name for name in _PROTOCOLS}
         names = {*self._controller_names, *(text.partition(":")[0].upper() for text in self.listeners)}
         if self.listener_security_protocol_map == _DEFAULT_PROTOCOL_MAP and names.isdisjoint(_PROTOCOLS[1:]):
-            found |= dict.fromkeys(self._controller_names, PLAINTEXT)  # as in Kafka, if no listener is secured
+            protocols |= dict.fromkeys(self._controller_names, PLAINTEXT)  # as in Kafka, if no listener is secured
         for pair in self.listener_security_protocol_map:
             name, colon, protocol = pair.partition(":")
             if not colon or protocol.strip().upper() not in _PROTOCOLS:
@@ -478,12 +484,12 @@ class BrokerConfig:
                     f"Invalid value {pair} for configuration listener.security.protocol.map: expected NAME:PROTOCOL "
                     f"with one of {', '.join(_PROTOCOLS)}"
                 )
-            found[name.strip().upper()] = protocol.strip().upper()
-        return found
+            protocols[name.strip().upper()] = protocol.strip().upper()
+        return protocols
 
 
 def cordon_problem(cordoned: Sequence[str], log_dirs: Sequence[str]) -> str | None:
-    """Why these directories cannot be cordoned, in Kafka's words; None if they can."""
+    """Return Kafka's error message if these directories cannot be cordoned, and None otherwise."""
     if "*" in cordoned:
         text = "When cordoned.log.dirs is set to *, it must not contain other values"
         return None if set(cordoned) == {"*"} else text
@@ -499,21 +505,21 @@ def security_protocol_id(protocol: str) -> int:
 
 
 def metrics_endpoint(config: BrokerConfig) -> ListenerAddress | None:
-    """The metrics listener, if there is one. Raises ConfigError."""
+    """Return the address of the metrics listener, if there is one. Raise ConfigError if it is invalid."""
     text = config.metrics_listener
     return _parse_listener("moldau.metrics.listener", text if "://" in text else f"HTTP://{text}") if text else None
 
 
 def _parse_listeners(key: str, texts: tuple[str, ...]) -> list[ListenerAddress]:
-    found: list[ListenerAddress] = []
+    listeners: list[ListenerAddress] = []
     for text in texts:
         endpoint = _parse_listener(key, text)
-        if any(other.name == endpoint.name for other in found):
+        if any(other.name == endpoint.name for other in listeners):
             raise ConfigError(f"Invalid value {','.join(texts)} for configuration {key}: {endpoint.name} occurs twice")
-        found.append(endpoint)
-    if not found and key == "listeners":
+        listeners.append(endpoint)
+    if not listeners and key == "listeners":
         raise ConfigError("Invalid value for configuration listeners: at least one listener is needed")
-    return found
+    return listeners
 
 
 def _parse_listener(key: str, text: str) -> ListenerAddress:

@@ -38,7 +38,7 @@ class ConfiguredVoter(NamedTuple):
 
 
 def parse_address(key: str, text: str) -> tuple[str, int]:
-    """Parse HOST:PORT. Raises ConfigError."""
+    """Parse HOST:PORT from the setting `key`. Raise ConfigError if it is malformed."""
     match = _ADDRESS.fullmatch(text)
     if match is None or int(match[3]) > 65535:
         raise ConfigError(f"Invalid value {text} for configuration {key}: expected HOST:PORT")
@@ -46,19 +46,19 @@ def parse_address(key: str, text: str) -> tuple[str, int]:
 
 
 def parse_voters(texts: Sequence[str]) -> tuple[ConfiguredVoter, ...]:
-    """Parse ID@HOST:PORT entries. Raises ConfigError."""
-    found: dict[int, ConfiguredVoter] = {}
+    """Parse ID@HOST:PORT entries. Raise ConfigError if an entry is malformed."""
+    voters: dict[int, ConfiguredVoter] = {}
     for text in texts:
         id, at, address = text.partition("@")
         if not at or not id.isdecimal():
             raise ConfigError(f"Invalid value {text} for configuration {VOTERS}: expected ID@HOST:PORT")
-        found[int(id)] = ConfiguredVoter(int(id), *parse_address(VOTERS, address))
-    return tuple(found.values())
+        voters[int(id)] = ConfiguredVoter(int(id), *parse_address(VOTERS, address))
+    return tuple(voters.values())
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterConfig:
-    """How this node takes part in its cluster."""
+    """The settings for how this node takes part in its cluster."""
 
     security_inter_broker_protocol: str = option(
         "security.inter.broker.protocol",
@@ -125,7 +125,7 @@ class ClusterConfig:
 
 
 def is_multi_node(config: BrokerConfig) -> bool:
-    """Whether the settings make this node depend on other nodes."""
+    """Return whether the settings make this node depend on other nodes."""
     return (
         set(config.process_roles) != {BROKER, CONTROLLER}
         or len(config.quorum_voters) > 1
@@ -134,7 +134,7 @@ def is_multi_node(config: BrokerConfig) -> bool:
 
 
 def bootstraps_quorum(config: BrokerConfig) -> bool:
-    """Whether formatting this node creates a new quorum with it as the only voter."""
+    """Return whether formatting this node creates a new quorum, with the node as its only voter."""
     servers = [parse_address(BOOTSTRAP, text) for text in config.quorum_bootstrap_servers]
     ports = {endpoint.port for endpoint in config.controller_endpoints()}
     # A bootstrap server is another node if its port is not one of our controller ports, or its host is not local.
@@ -147,12 +147,12 @@ def bootstraps_quorum(config: BrokerConfig) -> bool:
 
 
 def _is_local_host(host: str, config: BrokerConfig) -> bool:
-    """Whether `host` is this machine."""
-    names = {each.host for each in (*config.controller_endpoints(), *config.advertised_endpoints())}
+    """Return whether `host` is this machine."""
+    names = {endpoint.host for endpoint in (*config.controller_endpoints(), *config.advertised_endpoints())}
     names |= {"localhost", "127.0.0.1", "::1", socket.gethostname()}
     if host in names or host.partition(".")[0] == socket.gethostname().partition(".")[0]:
         return True  # even if the name does not resolve yet
-    if host == socket.getfqdn():  # not sooner: on macOS this look-up can take many seconds
+    if host == socket.getfqdn():  # checked late, because on macOS this lookup can take many seconds
         return True
     try:
         (family, _, _, _, address), *_ = socket.getaddrinfo(host, 0, type=socket.SOCK_STREAM)
@@ -164,6 +164,7 @@ def _is_local_host(host: str, config: BrokerConfig) -> bool:
 
 
 def inter_broker_listener(config: BrokerConfig, cluster: ClusterConfig) -> str:
+    """Return the name of the listener at which brokers reach each other."""
     if config.inter_broker_listener_name:
         return config.inter_broker_listener_name.upper()
     name = cluster.security_inter_broker_protocol
@@ -173,38 +174,39 @@ def inter_broker_listener(config: BrokerConfig, cluster: ClusterConfig) -> str:
 
 
 def default_advertised_host(config: BrokerConfig) -> str:
-    """The host to advertise for a wildcard listener that has no advertised address."""
+    """Return the host to advertise for a wildcard listener that has no advertised address."""
     return socket.getfqdn() if is_multi_node(config) else "localhost"
 
 
 def controller_listener(config: BrokerConfig) -> str:
-    """The name of the listener used to reach controllers; "" if none is configured."""
+    """Return the name of the listener used to reach controllers, or "" if none is configured."""
     return config.controller_listener_names[0].upper() if config.controller_listener_names else ""
 
 
 def advertised_controllers(config: BrokerConfig) -> list[ListenerAddress]:
-    """The advertised endpoints of this node's controller, chosen as in Kafka.
+    """Return the addresses that this node advertises for its controller listeners.
 
-    In this order: advertised.listeners, the host that controller.quorum.voters has for this node, the listener itself.
+    `advertised.listeners` takes precedence over a listener's own address. A wildcard address is replaced by this node's
+    entry in `controller.quorum.voters`, as in Kafka, or else by the default host.
     """
-    advertised = {each.name: each for each in config.advertised_endpoints()}
+    advertised = {address.name: address for address in config.advertised_endpoints()}
     voters = {voter.id: voter for voter in parse_voters(config.quorum_voters)}
     addresses = []
     for at, endpoint in enumerate(config.controller_endpoints()):
-        here = voters.get(config.node_id) if at == 0 else None
+        own_voter = voters.get(config.node_id) if at == 0 else None
         if endpoint.name in advertised:
             addresses.append(advertised[endpoint.name])
         elif endpoint.host not in WILDCARDS:
             addresses.append(endpoint)
-        elif here is not None:
-            addresses.append(ListenerAddress(endpoint.name, here.host, here.port))
+        elif own_voter is not None:
+            addresses.append(ListenerAddress(endpoint.name, own_voter.host, own_voter.port))
         else:
             addresses.append(endpoint._replace(host=default_advertised_host(config)))
     return addresses
 
 
 def check(config: BrokerConfig, cluster: ClusterConfig) -> None:
-    """Raises ConfigError for an invalid combination of settings."""
+    """Raise ConfigError if the node's roles, voters and listeners do not fit together."""
     voters = [voter.id for voter in parse_voters(config.quorum_voters)]
     for text in config.quorum_bootstrap_servers:
         parse_address(BOOTSTRAP, text)
@@ -236,21 +238,22 @@ def check(config: BrokerConfig, cluster: ClusterConfig) -> None:
 
 
 def _check_controllers(config: BrokerConfig, voters: Sequence[int]) -> None:
-    here = [endpoint.name for endpoint in config.controller_endpoints()]
+    """Raise ConfigError if the controller listeners or the voters contradict this node's roles."""
+    opened = [endpoint.name for endpoint in config.controller_endpoints()]
     if CONTROLLER not in config.process_roles:
         if config.node_id in voters:
             raise ConfigError(
                 f"If process.roles contains just the 'broker' role, the node id {config.node_id} must not be included "
                 f"in the set of voters {VOTERS}={','.join(config.quorum_voters)}"
             )
-        if here:
+        if opened:
             raise ConfigError(
                 "controller.listener.names must not contain a value appearing in the 'listeners' configuration when "
-                f"running KRaft with just the broker role: {','.join(here)}"
+                f"running KRaft with just the broker role: {','.join(opened)}"
             )
         config.protocol(controller_listener(config))
         return
-    missing = [name for name in config.controller_listener_names if name.upper() not in here]
+    missing = [name for name in config.controller_listener_names if name.upper() not in opened]
     if missing:
         raise ConfigError(
             "controller.listener.names must only contain values appearing in the 'listeners' configuration when "

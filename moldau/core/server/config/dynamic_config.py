@@ -1,4 +1,4 @@
-"""Dynamic broker configuration: validates changes and applies committed ones.
+"""Validates changes to dynamic broker settings, and applies the committed changes.
 
 A component that keeps a config for longer than one request subscribes to `on_change`.
 """
@@ -31,7 +31,7 @@ SettingsCheck = Callable[[Mapping[str, str]], str | None]
 
 
 class DynamicBrokerConfig:
-    """The current configuration: the static settings, overridden by those in the metadata."""
+    """The current configuration: the static settings, overridden by the settings in the metadata."""
 
     def __init__(self, static: NodeConfig, view: ConfigView) -> None:
         self.current = static
@@ -62,7 +62,7 @@ def alteration_problem(
     node_id: int,
     log_dirs: Sequence[str] = (),
 ) -> Refusal | None:
-    """The error for an invalid change of broker settings, with Kafka's message; None if it is valid."""
+    """Validate a change of broker settings. Return the error, worded as in Kafka, or None."""
     name = alteration.name
     if name != CLUSTER_DEFAULT and (refusal := node_problem(name, node_id)) is not None:
         return refusal
@@ -88,7 +88,7 @@ def alteration_problem(
 def listener_settings_problem(
     image: MetadataImage, alteration: ConfigAlteration, view: ConfigView, trial: SettingsCheck | None
 ) -> Refusal | None:
-    """Try out changed listener settings, to detect an unusable key or certificate."""
+    """Test changed listener settings with `trial`, and return the error for an unusable key or certificate."""
     if trial is None or not any(change.name.startswith(LISTENER_PREFIX) for change in alteration.changes):
         return None
     after = apply_alteration(image.config(ResourceType.BROKER, alteration.name), alteration, view.options)
@@ -99,7 +99,10 @@ def listener_settings_problem(
 
 
 def node_problem(name: str, node_id: int, mismatch: str = "Unexpected broker id, expected") -> Refusal | None:
-    """The error if a resource name is not this node's id. Kafka words `mismatch` differently for each resource type."""
+    """Return an error unless the resource name is this node's id.
+
+    `mismatch` starts the message, which Kafka words differently for each resource type.
+    """
     try:
         int(name)
     except ValueError:
@@ -108,22 +111,26 @@ def node_problem(name: str, node_id: int, mismatch: str = "Unexpected broker id,
 
 
 def no_effect_warnings(alteration: ConfigAlteration, options: Mapping[str, Option]) -> list[str]:
-    """Warnings about changed settings that are stored but have no effect."""
-    found: list[str] = []
+    """Return warnings about changed settings that are stored but have no effect."""
+    warnings: list[str] = []
     for key, op, text in alteration.changes:
         option = options.get(key)
         if op in (AlterConfigOp.DELETE, AlterConfigOp.SUBTRACT) or text is None or key in RATES:
             continue
         if option is not None:
-            found += [f"{key}: has no effect in this release"] * option.has_no_effect(text)
+            warnings += [f"{key}: has no effect in this release"] * option.has_no_effect(text)
         elif kafka_keys.is_kafka_setting(key):
-            found.append(f"{key}: {kafka_keys.no_effect_reason(key)}")
+            warnings.append(f"{key}: {kafka_keys.no_effect_reason(key)}")
         else:
-            found.append(f"{_printable(key)}: {misplaced_setting_hint(key) or 'neither Kafka nor Moldau knows it'}")
-    return found
+            warnings.append(f"{_printable(key)}: {misplaced_setting_hint(key) or 'neither Kafka nor Moldau knows it'}")
+    return warnings
 
 
 def _settings_problem(settings: Mapping[str, str], options: Mapping[str, Option], *, at_cluster: bool) -> str | None:
+    """Return why these settings cannot be set dynamically, or None if they can.
+
+    `at_cluster` means that they are set as defaults for all brokers.
+    """
     fixed = [key for key in settings if not _is_dynamic(options, key) and not kafka_keys.is_security(key)]
     if fixed:
         return f"Cannot update these configs dynamically: [{', '.join(fixed)}]"
@@ -143,14 +150,14 @@ def _settings_problem(settings: Mapping[str, str], options: Mapping[str, Option]
                 option.parse(text)
             except ConfigError as error:
                 return str(error)
-    own = [key for key in settings if key in options and options[key].update == PER_BROKER]
-    if at_cluster and own:
-        return f"Cannot update these configs at default cluster level, broker id must be specified: [{', '.join(own)}]"
+    per_broker = [key for key in settings if key in options and options[key].update == PER_BROKER]
+    if at_cluster and per_broker:
+        return f"Cannot update these configs at default cluster level, broker id must be specified: [{', '.join(per_broker)}]"
     return None
 
 
 def _is_dynamic(options: Mapping[str, Option], key: str) -> bool:
-    """Unknown keys count as dynamic: Kafka stores them for plugins."""
+    """Return whether a setting can change at runtime. Unknown keys can, as Kafka stores them for plugins."""
     option = options.get(key)
     if option is not None:
         return option.update != READ_ONLY
@@ -158,5 +165,5 @@ def _is_dynamic(options: Mapping[str, Option], key: str) -> bool:
 
 
 def _printable(key: str) -> str:
-    """A client-supplied key, escaped and shortened for the log."""
+    """Escape and shorten a client-supplied key for the log."""
     return repr(key)[1:-1][:SHOWN_MAX]

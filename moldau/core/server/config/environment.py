@@ -1,4 +1,4 @@
-r"""Settings in environment variables, named as in Apache Kafka's image.
+r"""Reads settings from environment variables, named as in Apache Kafka's container image.
 
 A key is written in upper case, with `_` for `.`, `__` for `_` and `___` for `-`:
 
@@ -61,8 +61,11 @@ class EnvironmentSetting(NamedTuple):
 def from_kafka(
     known: Callable[[str], bool], environment: Mapping[str, str], warnings: list[str]
 ) -> dict[str, EnvironmentSetting]:
-    """The settings in KAFKA_ variables. `known`: whether a key is a setting. Raises ConfigError."""
-    found: dict[str, EnvironmentSetting] = {}
+    """Return the settings in KAFKA_ variables, and add a warning for each unknown variable.
+
+    `known` tests whether a key is a setting. Raise ConfigError if a value has a malformed escape.
+    """
+    settings: dict[str, EnvironmentSetting] = {}
     further: dict[str, EnvironmentSetting] = {}
     problems: list[str] = []
     for name, text in sorted(environment.items()):
@@ -80,16 +83,16 @@ def from_kafka(
                 "a properties file"
             )
             continue
-        found[key] = EnvironmentSetting(lines.pop(key), name)
+        settings[key] = EnvironmentSetting(lines.pop(key), name)
         further.update({other: EnvironmentSetting(value, name) for other, value in lines.items()})
     if problems:
         raise ConfigError("\n".join(problems))
-    return further | found
+    return further | settings
 
 
 def from_moldau(known: Callable[[str], bool], environment: Mapping[str, str]) -> dict[str, EnvironmentSetting]:
-    """The settings in MOLDAU_ variables, including unknown keys so that they can be reported."""
-    found: dict[str, EnvironmentSetting] = {}
+    """Return the settings in MOLDAU_ variables, including unknown keys so that they can be reported."""
+    settings: dict[str, EnvironmentSetting] = {}
     for name, text in sorted(environment.items()):
         if not name.startswith(MOLDAU_PREFIX) or name in NOT_SETTINGS:
             continue
@@ -97,24 +100,27 @@ def from_moldau(known: Callable[[str], bool], environment: Mapping[str, str]) ->
         if not known(key) and known(f"moldau.{key}"):
             key = f"moldau.{key}"
         if known(key) or not is_service_discovery_variable(name, text):
-            found[key] = EnvironmentSetting(text, name)
-    return found
+            settings[key] = EnvironmentSetting(text, name)
+    return settings
 
 
 def key_of_variable(name: str, prefix: str) -> str:
-    """KAFKA_LOG_DIRS -> log.dirs, by the rule of Kafka's image."""
+    """Convert a variable name to a setting's key, such as KAFKA_LOG_DIRS to log.dirs."""
     dotted = name.removeprefix(prefix).lower().replace("_", ".")
     return dotted.replace("...", "-").replace("..", "_")
 
 
 def is_service_discovery_variable(name: str, text: str) -> bool:
-    """Whether it is a service discovery variable of Kubernetes or of a Docker link."""
+    """Return whether Kubernetes or a Docker link set this variable for service discovery."""
     if name.endswith("_PORT") and _SERVICE_URL.match(text):
         return True
     return _SERVICE_VARIABLE.fullmatch(name) is not None
 
 
 def _lines(known: Callable[[str], bool], key: str, text: str) -> dict[str, str]:
-    """The settings in one variable's value, `key` among them. Raises ValueError."""
+    """Parse a variable's value as properties: the value of `key`, and more settings on later lines.
+
+    If a later line is not a setting, the whole text is the value of `key`. Raise ValueError for a malformed escape.
+    """
     pairs = parse_properties(f"{key}={text}")
     return pairs if all(map(known, pairs)) else {key: text}

@@ -28,18 +28,18 @@ _MECHANISMS = {
 
 
 def path_in(environment: Mapping[str, str]) -> str:
-    """The JAAS file that KAFKA_OPTS names; empty for none."""
+    """Return the path of the JAAS file that KAFKA_OPTS names, or "" if there is none."""
     try:
         options = shlex.split(environment.get("KAFKA_OPTS", ""))
     except ValueError:  # a quote that is not closed
         return ""
-    return next((each.removeprefix(PROPERTY).lstrip("=") for each in options if each.startswith(PROPERTY)), "")
+    return next((flag.removeprefix(PROPERTY).lstrip("=") for flag in options if flag.startswith(PROPERTY)), "")
 
 
 def settings_in(path: str, listeners: str) -> dict[str, str]:
-    """The settings that the file at `path` defines for `listeners`. Raises ConfigError.
+    """Convert a JAAS file to per-listener settings. Raise ConfigError if it cannot be read.
 
-    `listeners`: comma-separated listener addresses or names.
+    `listeners` is a comma-separated list of listener addresses or names.
     """
     try:
         sections = parse_sections(decode_text(Path(path).read_bytes(), path))
@@ -47,10 +47,10 @@ def settings_in(path: str, listeners: str) -> dict[str, str]:
         raise
     except (OSError, ConfigError) as error:
         raise ConfigError(f"{path}: {error.strerror if isinstance(error, OSError) else error}") from None
-    found: dict[str, str] = {}
+    settings: dict[str, str] = {}
     for listener in listeners.split(","):
         name = listener.partition("://")[0].strip().lower()
         for entry in sections.get(f"{name}.{SECTION}") or sections.get(SECTION, []):
             for mechanism in _MECHANISMS.get(parse_jaas(entry).name, ()) if name else ():
-                found.setdefault(f"{LISTENER_PREFIX}{name}.{mechanism}.sasl.jaas.config", entry)
-    return found
+                settings.setdefault(f"{LISTENER_PREFIX}{name}.{mechanism}.sasl.jaas.config", entry)
+    return settings

@@ -206,14 +206,14 @@ _LISTENER_PREFIX = "listener.name."
 
 
 def is_kafka_setting(key: str) -> bool:
-    """Whether `key` is a setting of Kafka 4.3 or older, with or without a `listener.name.` prefix."""
+    """Return whether Kafka 4.3 or older has this setting. The key may have a `listener.name.` prefix."""
     if key in NAMES or key in REMOVED or key.startswith(_PREFIXES):
         return True
     return key.startswith(_LISTENER_PREFIX) and listener_key(key) in NAMES
 
 
 def closest_setting(known: Iterable[str], key: str) -> str | None:
-    """The setting, one of `known` or of Kafka's, that `key` may be a misspelling of."""
+    """Return the Kafka setting or `known` setting that `key` may be a misspelling of, or None."""
     from difflib import get_close_matches
 
     close = get_close_matches(key, {*known, *NAMES}, n=1, cutoff=0.8)
@@ -221,9 +221,10 @@ def closest_setting(known: Iterable[str], key: str) -> str | None:
 
 
 def listener_key(key: str) -> str:
-    """`listener.name.internal.ssl.client.auth` -> `ssl.client.auth`; a SASL mechanism's name is dropped as well.
+    """Strip the listener prefix, and any SASL mechanism, from a per-listener setting.
 
-    Listener names hold no dots, mechanism names none either.
+    For example, `listener.name.internal.ssl.client.auth` becomes `ssl.client.auth`. Listener and mechanism names
+    contain no dots.
     """
     rest = key.removeprefix(_LISTENER_PREFIX).partition(".")[2]
     return rest if rest in NAMES else rest.partition(".")[2]
@@ -283,12 +284,12 @@ _REASONS: tuple[tuple[str, tuple[str, ...]], ...] = (
 
 
 def is_security(key: str) -> bool:
-    """Whether a key is a TLS or SASL setting. These are read at startup."""
+    """Return whether a key is a TLS, SASL or per-listener setting."""
     return key.startswith(("ssl.", "sasl.", "principal.builder.", _LISTENER_PREFIX))
 
 
 def no_effect_reason(key: str) -> str:
-    """Why a Kafka setting has no effect in Moldau, as a clause."""
+    """Return the reason why a Kafka setting has no effect in Moldau, for use inside a message."""
     for why, beginnings in _REASONS:
         if key.startswith(beginnings):
             return why

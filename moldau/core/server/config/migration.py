@@ -1,4 +1,4 @@
-"""Translates an Apache Kafka `server.properties`: a verdict for each setting, and the new file. Does no I/O."""
+"""Translates an Apache Kafka `server.properties` to a Moldau config, with a verdict for each setting."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ KEPT = "kept"  # accepted and shown, without an effect in this release
 LEFT_OUT = "left out"  # a Kafka setting without effect here
 WRONG = "wrong"  # startup would fail
 
-HIDDEN = "(hidden)"  # what may be a secret is never shown
+HIDDEN = "(hidden)"  # shown in place of a value that may be a secret
 
 _DURABILITY = (
     "With acks=all, records are synced to disk before the response; moldau.durability=page-cache behaves like Kafka."
@@ -34,19 +34,20 @@ class MigrationVerdict(NamedTuple):
 
 
 def verdicts(given: Mapping[str, str]) -> list[MigrationVerdict]:
-    """One verdict per setting, in file order. Aliases are replaced by the main key."""
+    """Return a migration verdict for each setting, in file order. Aliases are replaced by their main key."""
     known = options()
-    found: list[MigrationVerdict] = []
+    rows: list[MigrationVerdict] = []
     for key, value in given.items():
-        own = kafka_keys.ALIASES.get(key, key)
-        if own != key and own in given:
-            found.append(MigrationVerdict(key, value, LEFT_OUT, f"{own} is also set and takes precedence"))
+        main_key = kafka_keys.ALIASES.get(key, key)
+        if main_key != key and main_key in given:
+            rows.append(MigrationVerdict(key, value, LEFT_OUT, f"{main_key} is also set and takes precedence"))
         else:
-            found.append(_verdict(known, own, value, "" if own == key else f"was {key}"))
-    return found
+            rows.append(_verdict(known, main_key, value, "" if main_key == key else f"was {key}"))
+    return rows
 
 
 def _verdict(known: Mapping[str, Option], key: str, value: str, note: str) -> MigrationVerdict:
+    """Decide whether one Kafka setting is copied, left out or invalid, and give the reason."""
     option = known.get(key)
     if option is None:
         if not kafka_keys.is_kafka_setting(key):
@@ -74,12 +75,12 @@ def _verdict(known: Mapping[str, Option], key: str, value: str, note: str) -> Mi
 
 
 def toml(rows: Sequence[MigrationVerdict], source: str) -> str:
-    """The kept settings as TOML."""
+    """Format the migrated settings as a TOML file."""
     return "\n".join([*_comments(rows, source), *(f"{json.dumps(row.key)} = {_value(row)}" for row in _kept(rows)), ""])
 
 
 def properties(rows: Sequence[MigrationVerdict], source: str) -> str:
-    """The kept settings as Java properties."""
+    """Format the migrated settings as a Java properties file."""
     return "\n".join([*_comments(rows, source), *(f"{row.key}={_escaped(row.value)}" for row in _kept(rows)), ""])
 
 
@@ -88,6 +89,7 @@ def _kept(rows: Sequence[MigrationVerdict]) -> Iterator[MigrationVerdict]:
 
 
 def _comments(rows: Sequence[MigrationVerdict], source: str) -> Iterator[str]:
+    """Yield the new file's header, which lists the settings that were left out or have no effect."""
     yield f"# Settings for Moldau, from {_one_line(source)}."
     yield f"# {_DURABILITY}"
     for verdict, title in (
@@ -109,6 +111,7 @@ def _one_line(text: str) -> str:
 
 
 def _value(row: MigrationVerdict) -> str:
+    """Format a setting's value as a TOML literal."""
     option = options()[row.key]
     if option.kind in ("INT", "SHORT", "LONG", "BOOLEAN"):
         return option.text(option.parse(row.value))
@@ -116,5 +119,6 @@ def _value(row: MigrationVerdict) -> str:
 
 
 def _escaped(value: str) -> str:
+    """Escape a value for a Java properties file."""
     escaped = value.replace("\\", "\\\\").replace("\n", "\\n").replace("\r", "\\r").replace("\t", "\\t")
     return f"\\{escaped}" if escaped.startswith(" ") else escaped

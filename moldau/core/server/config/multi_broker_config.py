@@ -1,21 +1,16 @@
-"""`moldau serve --brokers N` derives the settings of several brokers from those of one.
+"""Derives each broker's settings for `moldau serve --brokers N` from the settings of a single broker.
 
-| Port | Use |
-|---|---|
-| The listener's (9092) | The bootstrap port, on which any of the brokers accepts connections |
-| The next (9093) | The controller. It is local, unless you set `controller.listener.names` for several machines. |
-| The following (9094, ...) | Each broker's own port. The ports of `advertised.listeners` shift by the same amount. |
-| `moldau.metrics.listener` and following | Each broker's metrics |
+Ports are counted up from the configured listener port. For example:
 
-- The first broker uses the configured directories, so a former single broker continues as the first. The others append
-  their node id, as in `DIR-2`. Back up each of these directories.
-- Only the first broker is a controller, and new topics get one replica, because copies on one machine would fail
-  together. The brokers share one `broker.rack`, so replicas spread over machines once there are several.
-- The brokers have consecutive ids. Leave a gap when you add a machine: `moldau cluster join --id 11`. Offset and
-  transaction topics that are created after that are replicated across machines. Reassign existing topics.
-- A broker that dies is restarted. To add brokers, restart with a larger number, and reassign partitions.
-- To remove brokers, move the partitions off the last ones, restart with a smaller number, and run
-  `moldau cluster leave ID`. The start fails if an omitted broker still has partitions.
+    9092        the bootstrap port, which all brokers share
+    9093        the controller, on loopback unless a controller listener is configured
+    9094, ...   each broker's own port; advertised ports shift by the same amount
+
+Node ids and metrics ports are consecutive. The first broker uses the configured directories, so that a former single
+broker keeps its data. The other brokers append their node id, as in `DIR-2`.
+
+Only the first broker is a controller, because copies on one machine would fail together. The brokers share one
+`broker.rack`, so that replicas spread over machines once there are several.
 """
 
 from __future__ import annotations
@@ -51,7 +46,10 @@ PROTOCOLS = "listener.security.protocol.map"
 
 
 def multi_broker_settings(settings: Mapping[str, str], count: int, cluster_id: str) -> list[dict[str, str]]:
-    """The settings of each broker, in node id order. Raises ConfigError."""
+    """Return the settings of `count` brokers on this machine, in node id order.
+
+    Raise ConfigError if `settings` are not suitable for several brokers.
+    """
     if not 1 <= count <= BROKERS_MAX:
         raise ConfigError(f"--brokers is {count}: expected a number from 1 to {BROKERS_MAX}")
     configs = parse_node_config(settings)
@@ -69,15 +67,15 @@ def multi_broker_settings(settings: Mapping[str, str], count: int, cluster_id: s
         SHARED: ",".join(map(str, shared)),
     }
     controllers = _controllers(config, shared[0])
-    made = [_broker_settings(config, common, controllers, number) for number in range(count)]
-    _check_ports(made, shared)
-    return made
+    brokers = [_broker_settings(config, common, controllers, number) for number in range(count)]
+    _check_ports(brokers, shared)
+    return brokers
 
 
 def _controllers(config: BrokerConfig, first: ListenerAddress) -> list[ListenerAddress]:
-    """This machine's controller listeners; empty if the controllers run elsewhere. Raises ConfigError.
+    """Return this machine's controller listeners, or an empty list if the controllers run elsewhere.
 
-    If none is configured, the default one is bound to loopback.
+    The default listener is on loopback. With TLS or SASL there is no default, and ConfigError is raised instead.
     """
     if CONTROLLER not in config.process_roles:
         return []
@@ -93,19 +91,23 @@ def _controllers(config: BrokerConfig, first: ListenerAddress) -> list[ListenerA
 def _broker_settings(
     config: BrokerConfig, common: Mapping[str, str], controllers: list[ListenerAddress], number: int
 ) -> dict[str, str]:
-    """The settings of broker `number`, counted from 0."""
+    """Return the settings of one broker on this machine. `number` counts from 0."""
     node_id = config.node_id + number
-    own = [endpoint._replace(port=endpoint.port + 2 + number) for endpoint in config.endpoints()]
+    endpoints = [endpoint._replace(port=endpoint.port + 2 + number) for endpoint in config.endpoints()]
     advertised = config.advertised()
     places = [
-        ListenerAddress(each.name, _reachable(config, advertised.get(each.name, each)), port)
-        for each in own
-        for port in [advertised[each.name].port + 2 + number if each.name in advertised else each.port]
+        ListenerAddress(address.name, _reachable(config, advertised.get(address.name, address)), port)
+        for address in endpoints
+        for port in [advertised[address.name].port + 2 + number if address.name in advertised else address.port]
     ]
-    listeners = own if number else [*own, *controllers]
+    listeners = endpoints if number else [*endpoints, *controllers]
     if not number:
-        places += [each for each in config.advertised_endpoints() if each.name in {one.name for one in controllers}]
-    found = {
+        places += [
+            address
+            for address in config.advertised_endpoints()
+            if address.name in {controller.name for controller in controllers}
+        ]
+    settings = {
         **common,
         "node.id": str(node_id),
         "process.roles": ",".join(config.process_roles) if not number else BROKER,
@@ -113,14 +115,16 @@ def _broker_settings(
         "advertised.listeners": ",".join(map(str, places)),
     }
     if controllers and not config.controller_listener_names and PROTOCOLS in common:
-        found[PROTOCOLS] = f"{common[PROTOCOLS]},{CONTROLLERS}:{PLAINTEXT}"
+        settings[PROTOCOLS] = f"{common[PROTOCOLS]},{CONTROLLERS}:{PLAINTEXT}"
     if controllers:
-        found["controller.listener.names"] = ",".join(config.controller_listener_names) or CONTROLLERS
+        settings["controller.listener.names"] = ",".join(config.controller_listener_names) or CONTROLLERS
         if number and not config.quorum_voters and not config.quorum_bootstrap_servers:
-            found[BOOTSTRAP] = str(controllers[0]._replace(host=_reachable(config, controllers[0]))).partition("://")[2]
+            settings[BOOTSTRAP] = str(controllers[0]._replace(host=_reachable(config, controllers[0]))).partition(
+                "://"
+            )[2]
     if number:
-        found |= _unshared_settings(config, common, node_id, number)
-    return found
+        settings |= _unshared_settings(config, common, node_id, number)
+    return settings
 
 
 def _reachable(config: BrokerConfig, endpoint: ListenerAddress) -> str:
@@ -128,23 +132,23 @@ def _reachable(config: BrokerConfig, endpoint: ListenerAddress) -> str:
 
 
 def _unshared_settings(config: BrokerConfig, common: Mapping[str, str], node_id: int, number: int) -> dict[str, str]:
-    """The directories and ports that brokers cannot share. Only the first broker runs the console."""
-    found = {
+    """Return separate directories and ports for an additional broker, and disable its console."""
+    settings = {
         "moldau.console.listener": "",
         "log.dirs": ",".join(_sibling(path, node_id) for path in config.log_dirs),
     }
     for key in ("metadata.log.dir", "moldau.audit.dir"):
         if common.get(key):
-            found[key] = f"{os.path.abspath(common[key])}-{node_id}"
+            settings[key] = f"{os.path.abspath(common[key])}-{node_id}"
     metrics = metrics_endpoint(config)
     if metrics is not None and metrics.port:
         moved = metrics._replace(port=metrics.port + number)
-        found["moldau.metrics.listener"] = str(moved).partition("://")[2]
-    return found
+        settings["moldau.metrics.listener"] = str(moved).partition("://")[2]
+    return settings
 
 
 def cluster_id_of(config: BrokerConfig) -> str:
-    """The cluster id from the settings or the first broker's directory, or a new one. Raises ConfigError."""
+    """Return the cluster id from the settings or the first broker's directory, or generate a new id."""
     if config.cluster_id:
         return config.cluster_id
     for path in config.log_dirs:
@@ -163,9 +167,10 @@ class OmittedBroker(NamedTuple):
 
 
 def find_omitted_broker(config: BrokerConfig, count: int) -> OmittedBroker | None:
-    """The highest broker beyond the first `count` that still owns partitions. Raises ConfigError.
+    """Find the highest broker after the first `count` that still owns partitions, if there is one.
 
-    This reads the metadata, because an empty partition has no directory yet and a moved one may still have one.
+    This reads the metadata, because directories are unreliable: an empty partition has no directory yet, and a moved
+    partition may have left its directory behind.
     """
     places = {
         id: path
@@ -187,17 +192,17 @@ def find_omitted_broker(config: BrokerConfig, count: int) -> OmittedBroker | Non
 
 
 def check_no_broker_omitted(config: BrokerConfig, count: int) -> None:
-    """Raises ConfigError if a broker that still owns partitions would not be started."""
-    found = find_omitted_broker(config, count)
-    if found is not None:
+    """Raise ConfigError if a broker that still owns partitions would not be started."""
+    omitted = find_omitted_broker(config, count)
+    if omitted is not None:
         raise ConfigError(
-            f"--brokers {count} leaves out broker {found.broker_id}, and {found.path} holds {found.partition}: move "
-            f"its partitions to the other brokers first, or start with --brokers {found.broker_id - config.node_id + 1}"
+            f"--brokers {count} leaves out broker {omitted.broker_id}, and {omitted.path} holds {omitted.partition}: move "
+            f"its partitions to the other brokers first, or start with --brokers {omitted.broker_id - config.node_id + 1}"
         )
 
 
 def _meta(path: str) -> MetaProperties | None:
-    """A directory's meta.properties; None for a new directory. Raises ConfigError."""
+    """Read a directory's meta.properties. Return None if it is missing, and raise ConfigError if damaged."""
     try:
         with open(f"{path}/{META_FILE}", "rb") as file:
             return decode_meta_properties(file.read())
@@ -207,21 +212,24 @@ def _meta(path: str) -> MetaProperties | None:
         raise ConfigError(f"{path}/{META_FILE}: {error}") from None
 
 
-def _check_ports(made: list[dict[str, str]], shared: list[ListenerAddress]) -> None:
-    """Raises ConfigError where two listeners of the machine would need the same port."""
+def _check_ports(brokers: list[dict[str, str]], shared: list[ListenerAddress]) -> None:
+    """Raise ConfigError if two listeners on this machine would need the same port."""
     ports = [endpoint.port for endpoint in shared]
-    for settings in made:
+    for settings in brokers:
         config = parse_node_config(settings).broker
         ports += [endpoint.port for endpoint in (*config.endpoints(), *config.controller_endpoints())]
     twice = sorted({port for port in ports if ports.count(port) > 1})
     if twice:
         raise ConfigError(
-            f"--brokers {len(made)}: port {twice[0]} would be needed twice. Each listener needs the {len(made) + 1} "
+            f"--brokers {len(brokers)}: port {twice[0]} would be needed twice. Each listener needs the {len(brokers) + 1} "
             "ports after its own"
         )
 
 
 def _sibling(directory: str, node_id: int) -> str:
-    """DIRECTORY-ID. It is relative if the current directory has a comma, which separates the entries of log.dirs."""
+    """Return the log directory of an additional broker, which is DIRECTORY-ID.
+
+    If the absolute path contains a comma, return a relative path, because commas separate the entries of log.dirs.
+    """
     path = f"{os.path.abspath(directory)}-{node_id}"
     return os.path.relpath(path) if "," in path else path

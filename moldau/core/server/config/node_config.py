@@ -61,7 +61,7 @@ _TABLES: tuple[type[Any], ...] = (
 
 @dataclass(frozen=True, slots=True)
 class NodeConfig:
-    """The parsed configuration of one node. `given`: the explicitly set values, as strings."""
+    """The parsed configuration of one node. `given` holds the explicitly set values, as strings."""
 
     broker: BrokerConfig
     directory: DirectoryConfig
@@ -88,15 +88,15 @@ class NodeConfig:
 
 
 def options() -> dict[str, Option]:
-    """Every broker setting. Topic defaults appear under their broker-level names."""
+    """Return the definitions of all broker settings. Topic defaults have their broker-level names."""
     rows: dict[str, Option] = {}
-    for each in _TABLES:
-        rows.update(table(each))
+    for config_type in _TABLES:
+        rows.update(table(config_type))
     return {**topic_default_options(), **rows}
 
 
 def parse_node_config(settings: Mapping[str, str]) -> NodeConfig:
-    """Parse and validate `settings`. Raises ConfigError for an invalid value or an unknown key."""
+    """Parse and validate `settings`. Raise ConfigError for an invalid value or an unknown key."""
     known = {**options(), **listener_options(settings)}
     for key, text in settings.items():
         if key not in known:
@@ -144,12 +144,13 @@ def parse_node_config(settings: Mapping[str, str]) -> NodeConfig:
 
 
 def _pick(config: type[C], settings: Mapping[str, str]) -> C:
+    """Build one config class from the settings that belong to it."""
     rows = table(config)
     return parse(config, {key: text for key, text in settings.items() if key in rows})
 
 
 def config_warnings(configs: NodeConfig) -> list[str]:
-    """Warnings about settings that are valid but unsafe."""
+    """Return warnings about settings that are valid but unsafe."""
     return [
         f"listener {name} accepts unsigned tokens, which anyone can forge: use this for development only"
         for name, sasl in configs.sasl.items()
@@ -158,7 +159,7 @@ def config_warnings(configs: NodeConfig) -> list[str]:
 
 
 def misplaced_setting_hint(key: str) -> str | None:
-    """A hint if `key` is a topic, group or client metrics setting, not a broker setting; otherwise None."""
+    """Return a hint if `key` is a topic, group or client metrics setting, and None otherwise."""
     if key in topic_options():
         names = TOPIC_CONFIG_SYNONYMS.get(key)
         return "a topic setting" + (f" (its broker default is {names[0][0]})" if names else "")

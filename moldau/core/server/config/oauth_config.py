@@ -89,7 +89,7 @@ class OAuthConfig:
         "",
         nullable=True,
         check=_prefix_problem,
-        doc="Put before the user name of every token, such as oidc-, so that no token can pose as a local user.",
+        doc="A prefix for the user name of every token, such as oidc-, so that no token can pose as a local user.",
     )
     tenant_claim: str = option(
         "moldau.oauthbearer.tenant.claim.name",
@@ -123,7 +123,10 @@ class OAuthConfig:
 
 @dataclass(frozen=True, slots=True)
 class OAuthListenerSettings:
-    """One listener's token requirements. `ca_path`: PEM file of CAs for the key server; empty for the system's."""
+    """One listener's requirements for OAuth tokens.
+
+    `ca_path` is a PEM file of the CAs to trust for the key server. If it is empty, the system's CAs are trusted.
+    """
 
     config: OAuthConfig
     wanted: ExpectedClaims
@@ -134,7 +137,10 @@ class OAuthListenerSettings:
 def oauth_listener_settings(
     value: Callable[[str], str | None], jaas: str | None, listener: str
 ) -> OAuthListenerSettings:
-    """A listener's effective settings. `value` looks up a key's most specific value. Raises ConfigError."""
+    """Return a listener's effective OAuth settings. Raise ConfigError if they are invalid.
+
+    `value` looks up the most specific value of a key.
+    """
     config = parse(OAuthConfig, {key: text for key in table(OAuthConfig) if (text := value(key)) is not None})
     unsigned = config.handler == UNSIGNED_HANDLER
     if not unsigned:
@@ -156,6 +162,7 @@ def oauth_listener_settings(
 
 
 def _check_url(url: str, listener: str) -> None:
+    """Raise ConfigError unless the JWKS URL is a local file, or HTTPS without credentials."""
     if not url:
         raise ConfigError(
             f"listener {listener} has OAUTHBEARER enabled, but {JWKS_URL_KEY} is not set (for development, "
@@ -173,6 +180,7 @@ def _check_url(url: str, listener: str) -> None:
 
 
 def _ca_path(jaas: str) -> str:
+    """Return the PEM trust store that an OAUTHBEARER JAAS configuration names, or "" if there is none."""
     module = parse_jaas(jaas)
     if module.name != _LOGIN_MODULE:
         raise ConfigError(f"the JAAS configuration for OAUTHBEARER names {module.name}, not {_LOGIN_MODULE}")

@@ -42,7 +42,7 @@ _NAMED = 4
 
 
 def page() -> str:
-    """The whole page, Markdown."""
+    """Return the settings reference as Markdown."""
     return "\n".join(_lines()) + "\n"
 
 
@@ -98,6 +98,7 @@ def _default(option: Option) -> str:
 
 
 def _valid(option: Option) -> str:
+    """Describe a setting's valid values for the reference table."""
     if option.choices:
         return ", ".join(f"`{choice}`" if choice else "empty" for choice in option.choices)
     lowest, highest = option.at_least, option.at_most
@@ -111,16 +112,17 @@ def _valid(option: Option) -> str:
 
 
 def _keys_without_effect() -> dict[str, list[str]]:
+    """Return the Kafka settings that have no effect, grouped by the reason."""
     known = options()
-    found: dict[str, list[str]] = {}
+    by_reason: dict[str, list[str]] = {}
     for key in sorted((kafka_keys.PUBLIC | kafka_keys.PLUGINS | kafka_keys.REMOVED) - set(known)):
         if key not in kafka_keys.ALIASES and key != kafka_keys.PROVIDERS:
-            found.setdefault(kafka_keys.no_effect_reason(key), []).append(key)
-    return found
+            by_reason.setdefault(kafka_keys.no_effect_reason(key), []).append(key)
+    return by_reason
 
 
 def _listed(keys: list[str]) -> str:
-    """List the keys. A large family is shown by its prefix, unless a supported key shares that prefix."""
+    """Format keys as a list, shortening a large family to `prefix.*` if no supported key has that prefix."""
     known = [*options(), *kafka_keys.ALIASES]
     families: dict[str, list[str]] = {}
     for key in keys:
@@ -136,7 +138,7 @@ def _listed(keys: list[str]) -> str:
 
 
 def _common(keys: list[str]) -> str:
-    """The common dotted prefix of the keys, with the final dot."""
+    """Return the common dotted prefix of the keys, including the final dot."""
     first, *others = [key.split(".") for key in keys]
     count = 0
     while all(count < len(parts) and parts[count] == first[count] for parts in others) and count < len(first) - 1:

@@ -19,7 +19,7 @@ from moldau.security.sasl.oauthbearer import MECHANISM as OAUTHBEARER
 from moldau.security.sasl.scram import ScramMechanism
 
 PLAIN = "PLAIN"
-SCRAM = {each.sasl_name: each for each in ScramMechanism}
+SCRAM = {mechanism.sasl_name: mechanism for mechanism in ScramMechanism}
 MECHANISMS = (PLAIN, *SCRAM, OAUTHBEARER)
 JAAS = "sasl.jaas.config"
 REAUTH = "connections.max.reauth.ms"
@@ -84,8 +84,8 @@ class SaslSettings:
 
 
 def listener_options(keys: Iterable[str]) -> dict[str, Option]:
-    """The options for those of `keys` that are supported per-listener TLS or SASL settings."""
-    found: dict[str, Option] = {}
+    """Return the definition of each key that is a supported per-listener TLS or SASL setting."""
+    options: dict[str, Option] = {}
     rows, bearer_rows = {**table(SaslConfig), **table(TlsConfig)}, table(oauth_config.OAuthConfig)
     for key in keys:
         if not key.startswith(LISTENER_PREFIX):
@@ -93,20 +93,20 @@ def listener_options(keys: Iterable[str]) -> dict[str, Option]:
         _, _, rest = key.removeprefix(LISTENER_PREFIX).partition(".")
         mechanism, _, plain = rest.partition(".")
         if rest in rows and rest not in _BROKER_WIDE_KEYS:
-            found[key] = rows[rest]
+            options[key] = rows[rest]
         elif plain in bearer_rows and mechanism.upper() == OAUTHBEARER:
-            found[key] = bearer_rows[plain]
+            options[key] = bearer_rows[plain]
         elif rest in bearer_rows:
-            found[key] = bearer_rows[rest]
+            options[key] = bearer_rows[rest]
         elif mechanism.upper() in MECHANISMS and plain == REAUTH:
-            found[key] = rows[REAUTH]
+            options[key] = rows[REAUTH]
         elif plain == JAAS and mechanism.upper() in MECHANISMS:
-            found[key] = Option(key, "", str, "", f"A login module for {mechanism.upper()}.", secret=True)
-    return found
+            options[key] = Option(key, "", str, "", f"A login module for {mechanism.upper()}.", secret=True)
+    return options
 
 
 def described_listener_options(keys: Iterable[str]) -> dict[str, Option]:
-    """`listener_options` as DescribeConfigs lists them, so that a joining node can take them over."""
+    """Return the per-listener options in the form that DescribeConfigs lists, for joining nodes to copy."""
     return {
         key: replace(row, key=key, update=READ_ONLY, secret=row.secret or is_secret(key))
         for key, row in listener_options(keys).items()
@@ -114,17 +114,19 @@ def described_listener_options(keys: Iterable[str]) -> dict[str, Option]:
 
 
 def is_secret(key: str) -> bool:
-    """Whether a setting's value must never be shown."""
+    """Return whether a setting's value must never be shown."""
     return key.endswith(_SECRET_SUFFIXES)
 
 
 def sasl_settings(given: Mapping[str, str], listener: str) -> SaslSettings:
-    """The effective settings of a SASL listener. Raises ConfigError."""
+    """Return the effective settings of a SASL listener. Raise ConfigError if they are invalid."""
     name = listener.lower()
 
     def value(key: str, mechanism: str = "") -> str | None:
         places = [f"{LISTENER_PREFIX}{name}.{mechanism.lower()}.{key}"] if mechanism else []
-        return next((given[each] for each in (*places, f"{LISTENER_PREFIX}{name}.{key}", key) if each in given), None)
+        return next(
+            (given[place] for place in (*places, f"{LISTENER_PREFIX}{name}.{key}", key) if place in given), None
+        )
 
     rows = table(SaslConfig)
 
@@ -134,9 +136,9 @@ def sasl_settings(given: Mapping[str, str], listener: str) -> SaslSettings:
 
     mechanisms = parsed(ENABLED)
     assert isinstance(mechanisms, tuple)
-    strange = [each for each in mechanisms if each not in MECHANISMS]
-    if strange or not mechanisms:
-        kerberos = "; Kerberos (GSSAPI, the default of Kafka) is not supported" if "GSSAPI" in strange else ""
+    unsupported = [mechanism for mechanism in mechanisms if mechanism not in MECHANISMS]
+    if unsupported or not mechanisms:
+        kerberos = "; Kerberos (GSSAPI, the default of Kafka) is not supported" if "GSSAPI" in unsupported else ""
         raise ConfigError(
             f"listener {listener} has {ENABLED}={','.join(mechanisms)}: this release supports {', '.join(MECHANISMS)}"
             + kerberos
@@ -157,7 +159,7 @@ def sasl_settings(given: Mapping[str, str], listener: str) -> SaslSettings:
     return SaslSettings(
         mechanisms,
         users,
-        {each: int(str(parsed(REAUTH, each))) for each in mechanisms},
+        {mechanism: int(str(parsed(REAUTH, mechanism))) for mechanism in mechanisms},
         int(str(parsed("sasl.server.max.receive.size"))),
         int(str(parsed("connection.failed.authentication.delay.ms"))),
         bearer,

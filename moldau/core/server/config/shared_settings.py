@@ -1,4 +1,4 @@
-"""The static settings that all nodes of a cluster should have in common. Does no I/O.
+"""Defines and compares the static settings that all nodes of a cluster should have in common.
 
 A joining node takes them over, and `moldau doctor` compares them. Every setting is shared unless it is listed here as
 being about one machine, so a new setting is shared by default.
@@ -32,12 +32,12 @@ OF_ONE_MACHINE = (
     *("moldau.log.format", "moldau.log.level"),
 )
 
-# The ids of the nodes that have each value. None: the setting has neither a value nor a default.
+# The ids of the nodes that have each value. The key None means that there is neither a value nor a default.
 NodesByValue = dict[str | None, list[int]]
 
 
 def is_shared(name: str) -> bool:
-    """False also for secrets, and for settings that this release does not have."""
+    """Return whether all nodes should agree on a setting. Secrets and unknown settings are excluded."""
     option = options().get(name) or listener_options([name]).get(name)
     if option is None or option.secret or option.update == PER_BROKER:
         return False
@@ -45,19 +45,19 @@ def is_shared(name: str) -> bool:
 
 
 def is_set(name: str, settings: Mapping[str, str]) -> bool:
-    """Whether `settings` have this setting in any unit, such as log.retention.hours for log.retention.ms."""
+    """Return whether a setting is present in any unit, such as log.retention.hours for log.retention.ms."""
     return bool(in_any_unit(name, settings))
 
 
 def in_any_unit(name: str, settings: Mapping[str, str]) -> dict[str, str]:
-    """The entries of `settings` that set `name`."""
+    """Return the entries of `settings` that set `name` or one of its variants in another unit."""
     return {synonym: settings[synonym] for synonym in SYNONYM_KEYS.get(name, (name,)) if synonym in settings}
 
 
 def compare(static: Mapping[int, Mapping[str, str]], hiding: Collection[int] = ()) -> dict[str, NodesByValue]:
-    """The values of each shared setting that some node sets.
+    """Group the nodes by their value, for each shared setting that at least one node sets.
 
-    `static`: the settings by node id. `hiding`: the nodes whose per-listener settings are unknown.
+    `static` holds the settings by node id. `hiding` lists the nodes whose per-listener settings are unknown.
     """
     known = options()
     compared: dict[str, NodesByValue] = {}
@@ -73,27 +73,27 @@ def compare(static: Mapping[int, Mapping[str, str]], hiding: Collection[int] = (
 
 
 def _has_listener_of(name: str, settings: Mapping[str, str]) -> bool:
-    """Whether a node opens the listener that the setting `name` is for."""
+    """Return whether a node opens the listener to which the setting `name` belongs."""
     listener = name.removeprefix(LISTENER_PREFIX).partition(".")[0]
     return any(entry.strip().lower().startswith(f"{listener}://") for entry in settings.get("listeners", "").split(","))
 
 
 def broker_listeners(settings: Mapping[str, str]) -> list[str]:
-    """The names of the listeners that a node opens for clients and other brokers."""
+    """Return the names of the listeners that a node opens for clients and other brokers."""
     of_controller = settings.get("controller.listener.names", "").upper().replace(",", " ").split()
     entries = (settings.get("listeners") or "PLAINTEXT://").upper().replace(",", " ").split()
     return [name for entry in entries if (name := entry.partition("://")[0]) not in of_controller]
 
 
 def agreed(compared: Mapping[str, NodesByValue]) -> dict[str, str]:
-    """The settings that have the same value on all nodes."""
+    """Return the settings that have the same value on all nodes."""
     return {
         name: value for name, values in compared.items() if len(values) == 1 for value in values if value is not None
     }
 
 
 def differences(compared: Mapping[str, NodesByValue]) -> dict[str, str]:
-    """A description of each setting that differs between nodes, by its name."""
+    """Return a description of each setting that differs between nodes, by its name."""
     return {
         name: f"{name} is "
         + " but ".join(f"{value or 'not set'} on node {', '.join(map(str, nodes))}" for value, nodes in values.items())

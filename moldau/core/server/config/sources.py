@@ -5,8 +5,9 @@
 Files are Java properties, or TOML if their name ends in .toml. In TOML, a key that is a prefix of another must be
 quoted: "max.connections.per.ip" = 5.
 
-Unknown keys and invalid values are errors, and are all reported together. A Kafka setting without effect is a warning.
-So is a key in a properties file that resembles no setting, because Kafka plugins keep their settings there.
+Unknown keys and invalid values are errors, and are all reported together. A Kafka setting without effect causes only a
+warning. In a properties file, a key that resembles no setting also causes only a warning, because Kafka plugins keep
+their settings there.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from moldau.core.server.config.sasl_config import listener_options
 class RawSetting(NamedTuple):
     """A setting's raw value. `source` names its file, variable or flag, for messages.
 
-    `of_kafka`: it comes from a properties file, which may also hold settings of Kafka plugins.
+    `of_kafka` is true for a properties file, which may also hold settings of Kafka plugins.
     """
 
     text: str
@@ -56,9 +57,9 @@ def load(
     mode: Mapping[str, str],
     offline: bool = False,
 ) -> LoadedSettings:
-    """Merge all sources by precedence. Raises ConfigError with one line per problem.
+    """Merge and validate the settings from all sources. Raise ConfigError with one line per problem.
 
-    `offline`: no broker is being started, so references to systemd credentials need not resolve.
+    `offline` means that no broker is being started, so references to systemd credentials need not resolve.
     """
     warnings: list[str] = []
     layers: list[Mapping[str, RawSetting]] = [{key: RawSetting(text, "this mode") for key, text in mode.items()}]
@@ -103,7 +104,7 @@ def load(
 
 
 def read_file(path: str) -> dict[str, str]:
-    """The settings in one config file. Raises ConfigError if it is unreadable or malformed."""
+    """Return the settings in one config file. Raise ConfigError if it is unreadable or malformed."""
     try:
         raw = Path(path).read_bytes()
     except OSError as error:
@@ -121,13 +122,14 @@ def _is_toml(path: str) -> bool:
 
 
 def kafka_variables(options: Mapping[str, Option], environment: Mapping[str, str]) -> tuple[dict[str, str], list[str]]:
-    """The settings from KAFKA_ variables, and warnings about the ignored variables."""
+    """Return the settings from KAFKA_ variables, and warnings about the ignored variables."""
     warnings: list[str] = []
-    found = _from_kafka_environment(options, environment, warnings)
-    return {key: given.text for key, given in found.items()}, warnings
+    settings = _from_kafka_environment(options, environment, warnings)
+    return {key: given.text for key, given in settings.items()}, warnings
 
 
 def _flatten(table: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, str]]:
+    """Yield the settings of a nested TOML table as dotted keys with string values."""
     for name, value in table.items():
         key = prefix + name
         if isinstance(value, Mapping):
@@ -155,39 +157,41 @@ def _from_kafka_environment(
     return _given(config_environment.from_kafka(known, environment, warnings))
 
 
-def _given(found: Mapping[str, config_environment.EnvironmentSetting]) -> dict[str, RawSetting]:
-    return {key: RawSetting(text, f"variable {name}") for key, (text, name) in found.items()}
+def _given(variables: Mapping[str, config_environment.EnvironmentSetting]) -> dict[str, RawSetting]:
+    """Convert settings from the environment to raw settings that name their variable as the source."""
+    return {key: RawSetting(text, f"variable {name}") for key, (text, name) in variables.items()}
 
 
 def _from_jaas_file(
     environment: Mapping[str, str], layers: Sequence[Mapping[str, RawSetting]], warnings: list[str]
 ) -> dict[str, RawSetting]:
+    """Return the settings from the JAAS file that KAFKA_OPTS names, or warn if it cannot be read."""
     path = jaas_file.path_in(environment)
     # Includes the listeners that this node connects to on other nodes.
     keys = "listeners", "controller.listener.names", "inter.broker.listener.name"
-    given = (next((layer[key].text for layer in reversed(layers) if key in layer), "") for key in keys)
-    listeners = ",".join(filter(None, given))
+    values = (next((layer[key].text for layer in reversed(layers) if key in layer), "") for key in keys)
+    listeners = ",".join(filter(None, values))
     if not path or not listeners:
         return {}
     try:
-        found = jaas_file.settings_in(path, listeners)
+        settings = jaas_file.settings_in(path, listeners)
     except ConfigError as error:
         warnings.append(f"variable KAFKA_OPTS: {error}")
         return {}
-    return {key: RawSetting(text, path) for key, text in found.items()}
+    return {key: RawSetting(text, path) for key, text in settings.items()}
 
 
 def _resolve_aliases(options: Mapping[str, Option], layer: Mapping[str, RawSetting]) -> dict[str, RawSetting]:
-    """The layer with aliases replaced by the main key, which wins if both are set."""
-    given = dict(layer)
+    """Return the settings with each alias replaced by its main key. The main key wins if both are set."""
+    resolved = dict(layer)
     for spelling, key in kafka_keys.ALIASES.items():
-        if spelling in given and spelling not in options and key in options:
-            given.setdefault(key, given.pop(spelling))
-    return given
+        if spelling in resolved and spelling not in options and key in options:
+            resolved.setdefault(key, resolved.pop(spelling))
+    return resolved
 
 
 def _check(options: Mapping[str, Option], key: str, given: RawSetting, warnings: list[str]) -> None:
-    """Raises ConfigError for an invalid setting; adds a warning for one without effect."""
+    """Raise ConfigError if a setting is invalid. Add a warning if it is suspicious or has no effect."""
     option = options.get(key)
     if option is None:
         warnings += _unknown_key_warnings(options, key, given)
@@ -201,7 +205,7 @@ def _check(options: Mapping[str, Option], key: str, given: RawSetting, warnings:
 
 
 def _unknown_key_warnings(options: Mapping[str, Option], key: str, given: RawSetting) -> list[str]:
-    """Warnings for a key that has no option. Raises ConfigError if it is probably a mistake."""
+    """Return the warnings for an unknown key, or raise ConfigError if it is probably a mistake."""
     if key == kafka_keys.PROVIDERS or key.startswith(f"{kafka_keys.PROVIDERS}."):
         return []
     if kafka_keys.is_kafka_setting(key):

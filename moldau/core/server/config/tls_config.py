@@ -1,16 +1,7 @@
-"""Listeners with the protocol `SSL` or `SASL_SSL` use TLS 1.2 and 1.3, without renegotiation and compression.
+"""Defines the TLS settings under Kafka's names, and resolves their effective values for a listener.
 
-- Keys and certificates must be PEM, in a file or inline. A JKS or PKCS12 key store is rejected at startup, and the
-  error shows the command that converts it.
-- A setting for one listener takes its prefix, as in `listener.name.outside.ssl.keystore.location`.
-- Without `advertised.listeners`, the broker advertises the address that the client connected to. The client compares
-  that address with the certificate.
-- On an `SSL` listener, the subject of the client's certificate is the user, in Java's notation:
-  `User:CN=alice,O=Moldau`. A certificate that matches none of the `ssl.principal.mapping.rules` is rejected.
-- On a `SASL_SSL` listener, `ssl.client.auth` needs the listener's prefix, as in Kafka. The SASL login decides the user.
-
-Implementation:
-The TLS settings, under Kafka's names, and their effective values for one listener. Opens no files.
+This module opens no files. Keys and certificates must be PEM. A JKS or PKCS12 store is rejected with an error that
+shows the command to convert it.
 """
 
 from __future__ import annotations
@@ -158,10 +149,11 @@ class TlsLimits:
 
 @dataclass(frozen=True, slots=True)
 class TlsSettings:
-    """The effective TLS settings of one listener. `own` and `trusted` are paths or PEM text and must never be shown.
+    """The effective TLS settings of one listener.
 
-    `identifies`: the principal comes from the certificate, not from SASL. `checks_names`: verify the host name when
-    connecting to this listener on another node.
+    `own` (the key and certificate) and `trusted` (the CAs) are paths or PEM text, and must never be shown. `identifies`
+    means that the principal comes from the certificate instead of SASL. `checks_names` enables host name verification
+    when connecting to this listener on another node.
     """
 
     own: str
@@ -180,7 +172,7 @@ class TlsSettings:
 
 
 def dynamic_tls_options(listeners: Iterable[str]) -> dict[str, Option]:
-    """The TLS options that can change at runtime, each with a listener prefix.
+    """Return the TLS options that can change at runtime, each with a listener prefix.
 
     Private keys and passwords are excluded, because the metadata log stores values unencrypted.
     """
@@ -190,12 +182,12 @@ def dynamic_tls_options(listeners: Iterable[str]) -> dict[str, Option]:
 
 
 def client_tls_settings(given: Mapping[str, str], listener: str) -> TlsSettings:
-    """The settings for connecting to this listener on another node; a client key is optional. Raises ConfigError."""
+    """Return the TLS settings for connecting to this listener on another node. A client key is optional."""
     return _settings(given, listener, sasl=True)
 
 
 def tls_settings(given: Mapping[str, str], listener: str, *, sasl: bool) -> TlsSettings:
-    """The effective settings of a TLS listener. Raises ConfigError."""
+    """Return the effective settings of a TLS listener. Raise ConfigError if they are invalid."""
     settings = _settings(given, listener, sasl=sasl)
     if not settings.own:
         raise ConfigError(
@@ -206,6 +198,7 @@ def tls_settings(given: Mapping[str, str], listener: str, *, sasl: bool) -> TlsS
 
 
 def _settings(given: Mapping[str, str], listener: str, *, sasl: bool) -> TlsSettings:
+    """Merge the general and per-listener TLS settings, and check that they fit together."""
     own_prefix = f"{LISTENER_PREFIX}{listener.lower()}."
     texts = {key: given[key] for key in table(TlsConfig) if key in given}
     if sasl:
@@ -229,7 +222,9 @@ def _settings(given: Mapping[str, str], listener: str, *, sasl: bool) -> TlsSett
                 f"listener {listener}: ssl.truststore.certificates and ssl.truststore.location exclude each other"
             )
         trusted = config.truststore_certificates
-    versions = tuple(each for each in config.enabled_protocols if config.protocol != VERSIONS[0] or each == VERSIONS[0])
+    versions = tuple(
+        version for version in config.enabled_protocols if config.protocol != VERSIONS[0] or version == VERSIONS[0]
+    )
     if not versions:
         raise ConfigError(f"listener {listener}: ssl.protocol and ssl.enabled.protocols have no TLS version in common")
     return TlsSettings(
@@ -247,7 +242,10 @@ def _settings(given: Mapping[str, str], listener: str, *, sasl: bool) -> TlsSett
 
 
 def _store(listener: str, kind: str, form: str, location: str, password: str) -> str:
-    """The path of a PEM file, or empty. For a Java store, raises ConfigError with the conversion command."""
+    """Return the path of a PEM key store or trust store, or "" if none is set.
+
+    For a Java store, raise ConfigError with the command that converts it.
+    """
     if not location:
         return ""
     if form.upper() != PEM:
@@ -263,6 +261,7 @@ def _store(listener: str, kind: str, form: str, location: str, password: str) ->
 
 
 def _conversion(kind: str, form: str, location: str) -> str:
+    """Return the shell command that converts a Java key store or trust store to PEM."""
     if kind == "truststore":
         return f"keytool -list -rfc -keystore {location} > {location}.pem"
     if form == "PKCS12":

@@ -1,1 +1,1 @@
-"""From a decoded request to its handler: API registry, request context, forwarding, error responses."""
+"""Routes decoded requests to their handlers: API registry, request context, forwarding and errors."""
