@@ -71,7 +71,7 @@ class ApiEndpoint:
         self.request_flexible = api.flexible_request(version)
         self.response_flexible = api.flexible_response(version)
         self.counts: ResponseCounters | None = None
-        self.shared = self  # a tenant's copy of this endpoint keeps using its `requests` and `sampling`
+        self.shared = self  # a tenant's copy points to the original, to share its `requests` and `sampling`
         self.requests = 0
         self.sampling = False  # the next request is to be timed
         self.times: deque[int] = deque(maxlen=0)
@@ -89,16 +89,17 @@ class ApiEndpoint:
             self.encode = counts.counting(self.encode, self.api.response)
 
     def has_throttle_time(self, answer: Any) -> bool:
-        """Whether a throttle time can be set in this response.
+        """Return whether a throttle time can be set in this response.
 
-        Of the already encoded responses only Produce is decoded again for that: the others are large and cached.
+        An encoded Produce response is decoded again to set it. Other encoded responses are large and cached, so they
+        are left unchanged.
         """
         return self._has_throttle and (
             type(answer) is self.api.response or (type(answer) is bytes and self.api.key == PRODUCE)
         )
 
     def throttled(self, answer: Any, wait_ms: int) -> Any:
-        """A copy of the response with the throttle time set."""
+        """Return a copy of the response with the throttle time set."""
         if type(answer) is bytes:
             answer = codec.decoder(self.api.response, self.version)(answer, 0, len(answer))[0]
         else:
@@ -107,7 +108,7 @@ class ApiEndpoint:
         return answer
 
     def timed(self) -> ApiEndpoint:
-        """A copy of this endpoint that times one request, from now until its response is encoded."""
+        """Return a copy of this endpoint that times one request, from now until its response is encoded."""
         self.shared.sampling = False
         once = copy(self)
         # Use the generic decoder: fast-path requests would bypass `encode`.
@@ -122,7 +123,7 @@ class ApiEndpoint:
 def handles(request: type[Any], only_on: ListenerKind | None = None) -> Callable[[Handler], Handler]:
     """Register the decorated function as the handler of `request`'s API, on the listeners where Kafka serves it.
 
-    `only_on`: the listener kind, for an API that brokers and controllers handle differently.
+    `only_on` limits the handler to one listener kind, for an API that brokers and controllers handle differently.
     """
 
     def register(handler: Handler) -> Handler:
@@ -153,7 +154,10 @@ def load(kind: ListenerKind = ListenerKind.BROKER) -> dict[int, ApiSpec]:
 
 
 class DispatchTable:
-    """The endpoints of one listener kind by `api_key << 16 | version`, created on first use."""
+    """Holds the handlers of one listener kind, and creates an endpoint per API version on first use.
+
+    `ready` caches the endpoints by `api_key << 16 | version`.
+    """
 
     __slots__ = ("_handlers", "apis", "counts", "kind", "on_handler_replaced", "ready")
 
@@ -168,7 +172,7 @@ class DispatchTable:
         self.counts = {key: by_topic.get(key) or ResponseCounters() for key in self.apis}
 
     def resolve(self, key: int, version: int) -> ApiEndpoint | None:
-        """The endpoint, or None for an unsupported API or version."""
+        """Create and cache the endpoint for an API version. Return None if it is not supported."""
         api = self.apis.get(key)
         if api is None or not api.supports(version):
             return None
@@ -178,15 +182,15 @@ class DispatchTable:
         return endpoint
 
     def flexible_request(self, key: int, version: int) -> bool:
-        """Whether a request has the flexible header, even in an unsupported version."""
+        """Return whether a request has the flexible header. This also works for unsupported versions."""
         return key in self.apis and self.apis[key].flexible_request(version)
 
     def handler(self, key: int) -> Handler:
-        """The current handler of an API, with its wrappers."""
+        """Return the current handler of an API, including its wrappers."""
         return self._handlers[key]
 
     def unwrapped_handler(self, key: int) -> Handler:
-        """The registered handler, without wrappers."""
+        """Return an API's handler as it was registered, without wrappers."""
         return _HANDLERS[self.kind][key]
 
     def remove(self, key: int) -> None:

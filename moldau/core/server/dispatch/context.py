@@ -60,9 +60,9 @@ class RequestContext(ClientIdentity):
         self.hang_up: Callable[[str], None] = do_nothing  # closes the connection, given a reason
 
     def detach(self) -> None:
-        """The connection has closed. Without reference cycles it is freed at once.
+        """Break the reference cycles of a closed connection, so that it is freed at once.
 
-        Otherwise a flood of connections makes the garbage collector hold the loop for 30 ms every few seconds.
+        Otherwise, under a flood of connections, the garbage collector blocks the loop for 30 ms every few seconds.
         """
         self.token_login = self.by_token
         self.authentication = self.on_closed = None
@@ -70,6 +70,7 @@ class RequestContext(ClientIdentity):
 
     @property
     def by_token(self) -> bool:
+        """Whether the client logged in with a delegation token."""
         return self.token_login or (self.authentication is not None and self.authentication.by_token)
 
     @property
@@ -102,7 +103,7 @@ class RequestContext(ClientIdentity):
         return self.principal.partition(":")[2], (self.client_id or "")[:CLIENT_ID_MAX]
 
     def client(self, quotas: ClientQuotaManager) -> ClientMeters:
-        """This client's quota meters; nearly always reused from the previous request."""
+        """Return this client's quota meters, reusing them while the client and the quotas are unchanged."""
         known = self._client
         if (
             known is None
@@ -114,7 +115,7 @@ class RequestContext(ClientIdentity):
         return known
 
     def mutations(self, *, strict: bool) -> MutationQuota:
-        """The controller mutation quota for this request."""
+        """Return the controller mutation quota for this request, including the tenant's limit."""
         quotas = self.services.quotas
         if quotas is None:
             of_user = MutationQuota(None, 0, 0, strict=strict)
@@ -126,21 +127,24 @@ class RequestContext(ClientIdentity):
         return TenantMutationQuota(account, of_user, self.clock.monotonic_ms(), strict=strict)
 
     def group_limit_problem(self, group_id: str) -> str | None:
-        """For a request that creates its group if there is none: why the client's tenant cannot have one more."""
+        """Count a new group against the tenant's limit, and return an error message if it does not fit.
+
+        Call this for a request that creates its group if the group does not exist.
+        """
         account = self.account
         return account.add_group(group_id) if account is not None and self.groups.would_create(group_id) else None
 
     def leader_of(self, topic: str, topic_id: bytes, index: int) -> tuple[int, int]:
-        """A partition's committed leader and leader epoch. The topic is given by name, or else by id."""
+        """Return a partition's leader and leader epoch, or (-1, -1). The topic is given by name or id."""
         image = self.services.controller.image
-        found = image.topics_by_name.get(topic) or image.topics_by_id.get(topic_id)
-        if found is None or not 0 <= index < len(found.partitions):
+        topic_image = image.topics_by_name.get(topic) or image.topics_by_id.get(topic_id)
+        if topic_image is None or not 0 <= index < len(topic_image.partitions):
             return -1, -1
-        state = found.partitions[index]
+        state = topic_image.partitions[index]
         return state.leader, state.leader_epoch
 
     def nodes(self, leader: int) -> list[tuple[int, str, int, str | None]]:
-        """The leader as [(id, host, port, rack)]; empty if there is none or it lacks this client's listener."""
+        """Return [(id, host, port, rack)] for a broker, or [] if it has no address on this client's listener."""
         address = self.address_of(leader)
         if address is None:
             return []
@@ -148,7 +152,7 @@ class RequestContext(ClientIdentity):
         return [(leader, *address, self.config.broker_rack or None if broker is None else broker.rack)]
 
     def address_of(self, broker_id: int) -> tuple[str, int] | None:
-        """A broker's address on the listener that this client uses; None if it has none."""
+        """Return a broker's address on the listener that this client uses, or None if it has none."""
         if broker_id == self.services.config.node_id:
             return self.advertised_host()
         broker = self.image.brokers.get(broker_id)
@@ -156,18 +160,18 @@ class RequestContext(ClientIdentity):
         return None if endpoint is None else (endpoint.host, endpoint.port)
 
     def live_nodes(self) -> list[tuple[int, str, int, str | None]]:
-        """The unfenced brokers that have this client's listener; at least this broker."""
+        """Return the unfenced brokers that have this client's listener, or this broker if there are none."""
         brokers = self.image.brokers
         serving = [node for id in sorted(brokers) if not brokers[id].fenced for node in self.nodes(id)]
         return serving or self.nodes(self.services.config.node_id)
 
     def not_leader_error(self, topic: str, index: int) -> ErrorCode:
-        """The error code for a partition that this broker does not lead."""
+        """Return the error code for a partition that this broker does not lead."""
         known = self.services.replicas.by_name.get(topic)
-        there = known is not None and 0 <= index < len(known)
-        return ErrorCode.NOT_LEADER_OR_FOLLOWER if there else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+        exists = known is not None and 0 <= index < len(known)
+        return ErrorCode.NOT_LEADER_OR_FOLLOWER if exists else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
 
     def advertised_host(self) -> tuple[str, int]:
-        """This broker's advertised address, or else the address that the client connected to."""
+        """Return this broker's advertised address, or else the address that the client connected to."""
         endpoint = self.services.advertised.get(self.listener_name)
         return self.local_address if endpoint is None else (endpoint.host, endpoint.port)

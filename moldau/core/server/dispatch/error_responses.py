@@ -1,8 +1,10 @@
 """Builds a response that rejects a whole request, for any API and version.
 
-It works from the message declarations, so new APIs need no code here. The error goes into the outermost `error_code` of
-the version; if that is inside a list (per topic, partition, group or resource), the list gets an entry for each
-requested key. Used where a request is rejected before its handler runs: forwarding, the audit log, fault injection.
+It works from the message declarations, so new APIs need no code here. The error goes into the outermost `error_code`
+field of the version. If that field is inside a list, such as topics or groups, the list gets an entry for each
+requested item.
+
+Forwarding, the audit log and fault injection use this to reject a request before its handler runs.
 """
 
 from __future__ import annotations
@@ -15,7 +17,8 @@ from moldau.core.protocol.schema import FieldSpec, schema_of
 
 FETCH, METADATA = 1, 3
 
-# Their top-level error concerns the fetch session or the cluster; other errors belong on topics and partitions.
+# In these APIs, the top-level error concerns the fetch session or the cluster. Other errors belong on topics and
+# partitions.
 _PER_KEY = frozenset({FETCH, METADATA})
 _FETCH_SESSION_ERRORS = frozenset(
     {
@@ -61,16 +64,16 @@ _ECHOED_FIELDS = frozenset({*_KEYS, "resource_type", "group_instance_id", "sessi
 
 
 def error_response(api: ApiSpec, request: Any, version: int, code: ErrorCode, message: str | None = None) -> Any:
-    """A response to `request` that carries only `code`; None if this version has no error field."""
+    """Build a response that rejects `request` with `code`. Return None if it has no place for an error."""
     inside = api.key in _PER_KEY and code not in _FETCH_SESSION_ERRORS and bool(request.topics)
     answer, placed = _error_struct(api.response, request, version, Refusal(code, message), inside=inside)
     return answer if placed else None
 
 
 def _error_struct(cls: type[Any], asked: Any, version: int, why: Refusal, *, inside: bool = False) -> tuple[Any, bool]:
-    """Build a response struct for a part of the request. Also returns whether it carries the error.
+    """Build the response struct for one part of a request. Return it, and whether it carries the error.
 
-    `inside`: skip the struct's own error field, and put the error in its lists.
+    `inside` skips the struct's own error field, and puts the error in its lists instead.
     """
     answer = cls()
     fields = {field.name: field for field in schema_of(cls).fields if field.versions.covers(version)}
@@ -95,40 +98,42 @@ def _error_struct(cls: type[Any], asked: Any, version: int, why: Refusal, *, ins
 
 
 def _entries(field: FieldSpec, asked: Any, version: int, why: Refusal) -> list[Any] | None:
-    """One response list, with an entry for each requested key; None if its entries have no error field."""
+    """Build a response list with an error for each requested item, or None if it cannot hold errors."""
     item = field.item
     if item is None or item.struct is None or not _has_error(item.struct, version):
         return None
-    found = _requested_items(asked, _kind_of_struct(item.struct, version), version)
-    if found is None:
+    requested = _requested_items(asked, _kind_of_struct(item.struct, version), version)
+    if requested is None:
         return [_error_struct(item.struct, item.struct(), version, why)[0]]  # keys not in the request (log directories)
-    return [_entry(item.struct, each, version, why, is_struct=is_struct) for each, is_struct in found]
+    return [_entry(item.struct, key, version, why, is_struct=is_struct) for key, is_struct in requested]
 
 
 def _requested_items(asked: Any, wanted: str, version: int) -> list[tuple[Any, bool]] | None:
-    """The requested items of one kind, each with whether it is a struct; None if the request has no such list.
+    """Find a request's items of one kind, such as topics. Return None if it has no such list.
 
-    Response entries without a key are matched by position, so they answer every list.
+    Each item is paired with whether it is a struct. An empty `wanted` matches every list, because response entries
+    without a key correspond to the request by position.
     """
-    found: list[tuple[Any, bool]] | None = None
+    items: list[tuple[Any, bool]] | None = None
     inside: list[Any] = []
     for source in schema_of(type(asked)).fields:
         if source.item is None or not source.versions.covers(version):
             continue
         is_struct = source.item.struct is not None
         kind = _kind_of_struct(source.item.struct, version) if is_struct else _kind(source)  # type: ignore[arg-type]
-        given = getattr(asked, source.name) or []
+        values = getattr(asked, source.name) or []
         if kind == wanted or not wanted:
-            found = (found or []) + [(each, is_struct) for each in given]
+            items = (items or []) + [(value, is_struct) for value in values]
         elif is_struct:
-            inside += given
-    if found is None:
-        deeper = [more for each in inside if (more := _requested_items(each, wanted, version)) is not None]
-        return [each for some in deeper for each in some] if deeper else None
-    return found
+            inside += values
+    if items is None:
+        deeper = [more for child in inside if (more := _requested_items(child, wanted, version)) is not None]
+        return [item for nested in deeper for item in nested] if deeper else None
+    return items
 
 
 def _entry(cls: type[Any], asked: Any, version: int, why: Refusal, *, is_struct: bool) -> Any:
+    """Build the error entry for one requested item, which is a struct or a plain key."""
     if is_struct:
         return _error_struct(cls, asked, version, why)[0]
     answer, _ = _error_struct(cls, cls(), version, why)
@@ -138,14 +143,14 @@ def _entry(cls: type[Any], asked: Any, version: int, why: Refusal, *, is_struct:
 
 def _copy(answer: Any, fields: dict[str, FieldSpec], asked: Any) -> None:
     """Copy the fields that the response echoes from the request."""
-    given = {field.name for field in schema_of(type(asked)).fields if field.item is None and field.struct is None}
+    scalars = {field.name for field in schema_of(type(asked)).fields if field.item is None and field.struct is None}
     for name, field in fields.items():
         if name == QUOTA_ENTITY_FIELD and field.item and field.item.struct and hasattr(asked, name):
             answer.entity = [field.item.struct(part.entity_type, part.entity_name) for part in asked.entity]
         if name not in _ECHOED_FIELDS or field.item is not None:
             continue
         for other in (name, *next((names for names in _SYNONYMS if name in names), ())):
-            if other in given:
+            if other in scalars:
                 setattr(answer, name, getattr(asked, other))
                 break
 
@@ -158,6 +163,7 @@ def _set_empty_records(answer: Any, fields: dict[str, FieldSpec]) -> None:
 
 
 def _has_error(cls: type[Any], version: int) -> bool:
+    """Return whether a struct, or a list nested in it, has an error code field in this version."""
     return any(
         field.name in CODES or (field.item and field.item.struct and _has_error(field.item.struct, version))
         for field in schema_of(cls).fields
@@ -166,17 +172,19 @@ def _has_error(cls: type[Any], version: int) -> bool:
 
 
 def _key_field(cls: type[Any], version: int) -> str:
+    """Return the name of the field that identifies a struct in a list, or "" if there is none."""
     names = {field.name for field in schema_of(cls).fields if field.versions.covers(version)}
     return next((name for name in _KEYS if name in names), "")
 
 
 def _kind_of_struct(cls: type[Any], version: int) -> str:
+    """Return what a struct's key identifies, such as "topic" or "partition"."""
     key = _key_field(cls, version)
     return _KINDS.get(key, key)
 
 
 def _kind(field: FieldSpec) -> str:
-    """The kind of key in a list of plain values."""
+    """Return what the values in a plain list identify, such as "topic" or "partition"."""
     entity = field.entity or (field.item.entity if field.item is not None else None)
     if entity in _KIND_OF_ENTITY:
         return _KIND_OF_ENTITY[entity]

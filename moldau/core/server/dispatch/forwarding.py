@@ -54,7 +54,7 @@ def install_forwarding(table: DispatchTable) -> None:
 
 
 def forwarding_handler(api: ApiSpec, here: Handler) -> Handler:
-    """A handler that forwards requests unless this node is the active controller."""
+    """Wrap the local handler `here`, so that requests go to the active controller if that is another node."""
 
     def handle(ctx: RequestContext, request: Any, version: int) -> Any:
         return here(ctx, request, version) if is_active_controller(ctx) else _send(ctx, api, request, version)
@@ -63,12 +63,12 @@ def forwarding_handler(api: ApiSpec, here: Handler) -> Handler:
 
 
 def is_active_controller(ctx: RequestContext) -> bool:
-    """Whether this node is the active controller, or the only node."""
+    """Return whether this node is the active controller or the only node."""
     return ctx.services.to_controller is None or ctx.controller.writer.active
 
 
 def forward_to_controller(ctx: RequestContext, request: Any, version: int) -> Pending[Any]:
-    """Forward a request, or the controller's part of one. Completes with the decoded response."""
+    """Forward a request to the active controller. The result is the decoded response."""
     api = APIS[schema_of(type(request)).key]
     decode = codec.decoder(api.response, version)
     return _send(ctx, api, request, version).map(
@@ -77,6 +77,7 @@ def forward_to_controller(ctx: RequestContext, request: Any, version: int) -> Pe
 
 
 def _send(ctx: RequestContext, api: ApiSpec, request: Any, version: int) -> Pending[Any]:
+    """Send a request to the active controller in an Envelope. The result is the client's response."""
     body = codec.encoder(api.request, version)(request)
     frame = request_frame(api.key, version, 0, ctx.client_id, body, api.flexible_request(version))
     envelope = EnvelopeRequest(frame[SIZE.size :], pack_principal(ctx), pack_address(ctx.client_host))
@@ -88,7 +89,7 @@ def _send(ctx: RequestContext, api: ApiSpec, request: Any, version: int) -> Pend
 
 
 def _unpack(api: ApiSpec, request: Any, version: int, outcome: Any) -> Any:
-    """The controller's encoded response for the client, or an error response."""
+    """Extract the encoded response from an Envelope response, or build an error response if it failed."""
     if isinstance(outcome, RequestFailure):
         log.warning("cannot forward %s to the active controller: %s", api.name, outcome.value)
         text = f"the active controller could not be reached: {outcome.value}"
@@ -110,6 +111,7 @@ def pack_principal(ctx: RequestContext) -> bytes:
 
 
 def pack_address(host: str) -> bytes:
+    """Encode a client's IP address for an Envelope."""
     try:
         return ipaddress.ip_address(host.partition("%")[0]).packed
     except ValueError:
@@ -150,6 +152,7 @@ def handle_envelope(
 
 
 def _handle(endpoint: ApiEndpoint, ctx: RequestContext, request: Any) -> Any:
+    """Run the handler of a forwarded request, and turn a KafkaError into an error response."""
     try:
         if problem := leftover_problem(ctx, ctx.principal):  # from a broker that has not seen the deletion yet
             raise KafkaError(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, problem)
@@ -169,7 +172,7 @@ def _envelope_response(
 
 
 def _pack(endpoint: ApiEndpoint, correlation_id: int, answer: Any) -> EnvelopeResponse:
-    """Wrap the response with its header. NOT_CONTROLLER moves to the Envelope, so that the broker retries."""
+    """Wrap a response in an Envelope. NOT_CONTROLLER becomes the Envelope's error, so the broker retries."""
     if type(answer) is not bytes:
         elsewhere = (
             ErrorCode.NOT_LEADER_OR_FOLLOWER if endpoint.api.key == DESCRIBE_QUORUM_KEY else ErrorCode.NOT_CONTROLLER
@@ -182,18 +185,19 @@ def _pack(endpoint: ApiEndpoint, correlation_id: int, answer: Any) -> EnvelopeRe
 
 
 def has_error(answer: Any, code: ErrorCode) -> bool:
-    """Whether a response contains `code`, at the top level or nested."""
+    """Return whether a response contains `code`, at the top level or nested."""
     if getattr(answer, "error_code", 0) == code:
         return True
     lists = (field.name for field in schema_of(type(answer)).fields if field.item is not None and field.item.struct)
-    return any(has_error(each, code) for name in lists for each in getattr(answer, name) or ())
+    return any(has_error(entry, code) for name in lists for entry in getattr(answer, name) or ())
 
 
 def _principal(data: bytes | None) -> tuple[str, bool, frozenset[str]]:
+    """Decode an Envelope's principal: its name, whether it used a delegation token, and its groups."""
     if data is None or len(data) < _VERSION.size or _VERSION.unpack_from(data)[0] != PRINCIPAL_VERSION:
         raise CorruptData("the principal is missing or has an unsupported version")
-    found = codec.decoder(DefaultPrincipalData, PRINCIPAL_VERSION)(data, _VERSION.size, len(data))[0]
-    return f"{found.type}:{found.name}", found.token_authenticated, frozenset(found.groups)
+    principal = codec.decoder(DefaultPrincipalData, PRINCIPAL_VERSION)(data, _VERSION.size, len(data))[0]
+    return f"{principal.type}:{principal.name}", principal.token_authenticated, frozenset(principal.groups)
 
 
 def _host(address: bytes) -> str:

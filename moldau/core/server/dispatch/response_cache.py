@@ -34,7 +34,7 @@ class ResponseCache:
         return len(self._answers)
 
     def get(self, image: MetadataImage, authorizer: object, question: Hashable) -> bytes | None:
-        """The cached response, if it is still valid for `image` and `authorizer` (None without ACLs)."""
+        """Return the cached response or None. A change in the metadata or the authorizer clears the cache."""
         if (
             image.topics_by_id is not self._topics
             or image.brokers is not self._brokers
@@ -48,7 +48,10 @@ class ResponseCache:
         return self._answers.get(question)
 
     def put(self, question: Hashable, answer: bytes, *, popular: bool) -> None:
-        """Cache a response built from the image of the last `get`. `popular`: ignore the size limit for entries."""
+        """Cache a response that was built from the image of the last `get`.
+
+        A `popular` response is cached even if it exceeds the size limit for one entry.
+        """
         if len(answer) > ENTRY_BYTES_MAX and not popular:
             return
         if len(self._answers) >= ENTRIES_MAX or self._bytes + len(answer) > BYTES_MAX:

@@ -82,7 +82,10 @@ class BrokerServices:
 
 
 class ClientIdentity:
-    """`client_id` is updated for each request, `principal` by authentication."""
+    """Identifies the client of one connection.
+
+    `client_id` is updated for each request, and `principal` at each login.
+    """
 
     __slots__ = ("account", "client_host", "client_id", "listener_name", "principal", "principal_groups", "services")
 
@@ -106,7 +109,10 @@ class ClientIdentity:
         return tenant_of_principal(tenants, self.principal) if tenants else None
 
     def find_account(self) -> TenantAccount | None:
-        """The account of the principal's tenant. Unlike `account`, also during a login and for a forwarded request."""
+        """Look up the account that tracks the limits of the principal's tenant, if it has a tenant.
+
+        Unlike the `account` attribute, this also works during a login and for a forwarded request.
+        """
         tenant = self.tenant
         if tenant is None or self.services.tenant_limits is None:
             return None

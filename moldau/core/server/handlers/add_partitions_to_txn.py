@@ -1,4 +1,4 @@
-"""AddPartitionsToTxn v0-5: partitions that a transaction is about to write to.
+"""AddPartitionsToTxn v0-5: registers the partitions that a transaction is about to write to.
 
 v0-3: one transaction, from a client. All partitions are added or none: if one does not exist, the others get
 OPERATION_NOT_ATTEMPTED. v2: PRODUCER_FENCED where older versions say INVALID_PRODUCER_EPOCH. v4-5: several
@@ -42,16 +42,16 @@ def add_partitions_to_txn(
     ctx: RequestContext, request: AddPartitionsToTxnRequest, version: int
 ) -> AddPartitionsToTxnResponse | Pending[AddPartitionsToTxnResponse]:
     if version >= SEVERAL_SINCE:
-        results = gather_pending([_result(ctx, each, version) for each in request.transactions])
+        results = gather_pending([_result(ctx, transaction, version) for transaction in request.transactions])
         return map_pending(results, lambda all_of_them: AddPartitionsToTxnResponse(results_by_transaction=all_of_them))
-    one = AddPartitionsToTxnTransaction(
+    transaction = AddPartitionsToTxnTransaction(
         request.v3_and_below_transactional_id,
         request.v3_and_below_producer_id,
         request.v3_and_below_producer_epoch,
         topics=request.v3_and_below_topics,
     )
     return map_pending(
-        _result(ctx, one, version),
+        _result(ctx, transaction, version),
         lambda result: AddPartitionsToTxnResponse(results_by_topic_v3_and_below=result.topic_results),
     )
 
@@ -59,12 +59,13 @@ def add_partitions_to_txn(
 def _result(
     ctx: RequestContext, asked: AddPartitionsToTxnTransaction, version: int
 ) -> AddPartitionsToTxnResult | Pending[AddPartitionsToTxnResult]:
+    """Add or verify the partitions of one transaction. If any partition is invalid, none is added."""
     topic_ids = {(topic.name, index): topic.topic_id for topic in asked.topics for index in topic.partitions}
     partitions = frozenset(topic_ids)
-    problems = {each: problem_of(ctx, each, topic_ids[each], of_client=version < SEVERAL_SINCE) for each in partitions}
+    problems = {key: problem_of(ctx, key, topic_ids[key], of_client=version < SEVERAL_SINCE) for key in partitions}
     respond = partial(_respond, asked)
     if any(problems.values()):
-        return respond({each: problem or ErrorCode.OPERATION_NOT_ATTEMPTED for each, problem in problems.items()})
+        return respond({key: problem or ErrorCode.OPERATION_NOT_ATTEMPTED for key, problem in problems.items()})
 
     def refused(error: ErrorCode) -> AddPartitionsToTxnResult:
         return respond(dict.fromkeys(partitions, error_for_client(error, knows_fenced=version >= FENCED_SINCE)))
@@ -80,7 +81,7 @@ def _result(
 def problem_of(
     ctx: RequestContext, partition: TopicPartition, topic_id: bytes = ZERO_UUID, *, of_client: bool
 ) -> ErrorCode:
-    """The error if a partition cannot be added to any transaction, else NONE."""
+    """Return the error code for a partition that cannot be added to any transaction, or NONE."""
     name, index = partition
     if of_client and name in INTERNAL_TOPICS:
         return ErrorCode.TOPIC_AUTHORIZATION_FAILED  # groups are added by AddOffsetsToTxn

@@ -1,4 +1,4 @@
-"""AllocateProducerIds v0: the next block of producer ids for a broker.
+"""AllocateProducerIds v0: gives a broker the next block of producer ids.
 
 Deviations: none known.
 """

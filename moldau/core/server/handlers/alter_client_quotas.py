@@ -1,8 +1,8 @@
 """AlterClientQuotas v0-1: sets and removes client quotas. v1: flexible.
 
-Each entity gets its own result, once the change is committed. For a duplicate entity the first entry is applied and an
-error returned; an entity with a duplicate key is not altered. Deviations: results are in request order; an ip must be a
-literal address or localhost, since names are not resolved.
+Each entity gets its own result, once the change is committed. If an entity occurs twice, its first entry is applied,
+but its result is an error. An entity with a duplicate key is not altered.
+Deviations: results are in request order. An ip must be a literal address or localhost, since names are not resolved.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from moldau.core.server.dispatch.context import RequestContext
 def alter_client_quotas(
     ctx: RequestContext, request: AlterClientQuotasRequest, version: int
 ) -> AlterClientQuotasResponse | Pending[AlterClientQuotasResponse]:
+    """Apply the quota changes through the controller, and return one result per entity."""
     wanted: dict[QuotaEntity, QuotaAlteration] = {}
     outcomes: dict[QuotaEntity, Refusal | None] = {}
     for entry in request.entries:
@@ -39,8 +40,8 @@ def alter_client_quotas(
             wanted[entity] = QuotaAlteration(list(names.items()), changes)
 
     def decided(outcome: list[Refusal | None] | Refusal) -> AlterClientQuotasResponse:
-        each = [outcome] * len(wanted) if isinstance(outcome, Refusal) else outcome
-        for entity, refusal in zip(wanted, each, strict=True):
+        refusals = [outcome] * len(wanted) if isinstance(outcome, Refusal) else outcome
+        for entity, refusal in zip(wanted, refusals, strict=True):
             outcomes[entity] = outcomes[entity] or refusal
         return AlterClientQuotasResponse(entries=[_entry(*item) for item in outcomes.items()])
 

@@ -1,4 +1,4 @@
-"""AlterPartition v2-3. v3: each in-sync replica with its broker's epoch.
+"""AlterPartition v2-3: a leader asks the controller to change the ISR. v3: includes the broker epochs.
 
 Deviations: a partition that is named twice is rejected the second time.
 """

@@ -1,4 +1,4 @@
-"""AlterPartitionReassignments v0-1. v1: whether the replication factor may change.
+"""AlterPartitionReassignments v0-1: starts or cancels reassignments. v1: can forbid changing the replica count.
 
 The response means that a reassignment has started; ListPartitionReassignments shows it until it is complete.
 Deviations: a second reassignment of the same partition drops the replicas that the first one was adding.
@@ -26,6 +26,7 @@ from moldau.core.server.dispatch.context import RequestContext
 def alter_partition_reassignments(
     ctx: RequestContext, request: AlterPartitionReassignmentsRequest, version: int
 ) -> Pending[AlterPartitionReassignmentsResponse]:
+    """Start or cancel reassignments through the controller, and return one result per partition."""
     wanted = [
         ReassignmentTarget(topic.name, part.partition_index, part.replicas)
         for topic in request.topics

@@ -1,4 +1,6 @@
-"""AlterReplicaLogDirs v1-2: moves replicas to another log directory, or chooses one for future ones. v2: flexible.
+"""AlterReplicaLogDirs v1-2: moves replicas to another log directory. v2: flexible.
+
+For a topic that does not exist yet, it chooses the directory in advance.
 
 The response means that a move has started; DescribeLogDirs shows its progress. A move to the current directory cancels
 the move in progress. Deviations: none known.
@@ -28,7 +30,7 @@ def alter_replica_log_dirs(
 
 
 def answer_all(request: AlterReplicaLogDirsRequest, code: ErrorCode) -> AlterReplicaLogDirsResponse:
-    """A response with the same error code for every partition."""
+    """Build a response with the same error code for every partition."""
     topics = [topic for asked in request.dirs for topic in asked.topics]
     return _answer({(topic.name, index): code for topic in topics for index in topic.partitions})
 
@@ -42,9 +44,9 @@ def _answer(codes: dict[tuple[str, int], ErrorCode]) -> AlterReplicaLogDirsRespo
 
 
 def _alter(ctx: RequestContext, topic: str, index: int, path: str) -> ErrorCode:
-    """Start moving one replica to the directory at `path`; NONE on success."""
+    """Start moving one replica to the directory at `path`. Return an error code, or NONE on success."""
     directories = ctx.replicas.directories
-    target = next((each for each in directories.all if each.path == path), None)
+    target = next((directory for directory in directories.all if directory.path == path), None)
     if target is None:
         return ErrorCode.LOG_DIR_NOT_FOUND
     if target.offline:

@@ -1,4 +1,4 @@
-"""AlterShareGroupOffsets v0: sets the start offsets of an empty share group, or creates it with them.
+"""AlterShareGroupOffsets v0: sets the start offsets of an empty share group, creating it if needed.
 
 Deviations: it bumps the group epoch. The other partitions of a new topic get state without a start offset.
 """
@@ -26,6 +26,7 @@ from moldau.core.server.share.group_state import Results, by_topic
 def alter_share_group_offsets(
     ctx: RequestContext, request: AlterShareGroupOffsetsRequest, version: int
 ) -> Pending[AlterShareGroupOffsetsResponse]:
+    """Set a share group's start offsets, and return one result per partition."""
     if problem := group_problem(ctx, request.group_id):
         raise KafkaError(problem.code, problem.message)
     if full := ctx.group_limit_problem(request.group_id):

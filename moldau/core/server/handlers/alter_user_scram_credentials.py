@@ -1,4 +1,7 @@
-"""AlterUserScramCredentials v0 (KIP-554): one result per user; a user that is named twice is rejected."""
+"""AlterUserScramCredentials v0 (KIP-554): creates, changes and deletes SCRAM credentials.
+
+Each user gets one result. A user that is named twice is rejected.
+"""
 
 from __future__ import annotations
 
@@ -18,12 +21,12 @@ from moldau.core.server.dispatch.context import RequestContext
 def alter_user_scram_credentials(
     ctx: RequestContext, request: AlterUserScramCredentialsRequest, version: int
 ) -> Pending[AlterUserScramCredentialsResponse]:
-    deletions = [ScramDeletion(each.name, each.mechanism) for each in request.deletions]
+    deletions = [ScramDeletion(user.name, user.mechanism) for user in request.deletions]
     upsertions = [
-        ScramUpsertion(each.name, each.mechanism, each.iterations, bytes(each.salt), bytes(each.salted_password))
-        for each in request.upsertions
+        ScramUpsertion(user.name, user.mechanism, user.iterations, bytes(user.salt), bytes(user.salted_password))
+        for user in request.upsertions
     ]
-    names = [each.name for each in deletions] + [each.name for each in upsertions]
+    names = [user.name for user in deletions] + [each.name for each in upsertions]
 
     def answer(outcome: ScramResults | Refusal) -> AlterUserScramCredentialsResponse:
         if isinstance(outcome, Refusal):

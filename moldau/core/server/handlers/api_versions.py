@@ -1,4 +1,6 @@
-"""ApiVersions v0-4. v3: the client's software name and version; features. v4: features from level 0 (KIP-1022).
+"""ApiVersions v0-4: lists the supported API versions and features.
+
+v3: the client's software name and version; features. v4: features from level 0 (KIP-1022).
 
 Only supported APIs are advertised. Produce is advertised from version 0 although supported from 3, because old
 librdkafka disables compression otherwise (KAFKA-18659). The session itself responds to an unsupported version.
@@ -27,6 +29,7 @@ ZERO_LEVELS_SINCE = 4
 
 @handles(ApiVersionsRequest)
 def api_versions(ctx: RequestContext, request: ApiVersionsRequest, version: int) -> ApiVersionsResponse:
+    """Return the supported API versions and, from v3, the supported and finalized features."""
     if version >= SOFTWARE_SINCE:
         software = (request.client_software_name, request.client_software_version)
         if not all(SOFTWARE.fullmatch(text) for text in software):
@@ -36,7 +39,7 @@ def api_versions(ctx: RequestContext, request: ApiVersionsRequest, version: int)
     if version >= SOFTWARE_SINCE:
         image = ctx.image
         finalized = {**image.features, KRAFT_VERSION: ctx.controller.quorum.voters.kraft_version}
-        supported = NODE_FEATURES if image.tenants else SUPPORTED  # nobody can upgrade to tenants
+        supported = NODE_FEATURES if image.tenants else SUPPORTED  # UpdateFeatures cannot enable tenants
         response.supported_features = [
             SupportedFeatureKey(name, low, high)
             for name, (low, high) in supported.items()

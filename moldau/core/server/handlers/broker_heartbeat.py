@@ -1,4 +1,6 @@
-"""BrokerHeartbeat v0-2. v1: failed log directories. v2: cordoned log directories.
+"""BrokerHeartbeat v0-2: keeps a broker's session with the controller alive.
+
+v1: failed log directories. v2: cordoned log directories.
 
 Deviations: when the connection closes, the controller probes whether the broker is down, instead of waiting for its
 session to expire.

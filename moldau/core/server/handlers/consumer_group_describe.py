@@ -1,4 +1,4 @@
-"""ConsumerGroupDescribe v0-1: state and members of KIP-848 groups, with one result per requested group.
+"""ConsumerGroupDescribe v0-1: returns the state and members of each requested KIP-848 group.
 
 v1: whether a member speaks the classic protocol.
 Deviations: none known.

@@ -30,6 +30,7 @@ MEMBER_ID_REQUIRED_SINCE = 1
 def consumer_group_heartbeat(
     ctx: RequestContext, request: ConsumerGroupHeartbeatRequest, version: int
 ) -> ConsumerGroupHeartbeatResponse | Pending[ConsumerGroupHeartbeatResponse]:
+    """Validate a consumer's heartbeat and pass it to the group coordinator."""
     if ctx.image.features.get(GROUP_VERSION, 0) < 1:
         return _refused(ErrorCode.UNSUPPORTED_VERSION)
     problem = _problem(request, version)
@@ -59,7 +60,7 @@ def consumer_group_heartbeat(
 
 
 def _problem(request: ConsumerGroupHeartbeatRequest, version: int) -> Refusal | None:
-    """Validate the request by itself, with Kafka's order of checks and messages."""
+    """Return the first error in the request's fields, or None. Order and messages are the same as Kafka's."""
     epoch = request.member_epoch
     joins = epoch == JOINING_EPOCH
     needs_id = version >= MEMBER_ID_REQUIRED_SINCE or epoch > 0 or epoch == LEAVING_EPOCH
@@ -92,7 +93,7 @@ def _partitions(topics: list[TopicPartitions]) -> Partitions:
 def _answer(answer: ConsumerHeartbeatResult) -> ConsumerGroupHeartbeatResponse:
     assignment = None
     if answer.assignment is not None:
-        topics = [TopicPartitions(topic_id, sorted(each)) for topic_id, each in sorted(answer.assignment.items())]
+        topics = [TopicPartitions(topic_id, sorted(indexes)) for topic_id, indexes in sorted(answer.assignment.items())]
         assignment = Assignment(topics)
     return ConsumerGroupHeartbeatResponse(
         error_code=answer.error,

@@ -1,4 +1,4 @@
-"""ControllerRegistration v0: a controller's endpoints and supported features.
+"""ControllerRegistration v0: registers a controller's endpoints and supported features.
 
 Deviations: none known.
 """

@@ -1,7 +1,7 @@
-"""CreateAcls v1-3: access control entries. v2: flexible. v3: resources of type user.
+"""CreateAcls v1-3: creates access control entries. v2: flexible. v3: resources of type user.
 
-Each ACL gets its own result, in request order; an existing one is no error. An ACL with a value that only filters may
-have fails all of them with UNKNOWN_SERVER_ERROR. Without an authorizer all fail with SECURITY_DISABLED.
+Each ACL gets its own result, in request order. Creating an existing ACL succeeds. If one ACL has a value that is valid
+only in filters, all ACLs fail with UNKNOWN_SERVER_ERROR. Without an authorizer, all fail with SECURITY_DISABLED.
 Deviations: none known.
 """
 
@@ -23,26 +23,27 @@ from moldau.security.acl import AclBinding
 def create_acls(
     ctx: RequestContext, request: CreateAclsRequest, version: int
 ) -> CreateAclsResponse | Pending[CreateAclsResponse]:
+    """Create the ACLs through the controller, and return one result per ACL."""
     wanted = [
         AclBinding(
-            each.resource_type,
-            each.resource_name,
-            each.resource_pattern_type,
-            each.principal,
-            each.host,
-            each.operation,
-            each.permission_type,
+            creation.resource_type,
+            creation.resource_name,
+            creation.resource_pattern_type,
+            creation.principal,
+            creation.host,
+            creation.operation,
+            creation.permission_type,
         )
-        for each in request.creations
+        for creation in request.creations
     ]
-    if not all(has_no_unknown(each.resource, each.pattern, each.operation, each.permission) for each in wanted):
+    if not all(has_no_unknown(acl.resource, acl.pattern, acl.operation, acl.permission) for acl in wanted):
         raise CloseConnection("an ACL has an UNKNOWN resource type, pattern type, operation or permission")
     if ctx.services.authorizer is None:
         return CreateAclsResponse(results=[_result(NO_AUTHORIZER) for _ in wanted])
 
     def decided(outcome: list[CreateAclOutcome] | Refusal) -> CreateAclsResponse:
-        each = [outcome] * len(wanted) if isinstance(outcome, Refusal) else outcome
-        return CreateAclsResponse(results=[_result(one) for one in each])
+        results = [outcome] * len(wanted) if isinstance(outcome, Refusal) else outcome
+        return CreateAclsResponse(results=[_result(result) for result in results])
 
     return with_weight(map_pending(ctx.controller.create_acls(wanted), decided), len(wanted))
 

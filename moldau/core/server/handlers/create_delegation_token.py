@@ -1,4 +1,4 @@
-"""CreateDelegationToken v1-3 (KIP-48). v2: flexible. v3: for another owner (KIP-373).
+"""CreateDelegationToken v1-3 (KIP-48): creates a token. v2: flexible. v3: for another owner (KIP-373).
 
 A token's record holds no secret: the HMAC is derived from its id. Without `delegation.token.secret.key` the result is
 DELEGATION_TOKEN_AUTH_DISABLED. Deviations: none known.
@@ -28,6 +28,7 @@ from moldau.core.server.handlers.common.delegation_tokens import (
 def create_delegation_token(
     ctx: RequestContext, request: CreateDelegationTokenRequest, version: int
 ) -> CreateDelegationTokenResponse | Pending[CreateDelegationTokenResponse]:
+    """Create a delegation token, and return its id, secret and lifetime."""
     owner = owner_of(ctx, request)
     response = CreateDelegationTokenResponse(
         ErrorCode.NONE, *split_principal(owner), *requester(ctx.principal, version)
@@ -38,7 +39,7 @@ def create_delegation_token(
     tokens = ctx.services.logins and ctx.services.logins.tokens
     if not tokens:
         return refused(response, ErrorCode.DELEGATION_TOKEN_AUTH_DISABLED)
-    renewers = [f"{each.principal_type}:{each.principal_name}" for each in request.renewers]
+    renewers = [f"{renewer.principal_type}:{renewer.principal_name}" for renewer in request.renewers]
     key = tokens.terms.secret
 
     def made(token: Token | Refusal) -> CreateDelegationTokenResponse:
@@ -55,7 +56,7 @@ def create_delegation_token(
 
 
 def owner_of(ctx: RequestContext, request: CreateDelegationTokenRequest) -> str:
-    """The principal that will own the token."""
+    """Return the principal that will own the new token, which defaults to the requester."""
     if not request.owner_principal_name:
         return ctx.principal
     return f"{request.owner_principal_type}:{request.owner_principal_name}"

@@ -45,5 +45,5 @@ def create_partitions(
 def _new_partitions(topic: CreatePartitionsTopic) -> NewPartitions:
     assignments = topic.assignments
     return NewPartitions(
-        topic.name, topic.count, None if assignments is None else [each.broker_ids for each in assignments]
+        topic.name, topic.count, None if assignments is None else [assignment.broker_ids for assignment in assignments]
     )

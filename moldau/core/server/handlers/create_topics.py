@@ -1,8 +1,9 @@
-"""CreateTopics v2-7. v5: the resulting configs in the response, flexible. v7: topic ids.
+"""CreateTopics v2-7: creates topics, and responds once they are committed.
 
-v4: -1 for the broker's defaults (accepted from v2 on, as in Kafka). Responds once the topics are committed. v6: topics
-over the client's `controller_mutation_rate` are rejected; older versions are throttled. Deviations: results are in
-request order.
+v4: -1 selects the broker's defaults (accepted from v2 on, as in Kafka). v5: flexible, and returns the resulting
+configs. v6: topics over the client's `controller_mutation_rate` are rejected; older versions are throttled. v7: topic
+ids.
+Deviations: results are in request order.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ def create_topics(ctx: RequestContext, request: CreateTopicsRequest, version: in
         if isinstance(outcome, Refusal):  # a top-level error applies to every entry
             results = [_result(ctx, topic.name, outcome) for topic in request.topics]
         else:
-            results = [_result(ctx, name, made) for name, made in outcome.items()]
+            results = [_result(ctx, name, created) for name, created in outcome.items()]
         return CreateTopicsResponse(quota.wait_ms, results)
 
     wanted = [_new_topic(topic) for topic in request.topics]
@@ -52,16 +53,16 @@ def _new_topic(topic: CreatableTopic) -> NewTopic:
     )
 
 
-def _result(ctx: RequestContext, name: str, made: CreatedTopic | Refusal) -> CreatableTopicResult:
-    if isinstance(made, Refusal):
-        return CreatableTopicResult(name, error_code=made.code, error_message=made.message)
-    rows = ctx.config_view.topic_rows(ctx.image, made.configs)
+def _result(ctx: RequestContext, name: str, created: CreatedTopic | Refusal) -> CreatableTopicResult:
+    if isinstance(created, Refusal):
+        return CreatableTopicResult(name, error_code=created.code, error_message=created.message)
+    rows = ctx.config_view.topic_rows(ctx.image, created.configs)
     return CreatableTopicResult(
         name,
-        made.id,
+        created.id,
         ErrorCode.NONE,
         None,
-        num_partitions=made.num_partitions,
-        replication_factor=made.replication_factor,
+        num_partitions=created.num_partitions,
+        replication_factor=created.replication_factor,
         configs=[CreatableTopicConfigs(row.name, row.value, row.read_only, row.source) for row in rows],
     )

@@ -1,4 +1,4 @@
-"""DeleteAcls v1-3: access control entries, by filters. v2: flexible. v3: resources of type user.
+"""DeleteAcls v1-3: deletes the ACLs that match filters. v2: flexible. v3: resources of type user.
 
 Each filter's result lists the ACLs that it matched, including those that an earlier filter matched too. Without an
 authorizer all fail with SECURITY_DISABLED. Deviations: none known.
@@ -25,13 +25,13 @@ from moldau.core.server.handlers.common.acls import NO_AUTHORIZER, filter_of
 def delete_acls(
     ctx: RequestContext, request: DeleteAclsRequest, version: int
 ) -> DeleteAclsResponse | Pending[DeleteAclsResponse]:
-    filters = [filter_of(each, ctx.tenant) for each in request.filters]
+    filters = [filter_of(acl_filter, ctx.tenant) for acl_filter in request.filters]
     if ctx.services.authorizer is None:
         return DeleteAclsResponse(filter_results=[_result(NO_AUTHORIZER) for _ in filters])
 
     def decided(outcome: list[DeleteAclsOutcome] | Refusal) -> DeleteAclsResponse:
-        each = [outcome] * len(filters) if isinstance(outcome, Refusal) else outcome
-        return DeleteAclsResponse(filter_results=[_result(one) for one in each])
+        results = [outcome] * len(filters) if isinstance(outcome, Refusal) else outcome
+        return DeleteAclsResponse(filter_results=[_result(result) for result in results])
 
     return with_weight(map_pending(ctx.controller.delete_acls(filters), decided), len(filters))
 

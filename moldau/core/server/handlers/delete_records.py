@@ -1,9 +1,9 @@
 """DeleteRecords v0-2: deletes the records below an offset; -1 means all. v2: flexible.
 
 A partition that is named twice gets one result, for its last entry.
-Deviations: it waits for uncommitted records, so that an acks=1 producer can delete its own. Unlike Kafka it responds
-only once the new log start offsets are on disk, so that no restart brings the records back; the request's timeout, at
-least half a second, covers that write. Results are in request order.
+Deviations: the handler waits for uncommitted records, so that an acks=1 producer can delete its own records. It
+responds only once the new log start offsets are on disk, so that no restart brings the records back. The request's
+timeout, which is raised to at least half a second, covers that write. Results are in request order.
 """
 
 from __future__ import annotations
@@ -36,6 +36,7 @@ Moved = dict[LogDirectory, list[Part]]  # partitions whose log start offset has 
 def delete_records(
     ctx: RequestContext, request: DeleteRecordsRequest, version: int
 ) -> DeleteRecordsResponse | Pending[DeleteRecordsResponse]:
+    """Delete records in each partition, and respond once the new log start offsets are on disk."""
     asked: dict[str, dict[int, int]] = {}
     for topic in request.topics:
         offsets = asked.setdefault(topic.name, {})
@@ -49,10 +50,10 @@ def delete_records(
     answer: Pending[DeleteRecordsResponse] = Pending()
 
     def deleted(parts: list[list[Part]]) -> None:
-        topics = [DeleteRecordsTopicResult(name, each) for name, each in zip(asked, parts, strict=True) if each]
+        topics = [DeleteRecordsTopicResult(name, rows) for name, rows in zip(asked, parts, strict=True) if rows]
         loop = ctx.services.loop
         saved: list[bool | Pending[bool]] = [
-            LogStartOffsetsSaved(where, each, loop, wait_ms / 1000) for where, each in moved.items()
+            LogStartOffsetsSaved(where, results, loop, wait_ms / 1000) for where, results in moved.items()
         ]
         when_complete(gather_pending(saved), lambda _: answer.complete(DeleteRecordsResponse(topics=topics)))
 
@@ -104,6 +105,7 @@ def _delete(
 
 
 def _delete_committed(partition: Partition, upto: int, deadline_ms: int) -> Pending[int | ErrorCode]:
+    """Wait until `upto` is committed, and then delete the records below it."""
     result: Pending[int | ErrorCode] = Pending()
 
     def committed(error: ErrorCode) -> None:
@@ -114,7 +116,7 @@ def _delete_committed(partition: Partition, upto: int, deadline_ms: int) -> Pend
 
 
 def _deleted_everywhere(partition: Partition, begins: int, deadline_ms: int) -> Pending[int | ErrorCode]:
-    """The low watermark, once every live replica's log starts at `begins`."""
+    """Wait until every live replica's log starts at `begins`. The result is the new low watermark."""
     result: Pending[int | ErrorCode] = Pending()
     who = CallbackWaiter(lambda error: result.complete(error or partition.low_watermark), deadline_ms)
     partition.wait_deleted(begins, who)

@@ -1,4 +1,4 @@
-"""DeleteShareGroupOffsets v0: deletes an empty share group's state of some topics.
+"""DeleteShareGroupOffsets v0: deletes an empty share group's state for the given topics.
 
 Deviations: results are in request order.
 """

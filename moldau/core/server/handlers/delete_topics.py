@@ -1,5 +1,6 @@
-"""DeleteTopics v1-6. v3: TOPIC_DELETION_DISABLED where `delete.topic.enable` is off. v4: flexible. v5: error
-messages. v6: topics by id.
+"""DeleteTopics v1-6: deletes topics.
+
+v3: TOPIC_DELETION_DISABLED if `delete.topic.enable` is off. v4: flexible. v5: error messages. v6: topics by id.
 
 Responds once the deletion is committed; the files are removed afterwards. v5: topics over the client's
 `controller_mutation_rate` are rejected; older versions are throttled. Deviations: none.

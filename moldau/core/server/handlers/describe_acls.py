@@ -1,4 +1,4 @@
-"""DescribeAcls v1-3: the ACLs that match a filter. v2: flexible. v3: resources of type user.
+"""DescribeAcls v1-3: lists the ACLs that match a filter. v2: flexible. v3: resources of type user.
 
 Fails with SECURITY_DISABLED without an authorizer. Deviations: resources are ordered by the creation of their ACLs;
 Kafka has no order.
@@ -20,12 +20,12 @@ from moldau.core.server.handlers.common.acls import filter_of
 
 @handles(DescribeAclsRequest)
 def describe_acls(ctx: RequestContext, request: DescribeAclsRequest, version: int) -> DescribeAclsResponse:
-    meant = filter_of(request, ctx.tenant)
+    acl_filter = filter_of(request, ctx.tenant)
     if ctx.services.authorizer is None:
         return DescribeAclsResponse(0, ErrorCode.SECURITY_DISABLED, "No Authorizer is configured on the broker")
-    found: dict[tuple[int, str, int], list[AclDescription]] = {}
+    by_resource: dict[tuple[int, str, int], list[AclDescription]] = {}
     for acl in ctx.image.acls.values():
-        if meant.matches(acl):
-            found.setdefault(acl[:3], []).append(AclDescription(*acl[3:]))
-    resources = [DescribeAclsResource(*resource, acls) for resource, acls in found.items()]
+        if acl_filter.matches(acl):
+            by_resource.setdefault(acl[:3], []).append(AclDescription(*acl[3:]))
+    resources = [DescribeAclsResource(*resource, acls) for resource, acls in by_resource.items()]
     return DescribeAclsResponse(0, ErrorCode.NONE, "", resources)

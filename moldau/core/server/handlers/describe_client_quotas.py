@@ -1,6 +1,6 @@
-"""DescribeClientQuotas v0-1: the client quotas that match a filter. v1: flexible.
+"""DescribeClientQuotas v0-1: lists the client quotas that match a filter. v1: flexible.
 
-Entities and their quotas come in the order of Kafka's maps.
+Entities and their quotas are in the same order as in Kafka, which is the iteration order of Java's HashMap.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ CHANGES_TABLE = 16
 def describe_client_quotas(
     ctx: RequestContext, request: DescribeClientQuotasRequest, version: int
 ) -> DescribeClientQuotasResponse:
-    components = [(each.entity_type, each.match_type, each.match) for each in request.components]
+    components = [(part.entity_type, part.match_type, part.match) for part in request.components]
     wanted = quota_filter(components, strict=request.strict)
     if isinstance(wanted, Refusal):
         return DescribeClientQuotasResponse(error_code=wanted.code, error_message=wanted.message, entries=None)
@@ -45,9 +45,13 @@ def describe_client_quotas(
 
 
 def _key_order(values: Iterable[str]) -> list[str]:
-    """Kafka copies the keys from a HashMap of changes, with an initial capacity of 16, into the map of values."""
+    """Sort quota keys in the order in which Kafka returns them.
+
+    Kafka passes the keys through two HashMaps, the first with an initial capacity of 16.
+    """
     return java_order(java_order(values, string_hash, CHANGES_TABLE), string_hash)
 
 
 def _entity_hash(entity: QuotaEntity) -> int:
+    """Return the Java hash code of a quota entity, which determines its position in Kafka's responses."""
     return 31 + map_hash(dict(entity))

@@ -1,4 +1,6 @@
-"""DescribeCluster v0-2 on broker listeners. v1: the endpoint type. v2: fenced brokers, on request.
+"""DescribeCluster v0-2 on broker listeners: returns the cluster id and the brokers.
+
+v1: the endpoint type. v2: fenced brokers, on request.
 
 `describe_controllers.py` handles it on controller listeners.
 Deviations: this broker is reported as the controller; Kafka reports any live broker.

@@ -1,11 +1,11 @@
-"""DescribeConfigs v1-4. v3: types and documentation. v4: flexible.
+"""DescribeConfigs v1-4: returns the settings of resources. v3: types and documentation. v4: flexible.
 
-Topics, this broker and all brokers at once, this broker's loggers, groups, client metrics subscriptions, tenants.
-Null or no keys mean all; unknown keys are left out.
+A resource is a topic, this broker, the cluster-wide broker defaults, this broker's loggers, a group, a client metrics
+subscription or a tenant. A null or empty key list means all keys. Unknown keys are left out.
 
-Deviations: an unknown resource type fails its own entry, where Kafka fails every one of the request. Settings that
-are accepted but not acted on say so in their documentation. Of Kafka's broker settings, those that Moldau has no row
-for are not listed. `moldau.damaged.replicas` is a broker's status, and is returned only when it is asked for by name.
+Deviations: an unknown resource type fails only its own entry, whereas Kafka fails the whole request. Settings that have
+no effect say so in their documentation. Kafka broker settings that Moldau does not define are not listed.
+`moldau.damaged.replicas` reports a broker's status, and is returned only when it is requested by name.
 """
 
 from __future__ import annotations
@@ -55,6 +55,7 @@ def _result(
 
 
 def _damaged_replicas(ctx: RequestContext) -> DescribeConfigsResourceResult:
+    """Return a config entry that lists this broker's damaged replicas as JSON, shortened to fit."""
     replicas = ctx.replicas
     damaged = [
         {"topic": log.topic, "partition": log.partition, "reason": reason}
@@ -67,6 +68,7 @@ def _damaged_replicas(ctx: RequestContext) -> DescribeConfigsResourceResult:
 
 
 def _rows(ctx: RequestContext, resource: DescribeConfigsResource) -> list[ConfigEntry] | Refusal:
+    """Return all config entries of one resource, or the error for an invalid resource."""
     kind, name = resource.resource_type, resource.resource_name
     if kind == ResourceType.TOPIC:
         problem = topic_name_problem(name)
@@ -79,21 +81,22 @@ def _rows(ctx: RequestContext, resource: DescribeConfigsResource) -> list[Config
         return _broker_rows(ctx, name)
     if kind == ResourceType.BROKER_LOGGER:
         return _logger_rows(ctx, name)
-    own = ctx.image.config(kind, name)
+    stored = ctx.image.config(kind, name)
     if kind == TENANT_RESOURCE:
-        return tenant_entries(own) + _usage_rows(ctx, name) if own else unknown_tenant(name)
+        return tenant_entries(stored) + _usage_rows(ctx, name) if stored else unknown_tenant(name)
     if kind == ResourceType.CLIENT_METRICS:
         if not name:
             return invalid_request("Client metrics subscription name must not be empty")
-        return resource_entries.client_metrics_entries(own)
+        return resource_entries.client_metrics_entries(stored)
     if kind == ResourceType.GROUP:
         if not name:
             return invalid_request("Group name must not be empty")
-        return resource_entries.group_entries(own, ctx.config_view.broker_rows(ctx.image))
+        return resource_entries.group_entries(stored, ctx.config_view.broker_rows(ctx.image))
     return invalid_request(f"Unexpected resource type UNKNOWN for resource {name}")
 
 
 def _usage_rows(ctx: RequestContext, tenant: str) -> list[ConfigEntry]:
+    """Return a tenant's current resource usage as read-only config entries."""
     limiter = ctx.services.tenant_limits
     entries = {} if limiter is None else usage_entries(limiter.cluster_usage(tenant))
     return [
@@ -116,11 +119,12 @@ def _logger_rows(ctx: RequestContext, name: str) -> list[ConfigEntry] | Refusal:
 
 
 def _other_node(ctx: RequestContext, name: str, expected: str) -> Refusal | None:
+    """Return an error unless `name` is this node's id. `expected` is a template for the message."""
     try:
-        given = int(name)
+        node_id = int(name)
     except ValueError:
         return invalid_request(f"Broker id must be an integer, but it is: {name}")
-    if given == ctx.config.node_id:
+    if node_id == ctx.config.node_id:
         return None
     return invalid_request(f"Unexpected broker id, {expected.format(ctx.config.node_id)} but received {name}")
 

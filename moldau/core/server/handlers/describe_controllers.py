@@ -1,4 +1,4 @@
-"""DescribeCluster v0-2 on controller listeners: voting and non-voting controllers, and their leader.
+"""DescribeCluster v0-2 on controller listeners: lists all controllers and their leader.
 
 Kafka's tools use it to find the active controller (`--bootstrap-controller`). v0 can only ask for brokers, which is
 rejected. Deviations: none known.
@@ -25,6 +25,7 @@ ENDPOINT_TYPES_SINCE = 1
 
 @handles(DescribeClusterRequest, ListenerKind.CONTROLLER)
 def describe_controllers(ctx: RequestContext, request: DescribeClusterRequest, version: int) -> DescribeClusterResponse:
+    """List the voting and non-voting controllers, with their addresses on the client's listener."""
     if request.endpoint_type == BROKERS:
         text = "The request was sent to an endpoint of type CONTROLLER, but we wanted an endpoint of type BROKER"
         code = ErrorCode.MISMATCHED_ENDPOINT_TYPE if version >= ENDPOINT_TYPES_SINCE else ErrorCode.INVALID_REQUEST
@@ -35,7 +36,7 @@ def describe_controllers(ctx: RequestContext, request: DescribeClusterRequest, v
     quorum = ctx.controller.quorum
     places = {voter.key.id: voter.endpoints for voter in quorum.voters.voters}
     for controller in registered_controllers(ctx.image):  # static voters are known by one address only
-        endpoints = tuple(VoterEndpoint(each.name, each.host, each.port) for each in controller.end_points)
+        endpoints = tuple(VoterEndpoint(point.name, point.host, point.port) for point in controller.end_points)
         places[controller.controller_id] = endpoints
     return DescribeClusterResponse(
         endpoint_type=CONTROLLERS,

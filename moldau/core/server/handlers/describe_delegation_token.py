@@ -1,4 +1,4 @@
-"""DescribeDelegationToken v1-3 (KIP-48). v2: flexible. v3: the requester of each token.
+"""DescribeDelegationToken v1-3 (KIP-48): lists tokens. v2: flexible. v3: the requester of each token.
 
 A principal sees the tokens that it owns or may renew. Other tokens need DESCRIBE on the token or DESCRIBE_TOKENS on its
 owner; without an authorizer all are visible, as in Kafka. Deviations: none known.
@@ -28,18 +28,18 @@ def describe_delegation_token(
     code = token_request_error(ctx)
     if code:
         return DescribeDelegationTokenResponse(code)
-    ours = ctx.services.logins and ctx.services.logins.tokens
-    if not ours:
+    manager = ctx.services.logins and ctx.services.logins.tokens
+    if not manager:
         return DescribeDelegationTokenResponse(ErrorCode.DELEGATION_TOKEN_AUTH_DISABLED)
     owners = None
     if request.owners is not None:
-        owners = [f"{each.principal_type}:{each.principal_name}" for each in request.owners]
-    found = [
-        _described(each, ours.terms.secret, version)
-        for each in tokens(ctx.image)
-        if (owners is None or any(is_owner_or_renewer(each, owner) for owner in owners)) and _may_see(ctx, each)
+        owners = [f"{owner.principal_type}:{owner.principal_name}" for owner in request.owners]
+    described = [
+        _described(token, manager.terms.secret, version)
+        for token in tokens(ctx.image)
+        if (owners is None or any(is_owner_or_renewer(token, owner) for owner in owners)) and _may_see(ctx, token)
     ]
-    return DescribeDelegationTokenResponse(ErrorCode.NONE, found)
+    return DescribeDelegationTokenResponse(ErrorCode.NONE, described)
 
 
 def _may_see(ctx: RequestContext, token: Token) -> bool:
@@ -65,5 +65,5 @@ def _described(token: Token, key: str, version: int) -> DescribedDelegationToken
         token.max_timestamp,
         token.token_id,
         token_hmac(key, token.token_id),
-        [DescribedDelegationTokenRenewer(*split_principal(each)) for each in token.renewers],
+        [DescribedDelegationTokenRenewer(*split_principal(renewer)) for renewer in token.renewers],
     )

@@ -1,4 +1,4 @@
-"""DescribeGroups v0-6: state and members of groups, with one result per requested group.
+"""DescribeGroups v0-6: returns the state and members of each requested classic group.
 
 v3: authorized operations. v4: instance ids. v5: flexible. v6: GROUP_ID_NOT_FOUND where older versions show a Dead
 group without an error, also for KIP-848 groups.

@@ -1,4 +1,6 @@
-"""DescribeLogDirs v1-5: log directories and their replicas. v3: top-level error. v4: disk space. v5: cordoning.
+"""DescribeLogDirs v1-5: lists the log directories and their replicas.
+
+v3: top-level error. v4: disk space. v5: cordoning.
 
 Null topics mean all. Partitions without a replica here are omitted, as in Kafka, and so is the metadata log.
 Deviations: tagged fields have the traffic of each replica, and the sizes and errors of tiered storage. A replica's
@@ -32,7 +34,7 @@ log = logging.getLogger("moldau.server")
 
 SPACE_SINCE = 4
 ERROR_BYTES_MAX = 4000  # a store may respond with a whole page
-FOR_TENANTS = "remote storage has a problem: tell the cluster's operator"  # the reasons have paths and tokens
+FOR_TENANTS = "remote storage has a problem: tell the cluster's operator"  # the real errors can hold paths and tokens
 
 Wanted = dict[str, set[int]] | None  # partitions by topic; None: all
 
@@ -43,7 +45,7 @@ def describe_log_dirs(ctx: RequestContext, request: DescribeLogDirsRequest, vers
     if request.topics is not None:
         wanted = {}
         for topic in request.topics:
-            if topic.topic in ctx.replicas.by_name:  # this broker has no replicas of the others
+            if topic.topic in ctx.replicas.by_name:  # this broker has no replicas of any other topic
                 wanted.setdefault(topic.topic, set()).update(topic.partitions)
     results = [_directory(ctx, directory, wanted, version) for directory in ctx.replicas.directories.all]
     response = DescribeLogDirsResponse(results=results)
@@ -65,6 +67,7 @@ def _replica(ctx: RequestContext, partition_log: PartitionLog) -> DescribeLogDir
 
 
 def _remote_errors(ctx: RequestContext, problems: dict[int, str]) -> list[RemoteStorageError]:
+    """Convert tiered storage problems to response entries. Tenants get only a generic text."""
     texts = {kind: text if ctx.tenant is None else FOR_TENANTS for kind, text in problems.items() if text}
     return [
         RemoteStorageError(kind, text.encode(errors="replace")[:ERROR_BYTES_MAX].decode(errors="ignore"))
@@ -73,6 +76,7 @@ def _remote_errors(ctx: RequestContext, problems: dict[int, str]) -> list[Remote
 
 
 def _directory(ctx: RequestContext, directory: LogDirectory, wanted: Wanted, version: int) -> DescribeLogDirsResult:
+    """Describe one log directory: its replicas, the replicas moving into it, and its disk space."""
     moves = ctx.replicas.directories.moves
     if directory.offline:
         return DescribeLogDirsResult(ErrorCode.KAFKA_STORAGE_ERROR, directory.path)

@@ -1,4 +1,4 @@
-"""DescribeProducers v0: the active producers of a partition, each with its last batch.
+"""DescribeProducers v0: lists the active producers of partitions, each with its last batch.
 
 Deviations: none known. Transactions in a log directory taken over from Apache Kafka are shown as far as they are known.
 """
@@ -58,17 +58,18 @@ def _partition(ctx: RequestContext, name: str, index: int) -> PartitionResponse:
 
 
 def _producers(states: ProducerStateManager) -> list[ProducerState]:
-    found: dict[int, ProducerState] = {}
+    """Describe a partition's producers from their last batches and their transaction state."""
+    producers: dict[int, ProducerState] = {}
     for producer_id, epoch, _ in states.newest():
         state = states.state(producer_id)
         _, last, _, timestamp = state[1][-1] if state is not None else (UNKNOWN,) * 4
-        found[producer_id] = ProducerState(producer_id, epoch, last, timestamp, UNKNOWN)
+        producers[producer_id] = ProducerState(producer_id, epoch, last, timestamp, UNKNOWN)
     for producer_id, known in states.transactions.items():
-        if producer_id not in found:
-            found[producer_id] = ProducerState(producer_id, known.epoch, UNKNOWN, known.timestamp)
-        here = found[producer_id]
-        here.coordinator_epoch = known.coordinator_epoch
-        here.current_txn_start_offset = max(known.first_offset, UNKNOWN)
+        if producer_id not in producers:
+            producers[producer_id] = ProducerState(producer_id, known.epoch, UNKNOWN, known.timestamp)
+        producer = producers[producer_id]
+        producer.coordinator_epoch = known.coordinator_epoch
+        producer.current_txn_start_offset = max(known.first_offset, UNKNOWN)
         if known.first_offset < 0:
-            here.last_timestamp = max(here.last_timestamp, known.timestamp)  # the marker may be the newest
-    return list(found.values())
+            producer.last_timestamp = max(producer.last_timestamp, known.timestamp)  # the marker may be the newest
+    return list(producers.values())

@@ -1,4 +1,6 @@
-"""DescribeQuorum v0-2: the state of the metadata quorum. v1: fetch times. v2: directories, messages, endpoints.
+"""DescribeQuorum v0-2: returns the state of the metadata quorum.
+
+v1: fetch times. v2: directories, messages, endpoints.
 
 A request for anything but the one metadata partition fails for each partition, as in Kafka. Deviations: none known.
 """
@@ -49,14 +51,14 @@ def _unknown_partition(index: int) -> PartitionData:
 
 
 def _partition(quorum: QuorumDriver, clock: Clock, version: int) -> PartitionData:
-    """The replicas' progress, which only the leader knows."""
+    """Describe the progress of the quorum's voters and observers. Only the leader knows it."""
     progress = quorum.raft.progress
     if progress is None:
         return PartitionData(0, ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.NOT_LEADER_OR_FOLLOWER.name)
     now_ms, wall_ms = clock.monotonic_ms(), clock.wall_ms()
 
     def state(replica: QuorumReplicaState, *, named: bool) -> ReplicaState:
-        """The leader itself is always caught up."""
+        """Describe one replica's progress. `named` includes its directory id."""
         directory = replica.key.directory_id if version >= DIRECTORIES_SINCE and named else ZERO_UUID
         if replica is progress.me:
             return ReplicaState(replica.key.id, directory, quorum.end_offset, wall_ms, wall_ms)
@@ -64,7 +66,8 @@ def _partition(quorum: QuorumDriver, clock: Clock, version: int) -> PartitionDat
         return ReplicaState(replica.key.id, directory, replica.end_offset, *seen)
 
     logged = quorum.voters.kraft_version > STATIC_VOTERS  # static voters have no directory
-    # RemoveRaftVoter needs the directory in the log, which is zero for a voter that was down at the upgrade.
+    # Report the directory id as the log has it, because RemoveRaftVoter must match it. That id is zero for a voter that
+    # was down during the upgrade of kraft.version.
     voters = [state(progress.voter(key), named=logged and any(key.directory_id)) for key, _, _ in quorum.voters.voters]
     observers = [state(replica, named=True) for replica in progress.observers(quorum.voters, now_ms)]
     watermark = -1 if progress.high_watermark is None else progress.high_watermark

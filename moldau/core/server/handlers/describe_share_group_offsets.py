@@ -1,4 +1,6 @@
-"""DescribeShareGroupOffsets v0-1: the start offsets of share groups, of all their topics if none is named. v1: lag.
+"""DescribeShareGroupOffsets v0-1: returns the start offsets of share groups. v1: lag.
+
+A null topic list means all topics of the group.
 
 Deviations: the start offset includes the latest acknowledgement, where Kafka's is one write behind. An unavailable
 share coordinator is an error of the partition, where Kafka returns -1.
@@ -54,6 +56,7 @@ def describe_share_group_offsets(
 
 
 def _in_flight(ctx: RequestContext, asked: messages.DescribeShareGroupOffsetsRequestGroup) -> Group:
+    """Describe a share group's in-flight records and delivery counters on the partitions led here."""
     sessions = ctx.services.share.sessions
     active = sessions.groups.get(asked.group_id)
 
@@ -80,6 +83,7 @@ def _in_flight(ctx: RequestContext, asked: messages.DescribeShareGroupOffsetsReq
 
 
 def _group(ctx: RequestContext, asked: messages.DescribeShareGroupOffsetsRequestGroup) -> Pending[Group]:
+    """Describe one share group's offsets, for the requested topics or else for all its topics."""
     result: Pending[Group] = Pending()
     group_id = asked.group_id
 
@@ -112,7 +116,10 @@ def _describe(
     result: Pending[Group],
     added: Collection[TopicIdPartition] = (),
 ) -> None:
-    """`added` have no state yet, and will start at 0."""
+    """Complete `result` with a share group's start offset and lag for each wanted partition.
+
+    The partitions in `added` have no stored state yet, and will start at offset 0.
+    """
     group = Group(group_id)
     existing: dict[MetricsPartition, Part] = {}
     for name, indexes in wanted:
@@ -146,10 +153,11 @@ def _describe(
 
 
 def _fill_in(part: Part, state: summary.PartitionResult, end_offset: int | None) -> None:
+    """Set a partition's start offset and lag, or its error, from the share coordinator's summary."""
     if state.error_code:
         part.error_code, part.error_message = state.error_code, state.error_message
         return
     part.start_offset, part.leader_epoch = state.start_offset, state.leader_epoch
-    # Any negative value means unset, as for the leader. A client can store one with which the lag would overflow.
+    # Treat any negative value as unset, as the leader does. A client could store a value that overflows the lag.
     if end_offset is not None and min(state.start_offset, state.delivery_complete_count) >= 0:
         part.lag = max(0, end_offset - state.start_offset - state.delivery_complete_count)

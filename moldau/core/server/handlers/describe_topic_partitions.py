@@ -1,9 +1,10 @@
-"""DescribeTopicPartitions v0: topics by name, in pages with a limited number of partitions.
+"""DescribeTopicPartitions v0: describes topics in pages with a limited number of partitions.
 
-No names mean all topics. A page begins at the request's cursor and ends with the cursor of the next; topics come
-in the order of their names, regardless of the request's order.
+An empty topic list means all topics. A page begins at the request's cursor, and includes the cursor for the next page.
+Topics are sorted by name.
 
-Deviations: an empty name is an invalid topic; Kafka fails the whole request for it (-1) unless the cursor names it.
+Deviations: an empty name is reported as an invalid topic. Kafka fails the whole request with error -1 instead, unless
+the cursor has that name.
 """
 
 from __future__ import annotations
@@ -28,9 +29,10 @@ from moldau.core.server.handlers.metadata import TOPIC_OPERATIONS
 def describe_topic_partitions(
     ctx: RequestContext, request: DescribeTopicPartitionsRequest, version: int
 ) -> DescribeTopicPartitionsResponse:
+    """Return one page of topics and partitions, starting at the request's cursor."""
     image, cursor = ctx.image, request.cursor
     asked = {topic.name for topic in request.topics}
-    # Where the cursor's topic was deleted between two pages of all topics, the next one follows.
+    # When paging through all topics, the cursor's topic may have been deleted. The page then starts at the next topic.
     if cursor is not None and (cursor.partition_index < 0 or (asked and cursor.topic_name not in asked)):
         failed = [
             DescribeTopicPartitionsResponseTopic(ErrorCode.INVALID_REQUEST, topic.name) for topic in request.topics

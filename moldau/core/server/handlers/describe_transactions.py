@@ -1,4 +1,4 @@
-"""DescribeTransactions v0: producer, state and partitions of transactional ids.
+"""DescribeTransactions v0: returns the producer, state and partitions of transactional ids.
 
 Deviations: none known.
 """
@@ -27,7 +27,7 @@ def describe_transactions(
 ) -> DescribeTransactionsResponse | Pending[DescribeTransactionsResponse]:
     limit_duplicates(request.transactional_ids)
     states = gather_pending([_describe(ctx, name) for name in request.transactional_ids])
-    return map_pending(states, lambda found: DescribeTransactionsResponse(transaction_states=found))
+    return map_pending(states, lambda results: DescribeTransactionsResponse(transaction_states=results))
 
 
 def _describe(ctx: RequestContext, name: str) -> TransactionState | Pending[TransactionState]:

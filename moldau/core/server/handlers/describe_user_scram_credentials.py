@@ -1,4 +1,7 @@
-"""DescribeUserScramCredentials v0 (KIP-554): mechanisms and iterations by user; null or no users means all."""
+"""DescribeUserScramCredentials v0 (KIP-554): returns each user's SCRAM mechanisms and iterations.
+
+A null or empty user list means all users.
+"""
 
 from __future__ import annotations
 
@@ -21,12 +24,13 @@ def describe_user_scram_credentials(
     ctx: RequestContext, request: DescribeUserScramCredentialsRequest, version: int
 ) -> DescribeUserScramCredentialsResponse:
     known = scram.users(ctx.image)
-    asked = Counter([each.name for each in request.users or ()] or list(known))
+    asked = Counter([user.name for user in request.users or ()] or list(known))
     results = [_result(name, times, known.get(name)) for name, times in asked.items()]
     return DescribeUserScramCredentialsResponse(error_message="", results=results)
 
 
 def _result(name: str, times: int, infos: list[tuple[int, int]] | None) -> DescribeUserScramCredentialsResult:
+    """Describe one user's SCRAM credentials. `times` is how often the request names the user."""
     if times > 1:
         text = f"Cannot describe SCRAM credentials for the same user twice in a single request: {name}"
         return DescribeUserScramCredentialsResult(name, ErrorCode.DUPLICATE_RESOURCE, text)

@@ -1,4 +1,4 @@
-"""ElectLeaders v0-2. v1: unclean elections, and a top-level error. v2: flexible.
+"""ElectLeaders v0-2: elects partition leaders. v1: unclean elections, a top-level error. v2: flexible.
 
 Null partitions mean all; partitions that needed no election are then omitted, but their topics are not. Responds once
 the new leaders are committed. Deviations: none known.

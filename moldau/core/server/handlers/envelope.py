@@ -1,4 +1,4 @@
-"""Envelope v0: a request that a broker forwards to the controller, with the client's principal (KIP-590).
+"""Envelope v0: handles a client's request that a broker has forwarded to the controller (KIP-590).
 
 Deviations: none known.
 """

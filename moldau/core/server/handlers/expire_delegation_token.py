@@ -1,4 +1,4 @@
-"""ExpireDelegationToken v1-2 (KIP-48). v2: flexible.
+"""ExpireDelegationToken v1-2 (KIP-48): ends a token's lifetime. v2: flexible.
 
 A token's owner or renewers may expire it: after a period, or at once if the period is negative.
 Deviations: none known.

@@ -1,4 +1,6 @@
-"""Fetch v4-18. v7: sessions. v9: leader epochs. v12: flexible, diverging epochs. v13: topics by id. v16: leader hints.
+"""Fetch v4-18: returns records to consumers and followers.
+
+v7: sessions. v9: leader epochs. v12: flexible, diverging epochs. v13: topics by id. v16: leader hints.
 
 Responses hold stored batches as file slices. The first batch is returned whole whatever the limits, so that no consumer
 gets stuck; later data may end mid-batch. A response with fewer than `min_bytes` waits until a watermark moves or
@@ -44,6 +46,7 @@ ISOLATION_LEVELS = (0, READ_COMMITTED)
 @handles(FetchRequest, ListenerKind.BROKER)
 @decodes_with(fetch_fast_path.decoder)
 def fetch(ctx: RequestContext, request: FetchRequest | SinglePartitionFetch, version: int) -> Any:
+    """Serve a Fetch on the right path: follower fast path, stream queries, session, or full fetch."""
     if type(request) is SinglePartitionFetch:
         waiting = try_follower_fast_path(ctx, request, version)
         if waiting is not None:
@@ -74,7 +77,7 @@ def fetch(ctx: RequestContext, request: FetchRequest | SinglePartitionFetch, ver
 
 
 def _unknown_isolation_level(request: FetchRequest, version: int) -> FetchResponse:
-    """The error for an unknown isolation level. Versions without topic ids also get it for each partition."""
+    """Reject a Fetch with an unknown isolation level. Before v13, each partition also gets the error."""
     code = ErrorCode.UNKNOWN_SERVER_ERROR
     answer = FetchResponse(error_code=code, session_id=request.session_id)
     if version < TOPIC_IDS_SINCE:

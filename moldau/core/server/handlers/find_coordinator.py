@@ -1,4 +1,4 @@
-"""FindCoordinator v0-6: which broker coordinates a group, a transaction or a share-partition.
+"""FindCoordinator v0-6: finds the broker that coordinates a group, transaction or share-partition.
 
 v1: key types, messages. v3: flexible. v4: several keys. v6: share-partitions.
 The first lookup creates the coordinator's internal topic, and the response waits for that.
@@ -55,10 +55,12 @@ def _response(ctx: RequestContext, request: FindCoordinatorRequest, version: int
 
 
 def _topic(key_type: int, version: int) -> str | None:
+    """Return the internal topic for a coordinator key type, or None if the type is not supported."""
     return None if key_type == SHARE and version < SHARE_SINCE else TOPICS.get(key_type)
 
 
 def _find(ctx: RequestContext, key_type: int, key: str, version: int) -> Coordinator:
+    """Return a key's coordinator, which is the leader of its partition in the internal topic."""
     name = _topic(key_type, version)
     if name is None:
         return _rejected(key, ErrorCode.INVALID_REQUEST)

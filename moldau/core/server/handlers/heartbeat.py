@@ -1,4 +1,6 @@
-"""Heartbeat v0-4: keeps a session alive; REBALANCE_IN_PROGRESS means rejoin. v3: static members. v4: flexible.
+"""Heartbeat v0-4: keeps a classic group member's session alive. v3: static members. v4: flexible.
+
+REBALANCE_IN_PROGRESS tells the member to rejoin.
 
 Succeeds while the group is still being loaded. Deviations: none known.
 """

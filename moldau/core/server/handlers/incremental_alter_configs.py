@@ -1,4 +1,4 @@
-"""IncrementalAlterConfigs v0-1 (KIP-339). v1: flexible. Settings are set, deleted, appended to and subtracted from.
+"""IncrementalAlterConfigs v0-1 (KIP-339): changes individual settings of resources. v1: flexible.
 
 Responds once the change is committed. Logger levels (KIP-412) change at once and are not persisted.
 Deviations: an unknown operation is INVALID_REQUEST for every resource type (Kafka: UNKNOWN_SERVER_ERROR, except for

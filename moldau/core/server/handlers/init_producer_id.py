@@ -1,6 +1,7 @@
-"""InitProducerId v0-5: a producer id and epoch, for an idempotent or transactional producer.
+"""InitProducerId v0-5: gives an idempotent or transactional producer its id and epoch.
 
-A transactional id's previous producer is fenced and its open transaction aborted; CONCURRENT_TRANSACTIONS until then.
+A transactional id's previous producer is fenced, and its open transaction is aborted. Until that is done, the result is
+CONCURRENT_TRANSACTIONS.
 v3: a producer recovers from an error with its current id and epoch. v4: PRODUCER_FENCED where older versions say
 INVALID_PRODUCER_EPOCH. v5: TRANSACTION_ABORTABLE is understood.
 Deviations: none known.
@@ -25,6 +26,7 @@ FENCED_SINCE = 4
 def init_producer_id(
     ctx: RequestContext, request: InitProducerIdRequest, version: int
 ) -> InitProducerIdResponse | Pending[InitProducerIdResponse]:
+    """Return a producer id and epoch. Transactional producers get theirs from the coordinator."""
     if (request.producer_id == NONE) != (request.producer_epoch == NONE):
         return _refused(ErrorCode.INVALID_REQUEST)
     if (limited := _limit_error(ctx, request.transactional_id)) is not None:
@@ -34,7 +36,7 @@ def init_producer_id(
         answer = ctx.services.transactions.init(request.transactional_id, caller, request.transaction_timeout_ms)
         return to_response(
             answer,
-            lambda given: InitProducerIdResponse(producer_id=given.producer_id, producer_epoch=given.epoch),
+            lambda producer: InitProducerIdResponse(producer_id=producer.producer_id, producer_epoch=producer.epoch),
             lambda error: _refused(error_for_client(error, knows_fenced=version >= FENCED_SINCE)),
         )
 
@@ -48,7 +50,10 @@ def init_producer_id(
 
 
 def _limit_error(ctx: RequestContext, name: str | None) -> ErrorCode | None:
-    """The error if the client's tenant has too many producer ids. librdkafka would retry other codes for ever."""
+    """Count a new producer id against the tenant's limit, and return an error code if it is exceeded.
+
+    The code is an authorization error, because librdkafka would retry other codes forever.
+    """
     if ctx.account is None or (name is not None and not ctx.services.transactions.would_create(name)):
         return None
     if ctx.account.add_producer_id(name) is None:

@@ -23,6 +23,7 @@ from moldau.core.server.handlers.common.coordinators import client_host, to_resp
 def join_group(
     ctx: RequestContext, request: JoinGroupRequest, version: int
 ) -> JoinGroupResponse | Pending[JoinGroupResponse]:
+    """Pass a member's join to the group coordinator, and respond when the next generation starts."""
     ask = JoinParams(
         group_id=request.group_id,
         member_id=request.member_id,

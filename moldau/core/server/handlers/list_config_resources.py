@@ -1,4 +1,6 @@
-"""ListConfigResources v0-1 (KIP-1142). v0: client metrics subscriptions only. v1: kinds to choose from, none means all.
+"""ListConfigResources v0-1 (KIP-1142): lists the resources that can have settings.
+
+v0: client metrics subscriptions only. v1: a filter by resource type, where an empty filter means all types.
 
 Topics, brokers and broker loggers are always listed; groups and subscriptions only if they have settings.
 Tenants are listed only on request, because Kafka's clients do not know their type.
@@ -28,15 +30,15 @@ def list_config_resources(
     if not kinds <= {*ResourceType, TENANT_RESOURCE}:
         return ListConfigResourcesResponse(error_code=ErrorCode.UNSUPPORTED_VERSION)
     image = ctx.image
-    found = [
+    resources = [
         ConfigResource(name, kind)
         for kind in sorted(ResourceType, reverse=True)  # Kafka's order
         if kind in kinds or not kinds
         for name in sorted(_names(image, kind))
     ]
     if TENANT_RESOURCE in kinds:
-        found += [ConfigResource(name, TENANT_RESOURCE) for name in sorted(image.tenants)]
-    return ListConfigResourcesResponse(config_resources=found)
+        resources += [ConfigResource(name, TENANT_RESOURCE) for name in sorted(image.tenants)]
+    return ListConfigResourcesResponse(config_resources=resources)
 
 
 def _names(image: MetadataImage, kind: ResourceType) -> Iterator[str]:

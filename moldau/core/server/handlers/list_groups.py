@@ -1,4 +1,6 @@
-"""ListGroups v0-5: the groups this broker coordinates. v3: flexible. v4: filter by state. v5: filter by type.
+"""ListGroups v0-5: lists the groups that this broker coordinates.
+
+v3: flexible. v4: filter by state. v5: filter by type.
 
 Filters are case-insensitive. Deviations: none known.
 """
@@ -18,7 +20,7 @@ def list_groups(
     ctx: RequestContext, request: ListGroupsRequest, version: int
 ) -> ListGroupsResponse | Pending[ListGroupsResponse]:
     states = {state.strip().lower() for state in request.states_filter}
-    types = {each.lower() for each in request.types_filter}
+    types = {name.lower() for name in request.types_filter}
 
     def accepted(groups: list[requests.GroupOverview]) -> ListGroupsResponse:
         listed = [

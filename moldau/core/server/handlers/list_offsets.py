@@ -1,9 +1,11 @@
-"""ListOffsets v1-11. Negative timestamps request special offsets, each from the version that introduced it.
+"""ListOffsets v1-11: finds a partition's offset for a timestamp.
 
-LATEST is the high watermark, or the last stable offset for read_committed. A duplicate partition gets one error.
-Deviations: LATEST waits until the current log end offset is committed, so that an acks=1 producer finds its own record.
-So do MAX_TIMESTAMP and a search by time that finds nothing among the committed records. If that depends on other
-replicas, they wait at most half a second and then return what is committed.
+Negative timestamps request special offsets, and each is supported from the version that introduced it. LATEST is the
+high watermark, or the last stable offset for read_committed. A duplicate partition gets one error.
+
+Deviations: some lookups wait until the current log end offset is committed, so that an acks=1 producer finds its own
+record. These are LATEST, MAX_TIMESTAMP, and a search by time that matches no committed record. On a replicated
+partition they wait at most half a second, and then return what is committed.
 """
 
 from __future__ import annotations
@@ -55,7 +57,7 @@ SEARCH_WAIT_MS = 2000
 
 
 class DelayedListOffsets(DelayedResponse):
-    """Waits for log end offsets to be committed. `part`: a partition's result, and the function that fills it in."""
+    """A ListOffsets response that waits for the partitions' log end offsets to be committed."""
 
     __slots__ = ("asked_ms", "not_available")
 
@@ -72,6 +74,7 @@ class DelayedListOffsets(DelayedResponse):
         partition.wait_committed(partition.log.end_offset, who, (answer, fill_in))
 
     def settled(self, part: Any, code: ErrorCode) -> None:
+        """Finish one partition's wait. `part` holds its result and the function that fills the result in."""
         answer, fill_in = part
         if code:
             answer.error_code = code
@@ -93,6 +96,7 @@ class ReplicationWait:
         self.deadline_ms = min(pending.deadline_ms, pending.asked_ms + REPLICAS_WAIT_MS)
 
     def settled(self, part: Any, code: ErrorCode) -> None:
+        """End the wait. A timeout returns what is committed, unless the high watermark is still unknown."""
         partition = self._partition
         if code is ErrorCode.REQUEST_TIMED_OUT and partition.in_sync is not None:
             # A new leader may not know the high watermark yet; it learns it once enough replicas are in sync.
@@ -105,6 +109,7 @@ class ReplicationWait:
 def list_offsets(
     ctx: RequestContext, request: ListOffsetsRequest, version: int
 ) -> ListOffsetsResponse | Pending[ListOffsetsResponse]:
+    """Look up the requested offset of each partition, and respond once all lookups have finished."""
     response = ListOffsetsResponse()
     wait_ms = request.timeout_ms if version >= TIMEOUT_SINCE and request.timeout_ms > 0 else DEFAULT_WAIT_MS
     pending = DelayedListOffsets(response, ctx.replicas.now_ms, wait_ms, version)
@@ -128,7 +133,7 @@ def list_offsets(
 
 
 class ListOffsetsQuery(NamedTuple):
-    """The parameters that all partitions of a request share."""
+    """Looks up the offsets for one ListOffsets request, partition by partition."""
 
     ctx: RequestContext
     version: int
@@ -140,7 +145,7 @@ class ListOffsetsQuery(NamedTuple):
         return partition.in_sync is not None and self.replica_id in partition.in_sync.followers
 
     def answer(self, topic: str, part: ListOffsetsPartition, answer: ListOffsetsPartitionResponse) -> None:
-        """Fill in `answer`, or leave it to `pending`."""
+        """Look up one partition's offset and fill in `answer`, either now or after a wait."""
         timestamp = part.timestamp
         partition = self.ctx.replicas.get(topic, part.partition_index)
         if timestamp < 0 and self.version < SINCE.get(timestamp, 1 << 15):
@@ -177,7 +182,10 @@ class ListOffsetsQuery(NamedTuple):
     def _answer_after_search(
         self, topic: str, part: ListOffsetsPartition, answer: ListOffsetsPartitionResponse
     ) -> None:
-        """An empty log may continue records in the bucket. Its leader soon knows, unless the store is down."""
+        """Repeat a lookup once the leader knows whether its empty log has records in remote storage.
+
+        Give up after a short time, because the store may be down.
+        """
         partition, pending = self.ctx.replicas.get(topic, part.partition_index), self.pending
         remote = None if partition is None else partition.log.remote
         if remote is None or not remote.is_searching:
@@ -188,13 +196,14 @@ class ListOffsetsQuery(NamedTuple):
             pending.settled((answer, do_nothing), pending.not_available)
 
     def _fill_in(self, partition: Partition, offset: int, answer: ListOffsetsPartitionResponse) -> None:
-        """With the leader epoch of that record, or the current one at the end of the log."""
+        """Set the result to `offset` and that record's leader epoch, or the current epoch at the log end."""
         partition_log = partition.log
         is_end = offset == partition_log.end_offset
         epoch = partition.leader_epoch if is_end else partition_log.leader_epochs.epoch_at(offset)
         answer.offset, answer.leader_epoch = offset, _epoch(epoch, self.version)
 
     def _fill_in_uploaded(self, partition: Partition, timestamp: int, answer: ListOffsetsPartitionResponse) -> None:
+        """Set the result to the last uploaded offset, or to the first offset that awaits upload."""
         remote, earliest = partition.log.remote, partition.log.earliest_offset
         if remote is None:
             return
@@ -205,15 +214,16 @@ class ListOffsetsQuery(NamedTuple):
             self._fill_in(partition, end - 1, answer)
 
     def _search_local(self, partition: Partition, timestamp: int, answer: ListOffsetsPartitionResponse) -> None:
+        """Search the local log by timestamp, and wait for uncommitted records if they could match."""
         search = partial(_search, partition, (timestamp, self.version, self.isolation_level), answer)
         all_committed = partition.high_watermark >= partition.log.end_offset
         # The first match of a timestamp is final, but the maximum timestamp may be in uncommitted records.
-        found = search() if all_committed or timestamp != MAX_TIMESTAMP else False
-        if not found and not all_committed:
+        is_answered = search() if all_committed or timestamp != MAX_TIMESTAMP else False
+        if not is_answered and not all_committed:
             self.pending.wait(partition, answer, search)
 
     def _search_remote(self, partition: Partition, timestamp: int, answer: ListOffsetsPartitionResponse) -> None:
-        """Search the remote records and then the local ones. It is repeated until the downloads have arrived."""
+        """Search remote storage by timestamp, and then the local log. Retry when a needed download arrives."""
         remote, code = partition.log.remote, ErrorCode.NONE
         try:
             if remote is None or partition.closed:
@@ -221,12 +231,12 @@ class ListOffsetsQuery(NamedTuple):
             wanted = remote.max_timestamp() if timestamp == MAX_TIMESTAMP else timestamp
             local_max = max(segment.max_timestamp for segment in partition.log.segments)
             is_local = timestamp == MAX_TIMESTAMP and (wanted < local_max or wanted < 0)
-            found = None if is_local else remote.offset_for_timestamp(wanted, is_maximum=timestamp == MAX_TIMESTAMP)
-            if found is None:
+            match = None if is_local else remote.offset_for_timestamp(wanted, is_maximum=timestamp == MAX_TIMESTAMP)
+            if match is None:
                 self._search_local(partition, timestamp, answer)
             else:
-                answer.offset, answer.timestamp = found.offset, found.timestamp
-                answer.leader_epoch = _epoch(found.leader_epoch, self.version)
+                answer.offset, answer.timestamp = match.offset, match.timestamp
+                answer.leader_epoch = _epoch(match.leader_epoch, self.version)
         except NotCached:
             if remote is not None and self.ctx.replicas.now_ms < self.pending.deadline_ms and not self.pending.done:
                 remote.wait(partial(self._search_remote, partition, timestamp, answer))
@@ -243,25 +253,25 @@ class ListOffsetsQuery(NamedTuple):
 
 
 def _epoch(epoch: int, version: int) -> int:
-    """Before v4 there is no place for an epoch."""
+    """Return the leader epoch for the response, or -1 before v4, which has no such field."""
     return epoch if version >= EPOCHS_SINCE else -1
 
 
 def _search(partition: Partition, asked: tuple[int, int, int], answer: ListOffsetsPartitionResponse) -> bool:
-    """Search by timestamp, and return whether `answer` was filled in. No match is offset -1 without an error."""
+    """Search a log by timestamp, and return whether `answer` was filled in with a match or an error."""
     timestamp, version, isolation_level = asked
     upto = partition.last_stable_offset if isolation_level == READ_COMMITTED else partition.high_watermark
     try:
         if timestamp == MAX_TIMESTAMP:
-            found = partition.log.max_timestamp(upto)
+            match = partition.log.max_timestamp(upto)
         else:
-            found = partition.log.offset_for_timestamp(timestamp, upto)
+            match = partition.log.offset_for_timestamp(timestamp, upto)
     except (OSError, CorruptData) as error:
         log.error("%s-%d cannot be searched by time: %s", partition.topic, partition.index, error)
         answer.error_code = ErrorCode.KAFKA_STORAGE_ERROR
         return True
-    if found is None:
+    if match is None:
         return False
-    answer.offset, answer.timestamp, epoch = found
+    answer.offset, answer.timestamp, epoch = match
     answer.leader_epoch = _epoch(epoch, version)
     return True

@@ -1,4 +1,4 @@
-"""ListPartitionReassignments v0: the reassignments in progress.
+"""ListPartitionReassignments v0: lists the reassignments in progress.
 
 Deviations: a tagged field asks for the status of the balancer.
 """
@@ -26,6 +26,7 @@ PLAN_WAIT_S = 3
 def list_partition_reassignments(
     ctx: RequestContext, request: ListPartitionReassignmentsRequest, version: int
 ) -> ListPartitionReassignmentsResponse | Pending[ListPartitionReassignmentsResponse]:
+    """List the running reassignments, and add the balancer's status if an operator asks for it."""
     response = ListPartitionReassignmentsResponse(error_message=None)
     if request.topics is None:
         wanted = [(name, list(range(len(topic.partitions)))) for name, topic in ctx.image.topics_by_name.items()]

@@ -1,4 +1,4 @@
-"""ListTransactions v0-2: the transactional ids that this broker coordinates, and their states.
+"""ListTransactions v0-2: lists the transactional ids that this broker coordinates, with their states.
 
 v1: only transactions that run for longer than a duration. v2: only ids that a regular expression matches as a whole.
 Deviations: none known.
@@ -27,6 +27,7 @@ STATES = {state.shown: state for state in State}
 def list_transactions(
     ctx: RequestContext, request: ListTransactionsRequest, version: int
 ) -> ListTransactionsResponse | Pending[ListTransactionsResponse]:
+    """List the transactional ids that match all of the request's filters."""
     unknown = [name for name in request.state_filters if name not in STATES]
     states = {STATES[name] for name in request.state_filters if name in STATES}
     producer_ids = frozenset(request.producer_id_filters)
@@ -40,8 +41,8 @@ def list_transactions(
         # An id that never had a transaction has start time -1, so it counts as the longest running.
         return request.duration_filter < 0 or now_ms - known.start_ms > request.duration_filter
 
-    def accepted(found: dict[str, TransactionMetadata]) -> ListTransactionsResponse:
-        names = frozenset(name for name, known in found.items() if wanted(known))
+    def accepted(by_name: dict[str, TransactionMetadata]) -> ListTransactionsResponse:
+        names = frozenset(name for name, known in by_name.items() if wanted(known))
         if request.transactional_id_pattern:
             try:
                 names = matching_names(request.transactional_id_pattern, names)
@@ -50,7 +51,7 @@ def list_transactions(
         return ListTransactionsResponse(
             unknown_state_filters=unknown,
             transaction_states=[
-                TransactionState(name, found[name].producer_id, found[name].state.shown) for name in sorted(names)
+                TransactionState(name, by_name[name].producer_id, by_name[name].state.shown) for name in sorted(names)
             ],
         )
 

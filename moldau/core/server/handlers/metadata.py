@@ -1,4 +1,6 @@
-"""Metadata v0-13. v4: auto-creation is the client's choice. v9: flexible. v10: topic ids. v12: lookup by id.
+"""Metadata v0-13: returns the brokers, topics and partition leaders, and can create missing topics.
+
+v4: auto-creation is the client's choice. v9: flexible. v10: topic ids. v12: lookup by id.
 
 Encoded responses are cached by metadata, version, address and requested topics, so that a thousand clients that
 reconnect at once do not stall the event loop.
@@ -89,21 +91,21 @@ def refuse_ids(topics: list[MetadataRequestTopic], version: int) -> MetadataResp
 
 
 def to_create(ctx: RequestContext, request: MetadataRequest) -> list[str]:
-    """The requested topics to create automatically."""
+    """Return the requested topics that do not exist and are to be created automatically."""
     if not request.topics or not request.allow_auto_topic_creation or not ctx.config.auto_create_topics_enable:
         return []
     known = ctx.image.topics_by_name
     names = {topic.name: None for topic in request.topics if topic.name and topic.topic_id == ZERO_UUID}
-    made = (name for name in names if name not in known and topic_name_problem(name) is None)
-    return list(islice(made, CREATED_MAX))
+    missing = (name for name in names if name not in known and topic_name_problem(name) is None)
+    return list(islice(missing, CREATED_MAX))
 
 
 def answer(
     ctx: RequestContext, request: MetadataRequest, version: int, *, popular: bool = False, look: Look | None = None
 ) -> bytes:
-    """The encoded response.
+    """Return the encoded Metadata response, from the cache if possible.
 
-    `popular`: cache it whatever its size. `look` is called with the response before it is first encoded.
+    A `popular` response is cached regardless of its size. `look` is called with a new response before it is encoded.
     """
     image = ctx.image
     cache = ctx.services.answer_cache
@@ -142,7 +144,7 @@ def build(
 def _requested_topics(
     image: MetadataImage, asked: list[MetadataRequestTopic], operations: int
 ) -> list[MetadataResponseTopic]:
-    """Each requested topic once. One entry with an id drops all that have only a name, as in Kafka."""
+    """Describe each requested topic once. As in Kafka, if any entry has an id, names are ignored."""
     if ids := dict.fromkeys(topic.topic_id for topic in asked if topic.topic_id != ZERO_UUID):
         return [_topic_by_id(image, topic_id, operations) for topic_id in ids]
     return [_topic_by_name(image, name or "", operations) for name in dict.fromkeys(topic.name for topic in asked)]

@@ -1,6 +1,6 @@
 """OffsetCommit v2-10: stores a group's offsets. Unknown partitions fail individually.
 
-v2-4: a retention of its own. v6: leader epoch. v7: static members. v8: flexible. v9: GROUP_ID_NOT_FOUND where older
+v2-4: a retention time. v6: leader epoch. v7: static members. v8: flexible. v9: GROUP_ID_NOT_FOUND where older
 versions say ILLEGAL_GENERATION; members of KIP-848 groups. v10: topics by id.
 Deviations: none known.
 """
@@ -28,6 +28,7 @@ from moldau.core.server.handlers.common.coordinators import to_response
 def offset_commit(
     ctx: RequestContext, request: OffsetCommitRequest, version: int
 ) -> OffsetCommitResponse | Pending[OffsetCommitResponse]:
+    """Commit the offsets of existing partitions through the group coordinator, and fail the rest."""
     response = OffsetCommitResponse(topics=[])
     offsets: list[OffsetToCommit] = []
     parts: list[OffsetCommitResponsePartition] = []  # the result for each of `offsets`
@@ -73,7 +74,11 @@ def offset_commit(
 def take_topic(
     topic: Any, image: TopicImage | None, answers: list[Any], offsets: list[OffsetToCommit], parts: list[Any]
 ) -> None:
-    """Add the offsets of a topic of either commit API, and their results in `answers`. Unknown partitions fail."""
+    """Collect one topic's offsets from an OffsetCommit or TxnOffsetCommit request.
+
+    For each existing partition, append its offset to `offsets` and its entry of `answers` to `parts`. For an unknown
+    partition, set an error in its entry.
+    """
     for part, answer in zip(topic.partitions, answers, strict=True):
         index = part.partition_index
         if image is None or not 0 <= index < len(image.partitions):

@@ -25,16 +25,17 @@ from moldau.core.server.handlers.common.coordinators import to_response
 def offset_delete(
     ctx: RequestContext, request: OffsetDeleteRequest, version: int
 ) -> OffsetDeleteResponse | Pending[OffsetDeleteResponse]:
+    """Delete the offsets of existing partitions through the group coordinator, and fail the rest."""
     unknown: list[OffsetDeleteResponseTopic] = []
     known: list[tuple[str, list[int]]] = []
     for topic in request.topics:
         image = ctx.image.topics_by_name.get(topic.name)
         count = 0 if image is None else len(image.partitions)
         indexes = [part.partition_index for part in topic.partitions]
-        strangers = [index for index in indexes if not 0 <= index < count]
-        if strangers:
-            unknown.append(_topic(topic.name, strangers, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION))
-        if len(strangers) < len(indexes):
+        missing = [index for index in indexes if not 0 <= index < count]
+        if missing:
+            unknown.append(_topic(topic.name, missing, ErrorCode.UNKNOWN_TOPIC_OR_PARTITION))
+        if len(missing) < len(indexes):
             known.append((topic.name, [index for index in indexes if 0 <= index < count]))
 
     def accepted(codes: list[ErrorCode]) -> OffsetDeleteResponse:

@@ -1,4 +1,6 @@
-"""OffsetFetch v1-10: reads a group's offsets; -1 if there is none, also for unknown groups and topics.
+"""OffsetFetch v1-10: returns a group's committed offsets.
+
+A partition without an offset gets -1, even if the group or topic is unknown.
 
 v2: null topics mean all, a top-level error. v5: leader epoch. v6: flexible. v7: require_stable fails partitions with
 pending transactional offsets. v8: several groups. v9: the member id and epoch of KIP-848 members, which are validated.
@@ -40,7 +42,7 @@ def offset_fetch(
     return map_pending(groups, lambda answers: OffsetFetchResponse(groups=answers))
 
 
-# One group, to v7
+# One group, up to v7
 
 
 def _fetch_one(
@@ -73,6 +75,7 @@ def _topic(topic: FetchedTopic) -> OffsetFetchResponseTopic:
 def _fetch_group(
     ctx: RequestContext, group: OffsetFetchRequestGroup, version: int, require_stable: bool
 ) -> OffsetFetchResponseGroup | Pending[OffsetFetchResponseGroup]:
+    """Fetch the committed offsets of one group in a request of v8 or later."""
     wanted: list[RequestedPartitions] | None = None
     unknown: list[FetchedTopic] = []
     if group.topics is not None:
@@ -112,7 +115,7 @@ def _topic_v8(topic: FetchedTopic) -> OffsetFetchResponseTopics:
     return OffsetFetchResponseTopics(topic.topic, topic.topic_id, partitions)
 
 
-# Both
+# All versions
 
 
 def _requested_partitions(ctx: RequestContext, name: str, partitions: list[int]) -> RequestedPartitions:

@@ -1,4 +1,6 @@
-"""OffsetForLeaderEpoch v2-4: the largest epoch not above the requested one, and where it ended (KIP-320).
+"""OffsetForLeaderEpoch v2-4: returns where a leader epoch ends, so that readers detect truncation.
+
+The result is for the largest epoch that is not above the requested epoch (KIP-320).
 
 Deviations: none known.
 """

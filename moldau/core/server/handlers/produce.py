@@ -1,16 +1,21 @@
-"""Produce v3-13. v7: zstd. v9: flexible. v10: leader hints. v13: topics by id.
+"""Produce v3-13: appends record batches to partitions.
 
-The batch is validated, given its offsets and queued for writing in this call. The response is sent once it is written
-(acks=1) or below the high watermark (acks=all), which in `synced` durability means synced. acks=0 gets no response, and
-any error closes the connection, as in Kafka. For a duplicate partition only the last batch is appended.
+v7: zstd. v8: errors name the offending records. v9: flexible. v10: leader hints. v13: topics by id.
 
-If a topic inspects records (its own codec, required keys, oldest timestamps), a batch first passes the partition's
-validation queue; a large one is held there and appended later, in order. v8: errors name the offending records.
-acks=all fails with NOT_ENOUGH_REPLICAS while fewer than min.insync.replicas are in sync.
-moldau.append.condition=key-version needs acks=all, and rejects a record whose version does not follow that of its key
-with INVALID_RECORD, before v8 with POLICY_VIOLATION.
+The handler validates a batch, assigns its offsets and queues it for writing. With acks=1, the response is sent once the
+batch is written. With acks=all, it is sent once the batch is below the high watermark, which in `synced` durability
+includes the sync. acks=all fails with NOT_ENOUGH_REPLICAS while fewer than min.insync.replicas are in sync. acks=0 gets
+no response, and any error closes the connection, as in Kafka. If a partition is named twice, only its last batch is
+appended.
 
-Deviations: see docs/internals/deviations.md (elsewhere a record broken inside a batch whose CRC is right is stored).
+Some topics inspect individual records, to recompress them or to check keys or timestamps. Their batches first pass the
+partition's validation queue. A large batch waits there and is appended later, in order.
+
+moldau.append.condition=key-version needs acks=all. It rejects a record that does not have the next version for its key,
+with INVALID_RECORD (POLICY_VIOLATION before v8).
+
+Deviations: topics that do not inspect records accept a malformed record if the batch's CRC is valid. See
+docs/internals/deviations.md for the rest.
 """
 
 from __future__ import annotations
@@ -86,7 +91,7 @@ def produce(ctx: RequestContext, request: ProduceRequest | SingleBatchProduce, v
 
 
 def _produce_single(ctx: RequestContext, single: SingleBatchProduce, version: int) -> Any:
-    """Fast path of `_produce` for a single ordinary batch."""
+    """Append a request's only batch on the fast path. Any unusual case falls back to `_produce`."""
     replicas = ctx.services.replicas
     partitions = replicas.by_name.get(single.topic) if single.topic else replicas.by_id.get(single.key)
     index, acks = single.index, single.acks
@@ -137,13 +142,14 @@ def _response_of(single: SingleBatchProduce) -> ProduceResponse:
 
 
 def _produce(ctx: RequestContext, request: ProduceRequest, version: int) -> Any:
+    """Append all batches of a request, and return the response or a Pending that waits for the acks."""
     acks = request.acks
     response = ProduceResponse()
     replicas = ctx.services.replicas
     timeout_ms = request.timeout_ms
     kind = DelayedProduce if version >= RECORD_ERRORS_SINCE else LegacyDelayedProduce
     pending = kind(response, replicas.now_ms + (timeout_ms if timeout_ms > SHORTEST_MS else SHORTEST_MS))
-    pending.remaining = 1  # this call's own hold, so that nothing completes before all partitions were looked at
+    pending.remaining = 1  # keeps the response from completing before this call has handled all partitions
     by_id = version >= TOPIC_IDS_SINCE
     name = request.transactional_id
     admission = None if name is None else TransactionalAppend(ctx.services.admissions, name, version)
@@ -221,7 +227,7 @@ def _note_refusal(
 
 
 def _original_error(partition: Partition, refusal: Refusal, records: Any) -> Refusal:
-    """If a batch is out of order only because the previous one was rejected, return that one's error."""
+    """Return the previous batch's error if its rejection made this batch out of order, or else `refusal`."""
     if refusal.code != ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER or partition.refused is None:
         return refusal
     return partition.refused.cause(records, partition.log.producers) or refusal
@@ -243,18 +249,21 @@ def _merge_topics(topics: list[TopicProduceData]) -> list[TopicProduceData]:
 
 
 def _last_of_each(parts: list[PartitionProduceData]) -> list[PartitionProduceData]:
-    """Of a partition that is named more than once only the last batch counts."""
+    """Drop duplicate partitions, keeping the last batch of each."""
     last = {part.index: part for part in parts}
     return parts if len(last) == len(parts) else list(last.values())
 
 
 def _refused_early(records: Any, answer: PartitionProduceResponse, acks: int, version: int) -> bool:
-    """The checks that Kafka makes before it looks up the partition: a batch is present, zstd's version, acks."""
-    found = single_batch_size(records) if records is not None else Refusal(ErrorCode.INVALID_RECORD)
-    if isinstance(found, Refusal):
-        if found.code != ErrorCode.INVALID_RECORD:
+    """Run the checks that Kafka makes before looking up the partition, and return whether one failed.
+
+    A batch must be present, zstd needs v7, and acks must be valid. The error is set in `answer`.
+    """
+    size = single_batch_size(records) if records is not None else Refusal(ErrorCode.INVALID_RECORD)
+    if isinstance(size, Refusal):
+        if size.code != ErrorCode.INVALID_RECORD:
             return False  # the log reports it
-        _refuse(answer, found.code, found.message)
+        _refuse(answer, size.code, size.message)
     elif version < ZSTD_SINCE and records[ATTRIBUTES_LOW_BYTE] & CODEC_MASK == ZSTD:
         _refuse(answer, ErrorCode.UNSUPPORTED_COMPRESSION_TYPE, "zstd requires Produce version 7 or later")
     elif not -1 <= acks <= 1:
@@ -275,6 +284,10 @@ def _append(
     passed: bool = False,
     cold_reads: Executor | None = None,
 ) -> None:
+    """Validate and append one partition's batch, fill in `answer`, and make `pending` wait for the acks.
+
+    `passed` means that the batch has already been through the validation queue.
+    """
     if partition.internal:
         _refuse(answer, ErrorCode.INVALID_TOPIC_EXCEPTION)
         partition.count_failure(ErrorCode.INVALID_TOPIC_EXCEPTION)
@@ -339,7 +352,7 @@ def _append_transactional(
     pending: Any,
     admission: TransactionalAppend | CompletedAppend,
 ) -> AppendOutcome | None:
-    """Append a batch of a transactional request; None if it waits for verification and is appended later."""
+    """Append a transactional batch. Return None if it waits for verification and is appended later."""
 
     def decided(outcome: AppendOutcome, kept: bytes) -> None:
         _append(partition, kept, answer, acks, pending, CompletedAppend(outcome), passed=True)
@@ -361,7 +374,10 @@ def _validate(
     admission: TransactionalAppend | CompletedAppend | None,
     cold_reads: Executor | None,
 ) -> bytes | None:
-    """The records to append now; None if they are rejected, or queued and appended later."""
+    """Pass a batch through the partition's validation queue, and return the records to append now.
+
+    Return None if the batch is rejected, or is queued to be appended later.
+    """
     gate = partition.gate
     assert gate is not None
 
@@ -385,7 +401,7 @@ def _validate(
 
 
 def _error_for_version(pending: Any, partition: Partition, refusal: Refusal) -> Refusal:
-    """Use a code that the client knows: before v8 a version conflict would be an unknown error."""
+    """Report a key version conflict as POLICY_VIOLATION before v8, whose clients lack INVALID_RECORD."""
     if refusal.records and isinstance(pending, LegacyDelayedProduce) and partition.log.config.conditional:
         return refusal._replace(code=ErrorCode.POLICY_VIOLATION)
     return refusal
@@ -409,7 +425,7 @@ def _refuse(answer: PartitionProduceResponse, code: ErrorCode, message: str | No
 
 
 def _close_reason(response: ProduceResponse) -> str:
-    """The reason to close an acks=0 connection; empty if nothing failed."""
+    """Return the reason to close an acks=0 connection, or "" if no partition failed."""
     for topic in response.responses:
         for part in topic.partition_responses:
             if part.error_code:

@@ -1,4 +1,4 @@
-"""RenewDelegationToken v1-2 (KIP-48). v2: flexible.
+"""RenewDelegationToken v1-2 (KIP-48): extends a token's lifetime. v2: flexible.
 
 A token's owner or renewers may extend it, but never beyond its maximum lifetime.
 Deviations: none known.

@@ -1,4 +1,4 @@
-"""SaslAuthenticate v0-2: one message of the mechanism; v1 says how long the session lasts (KIP-368).
+"""SaslAuthenticate v0-2: carries one message of a SASL exchange. v1: the session lifetime (KIP-368).
 
 A failure is reported after `connection.failed.authentication.delay.ms`, then the connection closes.
 """
@@ -24,6 +24,7 @@ log = logging.getLogger("moldau.server")
 def sasl_authenticate(
     ctx: RequestContext, request: SaslAuthenticateRequest, version: int
 ) -> SaslAuthenticateResponse | Pending[SaslAuthenticateResponse]:
+    """Process one SASL message, and respond with the server's reply or a delayed failure."""
     authentication = ctx.authentication
     if authentication is None:
         return SaslAuthenticateResponse(ErrorCode.ILLEGAL_SASL_STATE, AFTERWARDS)
@@ -50,6 +51,7 @@ def sasl_authenticate(
 def _refuse_later(
     ctx: RequestContext, authentication: SaslAuthenticator, why: str, pending: Pending[SaslAuthenticateResponse]
 ) -> None:
+    """Report a failed login after the configured delay, and then close the connection."""
     if not authentication.over_limit:
         log.info("authentication of %s on %s failed: %s", ctx.client_host, ctx.listener_name, why)
 

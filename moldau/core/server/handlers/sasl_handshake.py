@@ -1,4 +1,4 @@
-"""SaslHandshake v0-1: v0 is followed by raw tokens, v1 by SaslAuthenticate.
+"""SaslHandshake v0-1: selects a SASL mechanism. Raw tokens follow v0, and SaslAuthenticate follows v1.
 
 Every response lists the enabled mechanisms. The connection closes after UNSUPPORTED_SASL_MECHANISM. On a listener
 without SASL the result is ILLEGAL_SASL_STATE, as in Kafka.

@@ -24,6 +24,7 @@ from moldau.core.server.share.sessions import FINAL_EPOCH, INITIAL_EPOCH
 def share_acknowledge(
     ctx: RequestContext, request: ShareAcknowledgeRequest, version: int
 ) -> ShareAcknowledgeResponse | Pending[ShareAcknowledgeResponse]:
+    """Apply a share consumer's acknowledgements, and respond once they are stored."""
     group_id, member_id = check_member(ctx, request.group_id, request.member_id)
     sessions, epoch = ctx.services.share.sessions, request.share_session_epoch
     if epoch == INITIAL_EPOCH:

@@ -35,6 +35,7 @@ UNKNOWN_PARTITIONS_MAX = 1000  # in a session; a client can hear of a partition 
 
 @handles(ShareFetchRequest)
 def share_fetch(ctx: RequestContext, request: ShareFetchRequest, version: int) -> Pending[ShareFetchResponse]:
+    """Open or resume a share session, apply its acknowledgements, and start acquiring records."""
     group_id, member_id = check_member(ctx, request.group_id, request.member_id)
     sessions, epoch = ctx.services.share.sessions, request.share_session_epoch
     acknowledges = _acknowledges(request)
@@ -66,7 +67,7 @@ def _acknowledges(request: ShareFetchRequest) -> bool:
 
 
 def _limit_reached(ctx: RequestContext, request: ShareFetchRequest) -> Pending[ShareFetchResponse]:
-    """Responds after the wait, since clients retry at once."""
+    """Reject a new share session only after the request's wait time, because clients retry at once."""
     result: Pending[ShareFetchResponse] = Pending()
     response = ShareFetchResponse(error_code=ErrorCode.SHARE_SESSION_LIMIT_REACHED)
     result.on_abandoned = ctx.services.loop.call_later(_wait_s(ctx, request), result.complete, response).cancel
@@ -79,7 +80,10 @@ def _wait_s(ctx: RequestContext, request: ShareFetchRequest) -> float:
 
 
 def _update_session(ctx: RequestContext, session: ShareSession, request: ShareFetchRequest) -> None:
-    """Raises KafkaError."""
+    """Add and remove the session's partitions as the request says.
+
+    If too many of the partitions do not exist, close the session and raise KafkaError.
+    """
     partitions, before = session.partitions, len(session.partitions)
     for topic in request.topics:
         for part in topic.partitions:
@@ -100,7 +104,10 @@ def _update_session(ctx: RequestContext, session: ShareSession, request: ShareFe
 
 
 class ShareFetch(Pending[ShareFetchResponse]):
-    """Completes when its acknowledgements are stored, and it has records or its wait is over."""
+    """One ShareFetch request in progress.
+
+    It completes once its acknowledgements are stored, and it has acquired records or its wait is over.
+    """
 
     __slots__ = ("_ctx", "_is_fetching", "_parts", "_request", "_session", "_timer", "_unconfirmed", "_watched")
 
@@ -123,6 +130,7 @@ class ShareFetch(Pending[ShareFetchResponse]):
             when_complete(result, partial(self._acknowledged, place))
 
     def start(self) -> None:
+        """Acquire the available records of the session's partitions, or wait for records if there are none."""
         ctx, session, request, wait_ms = self._ctx, self._session, self._request, self._request.max_wait_ms
         only_acknowledges = request.share_session_epoch == FINAL_EPOCH or request.is_renew_ack
         for place in () if only_acknowledges else session.partitions:
@@ -148,7 +156,10 @@ class ShareFetch(Pending[ShareFetchResponse]):
         self._end_fetch()
 
     def _acquire(self, *, is_last_try: bool) -> bool:
-        """Returns whether there are records to send."""
+        """Acquire records from the watched partitions, and return whether there are any to send.
+
+        `is_last_try` ignores the request's `min_bytes`.
+        """
         request, services = self._request, self._ctx.services
         records_left, bytes_left = request.max_records, min(request.max_bytes, services.config.fetch_max_bytes)
         if request.min_bytes > 1 and not is_last_try:
@@ -164,25 +175,28 @@ class ShareFetch(Pending[ShareFetchResponse]):
                     continue  # only a response's first batch may exceed its limit
                 demand = Demand(self._session.member_id, records_left, request.batch_size, is_strict)
                 try:
-                    found = share_partition.acquire(
+                    acquired = share_partition.acquire(
                         demand, min(bytes_left, services.share.sessions.config.read_bytes_max)
                     )
                 except KafkaError as error:
                     self._fail(place, error.code)
                     continue
-                if found is not None:
+                if acquired is not None:
                     part = self._part(place)
-                    part.error_code, (part.records, part.acquired_records) = 0, found
-                    for offsets in found[1]:
+                    part.error_code, (part.records, part.acquired_records) = 0, acquired
+                    for offsets in acquired[1]:
                         records_left -= offsets.last_offset - offsets.first_offset + 1
-                    bytes_left -= len(found[0])
-                    self._session.partitions[place] = self._session.partitions.pop(place)  # the others go first
+                    bytes_left -= len(acquired[0])
+                    self._session.partitions[place] = self._session.partitions.pop(place)  # read it last next time
                     if self._timer is None:  # the weight of a waiting response is fixed
-                        self.weight += len(found[0])
+                        self.weight += len(acquired[0])
         return records_left < request.max_records
 
     def _may_acquire(self, share_partition: SharePartition) -> bool:
-        """A leader that may have been replaced could deliver what its successor has confirmed as accepted."""
+        """Return whether this broker is still certain to lead the partition, and the client may read it.
+
+        A replaced leader could otherwise deliver records that were already accepted at its successor.
+        """
         services, partition = self._ctx.services, share_partition.partition
         if self._timer is not None and led_partition(self._ctx, share_partition.key[1:]) is not partition:
             return False
@@ -206,6 +220,7 @@ class ShareFetch(Pending[ShareFetchResponse]):
         self._respond()
 
     def _end_fetch(self) -> None:
+        """Stop acquiring records, and list the partitions that are new or had an error in the response."""
         self._stop_waiting()
         must_list = self._session.partitions
         for place in self._watched:
@@ -222,6 +237,7 @@ class ShareFetch(Pending[ShareFetchResponse]):
                 del share_partition.waiters[self]
 
     def _respond(self) -> None:
+        """Send the response if fetching has ended and all acknowledgements are confirmed."""
         if not (self._is_fetching or self._unconfirmed or self.done):
             lock_ms = self._session.group.settings.share_record_lock_duration_ms
             response = ShareFetchResponse(acquisition_lock_timeout_ms=lock_ms)

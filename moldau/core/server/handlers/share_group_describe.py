@@ -1,4 +1,4 @@
-"""ShareGroupDescribe v1: state and members of share groups, with one result per requested group.
+"""ShareGroupDescribe v1: returns the state and members of each requested share group.
 
 Deviations: results are in request order.
 """

@@ -1,7 +1,7 @@
 """ShareGroupHeartbeat v1: a member joins its share group (epoch 0), stays, or leaves (-1).
 
-Deviations: a member whose first partitions are about to be assigned gets a short heartbeat interval. One that sends its
-previous epoch gets its assignment again.
+Deviations: a member whose first partitions are about to be assigned gets a short heartbeat interval. A member that
+sends its previous epoch gets its assignment again.
 """
 
 from __future__ import annotations
@@ -27,6 +27,7 @@ from moldau.core.server.handlers.common.share_requests import check_member
 def share_group_heartbeat(
     ctx: RequestContext, request: ShareGroupHeartbeatRequest, version: int
 ) -> ShareGroupHeartbeatResponse | Pending[ShareGroupHeartbeatResponse]:
+    """Validate a share consumer's heartbeat and pass it to the group coordinator."""
     group_id, member_id = check_member(ctx, request.group_id, request.member_id)
     epoch, topics = request.member_epoch, request.subscribed_topic_names
     for is_invalid, message in (

@@ -1,4 +1,4 @@
-"""The share coordinator's APIs for other brokers, which differ only in their operation.
+"""Handles the five APIs through which other brokers access the share coordinator's state.
 
 InitializeShareGroupState v0, ReadShareGroupState v0, WriteShareGroupState v0-1, DeleteShareGroupState v0, and
 ReadShareGroupStateSummary v0-1. v1: the number of finished records, for the lag.
@@ -20,6 +20,7 @@ from moldau.core.server.dispatch.context import RequestContext
 
 
 def share_group_state(operation: StateOperation, ctx: RequestContext, request: Any, version: int) -> Any:
+    """Run a share coordinator operation for each partition of a request, and collect the results."""
     if operation is SUMMARIZE and request.wants_backup_age:
         return operation.response(backup_age_ms=ctx.services.share.backups.age_ms())
     if operation is SUMMARIZE and request.notice:

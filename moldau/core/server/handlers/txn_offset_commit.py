@@ -36,6 +36,7 @@ KNOWS_LOADING_SINCE = 2
 def txn_offset_commit(
     ctx: RequestContext, request: TxnOffsetCommitRequest, version: int
 ) -> TxnOffsetCommitResponse | Pending[TxnOffsetCommitResponse]:
+    """Commit the offsets of existing partitions as part of a transaction, and fail the rest."""
     response = TxnOffsetCommitResponse()
     offsets: list[OffsetToCommit] = []
     parts: list[TxnOffsetCommitResponsePartition] = []  # the result for each of `offsets`
@@ -58,7 +59,7 @@ def txn_offset_commit(
     if not request.group_id:
         return refused(ErrorCode.INVALID_GROUP_ID)
     if request.generation_id < 0 and ctx.group_limit_problem(request.group_id):
-        return refused(ErrorCode.GROUP_AUTHORIZATION_FAILED)  # after which a producer can abort its transaction
+        return refused(ErrorCode.GROUP_AUTHORIZATION_FAILED)  # this error lets the producer abort its transaction
     return to_response(_commit(ctx, request, offsets, version), accepted, refused)
 
 
@@ -80,14 +81,14 @@ def _commit(
         transactional=True,
     )
     committed: Pending[list[ErrorCode] | ErrorCode] = Pending()
-    here = ctx.replicas.get(*partition)
-    known = None if here is None else here.log.producers.transactions.get(caller.producer_id)
+    local = ctx.replicas.get(*partition)
+    known = None if local is None else local.log.producers.transactions.get(caller.producer_id)
 
     def let_in(answer: ErrorCode | dict[TopicPartition, ErrorCode]) -> None:
         error = answer if isinstance(answer, ErrorCode) else answer[partition]
         if error is ErrorCode.NONE and not transactions.is_open(name, caller, partition):
             error = ErrorCode.CONCURRENT_TRANSACTIONS  # it ended meanwhile
-        elif version < ADDS_SINCE and here is not None and ended_since(here.log.producers, caller, known):
+        elif version < ADDS_SINCE and local is not None and ended_since(local.log.producers, caller, known):
             error = ErrorCode.CONCURRENT_TRANSACTIONS
         if error is not ErrorCode.NONE:
             committed.complete(error)
@@ -102,6 +103,7 @@ def _commit(
 
 
 def _error_for_client(error: ErrorCode, version: int) -> ErrorCode:
+    """Translate a coordinator's error to a code that clients of this API version understand."""
     if error is ErrorCode.COORDINATOR_LOAD_IN_PROGRESS and version < KNOWS_LOADING_SINCE:
         return ErrorCode.COORDINATOR_NOT_AVAILABLE
     if error is ErrorCode.STALE_MEMBER_EPOCH:  # of a KIP-848 group, which this API does not know

@@ -1,4 +1,4 @@
-"""UpdateFeatures v0-2. v1: upgrade types, validate_only. v2: no per-feature results.
+"""UpdateFeatures v0-2: changes feature levels. v1: upgrade types, validate_only. v2: no per-feature results.
 
 All features are updated or none; responds once the change is committed. Deviations: none known.
 """
@@ -32,7 +32,7 @@ def update_features(
         results = [UpdatableFeatureResult(name, ErrorCode.NONE, "NONE") for name in names]  # as in Kafka
         return UpdateFeaturesResponse(error_message=None, results=results)
 
-    updates = [_update(each, version) for each in request.feature_updates]
+    updates = [_update(update, version) for update in request.feature_updates]
     return ctx.controller.update_features(updates, validate_only=request.validate_only).map(decided)
 
 

@@ -1,4 +1,4 @@
-"""Shared by the ACL handlers."""
+"""Validates and converts the ACLs and ACL filters in requests."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ NO_AUTHORIZER = Refusal(ErrorCode.SECURITY_DISABLED, "No Authorizer is configure
 
 
 def has_no_unknown(resource: int, pattern: int, operation: int, permission: int) -> bool:
-    """Whether no field is 0 (UNKNOWN). Kafka does not parse a request that has one."""
+    """Return whether no field of an ACL is 0 (UNKNOWN). Kafka treats such a request as malformed."""
     return 0 not in (resource, pattern, operation, permission)
 
 

@@ -1,4 +1,4 @@
-"""Shared by AlterConfigs and IncrementalAlterConfigs: where each resource is validated and applied.
+"""Validates and applies config changes for AlterConfigs and IncrementalAlterConfigs.
 
 Broker resources are first validated here, by the broker they name. Logger levels are changed here and not persisted.
 Everything else goes to the active controller, which may be another node.
@@ -43,21 +43,21 @@ ResourceResult = tuple[int, str | None, int, str]  # error code, message, resour
 def alter(
     ctx: RequestContext, request: Any, alterations: Sequence[ConfigAlteration], version: int
 ) -> Pending[list[ResourceResult]]:
-    """One result per alteration, in request order, once the changes are committed."""
+    """Validate config changes and have the controller commit them. The results are in request order."""
     validate_only = request.validate_only
     outcomes: list[AlterConfigResult] = request_problems(alterations)
     left: list[int] = []
-    for at, each in enumerate(alterations):
+    for at, alteration in enumerate(alterations):
         if outcomes[at] is None:
-            outcomes[at] = _validate_locally(ctx, each, validate_only=validate_only)
-            if outcomes[at] is None and each.resource_type in _PERSISTED:
+            outcomes[at] = _validate_locally(ctx, alteration, validate_only=validate_only)
+            if outcomes[at] is None and alteration.resource_type in _PERSISTED:
                 left.append(at)
     answer: Pending[list[ResourceResult]] = Pending()
     wanted = [alterations[at] for at in left]
 
-    def decided(found: list[AlterConfigResult] | Refusal) -> None:
+    def decided(results: list[AlterConfigResult] | Refusal) -> None:
         for index, at in enumerate(left):
-            outcomes[at] = found if isinstance(found, Refusal) else found[index]
+            outcomes[at] = results if isinstance(results, Refusal) else results[index]
             if outcomes[at] is None and not validate_only:
                 _warn_about_ignored(ctx, alterations[at])
         pairs = zip(alterations, outcomes, strict=True)
@@ -74,7 +74,7 @@ def alter(
 
 
 def _outcomes(wanted: Sequence[ConfigAlteration], response: Any) -> list[AlterConfigResult]:
-    """The outcomes from a forwarded request's response, in request order."""
+    """Extract the outcome of each config change from the controller's response, in request order."""
     outcomes: dict[tuple[int, str], AlterConfigResult] = {}
     for result in response.responses:
         refusal = Refusal(ErrorCode(result.error_code), result.error_message) if result.error_code else None
@@ -84,13 +84,19 @@ def _outcomes(wanted: Sequence[ConfigAlteration], response: Any) -> list[AlterCo
 
 
 def _validate_locally(ctx: RequestContext, alteration: ConfigAlteration, *, validate_only: bool) -> AlterConfigResult:
+    """Run the checks of a config change that need this node's settings, and return the error or None.
+
+    Logger levels are also applied here, because they are not stored in the metadata.
+    """
     kind = alteration.resource_type
     if kind == ResourceType.BROKER and (ctx.forwarded or ctx.on_controller_listener):
         return None  # the named broker has validated it, or is skipped because it may be down
     if kind == ResourceType.BROKER:
         config, view = ctx.config, ctx.config_view
-        found = dynamic_config.alteration_problem(ctx.image, alteration, view.options, config.node_id, config.log_dirs)
-        return found or dynamic_config.listener_settings_problem(ctx.image, alteration, view, ctx.services.trial)
+        problem = dynamic_config.alteration_problem(
+            ctx.image, alteration, view.options, config.node_id, config.log_dirs
+        )
+        return problem or dynamic_config.listener_settings_problem(ctx.image, alteration, view, ctx.services.trial)
     if kind == ResourceType.BROKER_LOGGER and not alteration.whole:
         refusal = dynamic_config.node_problem(alteration.name, ctx.config.node_id, "Unexpected node id. Expected")
         return refusal or log_levels.alter(alteration.changes, validate_only=validate_only)
@@ -102,7 +108,10 @@ def _validate_locally(ctx: RequestContext, alteration: ConfigAlteration, *, vali
 
 
 def _tenant_problem(ctx: RequestContext, alteration: ConfigAlteration) -> AlterConfigResult:
-    """The checks that need a node's own configuration. The client's broker and the active controller both run them."""
+    """Check a change to a tenant against this node's own settings, and return the error or None.
+
+    Both the client's broker and the active controller run these checks.
+    """
     if ctx.tenant is not None:
         return Refusal(ErrorCode.CLUSTER_AUTHORIZATION_FAILED, "Only the cluster's operators can change tenants.")
     if not is_creation(alteration) or alteration.name in ctx.image.tenants:
@@ -111,9 +120,9 @@ def _tenant_problem(ctx: RequestContext, alteration: ConfigAlteration) -> AlterC
         text = f"Tenants need an authorizer: set authorizer.class.name={STANDARD_AUTHORIZER} on every node."
         return Refusal(ErrorCode.SECURITY_DISABLED, text)
     tenant = Tenant(name=alteration.name)
-    found = [each for each in sorted(parse_super_users(ctx.config.super_users)) if tenant.own_principal(each)]
-    labels = [f"super user {each}" for each in found]
-    if not found and tenant.own_principal(ctx.principal):
+    super_users = [user for user in sorted(parse_super_users(ctx.config.super_users)) if tenant.own_principal(user)]
+    labels = [f"super user {user}" for user in super_users]
+    if not super_users and tenant.own_principal(ctx.principal):
         labels.append(f"your own principal {ctx.principal}")
     return overlap_refusal(tenant.name, labels) if labels else None
 

@@ -1,4 +1,4 @@
-"""Shared by the handlers that call a coordinator."""
+"""Helpers that turn a coordinator's results into responses."""
 
 from __future__ import annotations
 
@@ -30,12 +30,15 @@ def to_response(
 
 
 def client_host(host: str) -> str:
-    """A client's address as groups show it: Kafka stores Java's form, with a slash."""
+    """Format a client's address as Kafka stores it for group members, with a leading slash."""
     return f"/{host}"
 
 
 def named_partitions(ctx: RequestContext, partitions: Partitions) -> list[tuple[bytes, str, list[int]]]:
-    """(topic id, name, partitions) without deleted topics, and those that are no longer shared with the tenant."""
+    """Return an assignment as (topic id, name, partitions) tuples.
+
+    Deleted topics, and topics that the client's tenant can no longer access, are omitted.
+    """
     tenant, topics = ctx.tenant, ctx.image.topics_by_id
     return [
         (topic_id, topics[topic_id].name, sorted(indexes))

@@ -1,4 +1,4 @@
-"""Shared by the delegation token handlers."""
+"""Checks and helpers that the delegation token handlers share."""
 
 from __future__ import annotations
 
@@ -19,20 +19,20 @@ REQUESTER_SINCE = 3  # responses include the token's requester
 
 
 def token_request_error(ctx: RequestContext) -> ErrorCode:
-    """The error for a connection that may not use the token APIs: anonymous, or authenticated by a token."""
+    """Return an error code if the client is anonymous or logged in with a token, and NONE otherwise."""
     if ctx.principal == ANONYMOUS or ctx.by_token:
         return ErrorCode.DELEGATION_TOKEN_REQUEST_NOT_ALLOWED
     return ErrorCode.NONE
 
 
 def split_principal(principal: str) -> tuple[str, str]:
-    """`User:alice` -> its type and its name."""
+    """Split a principal such as `User:alice` into its type and name."""
     kind, _, name = principal.partition(":")
     return kind, name
 
 
 def requester(principal: str, version: int) -> tuple[str, str]:
-    """The requester's principal type and name, if this version has the fields."""
+    """Return the token requester's principal type and name, or empty strings if the version lacks them."""
     return split_principal(principal) if version >= REQUESTER_SINCE else ("", "")
 
 

@@ -69,7 +69,7 @@ def deduplicate_partitions(request: FetchRequest) -> None:
 
 
 class FetchReader:
-    """One pass over the requested partitions."""
+    """Reads the partitions of a Fetch request once, and builds the response."""
 
     __slots__ = (
         "_bytes_max",
@@ -106,7 +106,7 @@ class FetchReader:
         self._max_wait_ms = request.max_wait_ms
 
     def read(self) -> None:
-        """Fill `response`; `enough` tells whether it can be sent at once."""
+        """Read all requested partitions into `response`, and set `enough` if it can be sent at once."""
         replicas = self.ctx.services.replicas
         authorizer = self.ctx.services.authorizer
         by_id = self.version >= TOPIC_IDS_SINCE
@@ -129,7 +129,7 @@ class FetchReader:
         self.enough = failed or self.size >= self.bytes_min
 
     def readable(self, partition: LocalReplica) -> int:
-        """The offset up to which this client may read."""
+        """Return the offset up to which this client may read."""
         if self.follower >= 0:
             return -1 if self._is_throttled(partition) else partition.log.written_offset
         if self.request.isolation_level == READ_COMMITTED:
@@ -137,7 +137,7 @@ class FetchReader:
         return partition.high_watermark
 
     def may_read(self, topic: str, topic_id: bytes) -> bool:
-        """Whether the client is authorized. Call it only if there is an authorizer."""
+        """Return whether the client may read the topic. Call this only if there is an authorizer."""
         return may_read(self.ctx, topic, topic_id, follower=self.follower >= 0)
 
     @property
@@ -148,19 +148,19 @@ class FetchReader:
         return asked_ms if authentication is None else authentication.cap_wait_ms(asked_ms)
 
     def wait_for_sync(self) -> None:
-        """Let a fetch with a short wait and no data wait for the records that are being synced."""
+        """Extend the short wait of a fetch that found no data, so that it gets the records being synced."""
         in_a_hurry = self._max_wait_ms < HURRY_MS or self.bytes_min <= 0
         if in_a_hurry and not self.size:
             self._max_wait_ms, self.bytes_min = SYNC_WAIT_MS, 1
 
     def new_pass(self) -> FetchReader:
-        """A fresh pass over the same request."""
+        """Read the same request again, and return the new reader."""
         fresh = FetchReader(self.ctx, self.request, self.version)
         fresh.read()
         return fresh
 
     def measure(self, partition: LocalReplica, part: FetchPartition) -> int:
-        """The bytes that this partition alone would return now; -1 if it ends the wait."""
+        """Return how many bytes this partition would return now, or -1 if the fetch must respond at once."""
         if partition.closed:
             return -1
         answer = FetchReader(self.ctx, self.request, self.version).read_partition(partition, part)
@@ -190,7 +190,7 @@ class FetchReader:
                 responses.append(answers)
 
     def _read_topic(self, topic: FetchTopic, hosted: list[LedPartition], unknown: list[FetchableTopicResponse]) -> bool:
-        """Read one topic; return whether a partition's result ends the wait."""
+        """Read one topic, and return whether any partition's result must be sent at once."""
         answers = FetchableTopicResponse(topic.topic, topic.topic_id)
         absent: list[PartitionData] = []
         failed = False
@@ -269,7 +269,7 @@ class FetchReader:
             offset = part.fetch_offset
             if part.partition_max_bytes < 0 or self._bytes_max < 0:
                 self._bytes_max = max(self._bytes_max, 0)
-                if log.earliest_offset <= offset < upto:  # else there is nothing that it would limit
+                if log.earliest_offset <= offset < upto:  # an invalid limit matters only if there are records
                     return partition_error(partition.index, ErrorCode.UNKNOWN_SERVER_ERROR)
             elif self.size and log.earliest_offset <= offset <= log.end_offset:
                 return answer
@@ -280,11 +280,11 @@ class FetchReader:
                 return remote
             offset = log.start_offset
         try:
-            found = log.read(offset, bytes_max, upto=upto, at_least_one=not self.size)
-            if isolated and isinstance(found, FileSlice):
+            records = log.read(offset, bytes_max, upto=upto, at_least_one=not self.size)
+            if isolated and isinstance(records, FileSlice):
                 answer.aborted_transactions = [
                     AbortedTransaction(entry.producer_id, entry.first_offset)
-                    for entry in collect_aborted_transactions(log, offset, found, upto)
+                    for entry in collect_aborted_transactions(log, offset, records, upto)
                 ]
         except CorruptData as error:
             logger.error("%s-%d cannot be read: %s", partition.topic, partition.index, error)
@@ -295,18 +295,21 @@ class FetchReader:
             if not isinstance(error, OSError) or error.errno == errno.EIO:  # not a lack of descriptors or memory
                 log.mark_damaged(f"it cannot be read: {error}")
             return partition_error(partition.index, ErrorCode.KAFKA_STORAGE_ERROR)
-        if found is None:
+        if records is None:
             if high_watermark <= part.fetch_offset < log.written_offset and not (isolated and producers.unstable):
                 self.syncing = True
             return answer
-        if isinstance(found, Refusal):
-            return partition_error(partition.index, found.code)
-        answer.records = found
-        self.size += len(found)
+        if isinstance(records, Refusal):
+            return partition_error(partition.index, records.code)
+        answer.records = records
+        self.size += len(records)
         return answer
 
     def _may_be_remote(self, partition: LocalReplica, offset: int) -> bool:
-        """Whether an empty tiered log may yet continue records in the bucket, so that its answer would mislead."""
+        """Return whether an empty tiered log may have remote records that it has not found yet.
+
+        A normal response would then mislead the reader about where the log ends.
+        """
         if not isinstance(partition, Partition):
             return self.follower < 0 and offset > 0
         return partition.log.is_searching and (self.follower < 0 or offset > 0)
@@ -314,31 +317,37 @@ class FetchReader:
     def _read_remote(
         self, partition: LocalReplica, offset: int, bytes_max: int, answer: PartitionData
     ) -> PartitionData | None:
-        """The result for an offset that is only in remote storage; None if the next record is local all the same."""
+        """Read an offset below the local log from remote storage, or wait for its download.
+
+        Return None if the next existing record is in the local log after all.
+        """
         if self.follower >= 0:
             return partition_error(partition.index, ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE)
         remote = partition.log.remote
         if remote is None:  # the replica's task is about to start
             return answer
         try:
-            found = remote.read(offset, bytes_max, at_least_one=not self.size)
+            result = remote.read(offset, bytes_max, at_least_one=not self.size)
         except NotCached:
             remote.wait(partition.notify_fetchers)
             self.syncing = True
             return answer
         except KafkaError as error:
             return partition_error(partition.index, error.code)
-        if found is not None and found.piece is not None:
-            answer.records = found.piece
-            self.size += len(found.piece)
+        if result is not None and result.piece is not None:
+            answer.records = result.piece
+            self.size += len(result.piece)
             if answer.aborted_transactions is not None:
                 answer.aborted_transactions = [
-                    AbortedTransaction(entry.producer_id, entry.first_offset) for entry in found.aborted
+                    AbortedTransaction(entry.producer_id, entry.first_offset) for entry in result.aborted
                 ]
-        return None if found is None else answer
+        return None if result is None else answer
 
     def _would_spread_damage(self, partition: LocalReplica, damage: Damage, offset: int) -> bool:
-        """Whether the reader would skip, or truncate, records that are missing here and that another replica has."""
+        """Return whether serving this offset would make the reader lose records that another replica has.
+
+        A consumer would skip the records that are missing here, and a follower would skip or truncate them.
+        """
         if damage.kind is DamageKind.CORRUPT:
             return False  # the read itself stops at the broken batch
         if damage.kind is DamageKind.TAIL:
@@ -350,14 +359,17 @@ class FetchReader:
         return damage.start <= offset < damage.end
 
     def _early_result(self, partition: LocalReplica, part: FetchPartition) -> PartitionData | None:
-        """An early result: an error for an unknown follower, or a preferred read replica for a consumer."""
+        """Record a follower's offset or choose a consumer's replica, before a partition is read.
+
+        Return a result if no records are to be read: an error for the follower, or a preferred read replica.
+        """
         if self.follower < 0:
             return self._preferred_read_replica(partition, part) if self.request.rack_id else None
         unknown = self._record_follower_offset(partition, part)
         return None if unknown is None else partition_error(partition.index, unknown)
 
     def _is_throttled(self, partition: LocalReplica) -> bool:
-        """Whether a follower gets nothing for now, since its replica is throttled."""
+        """Return whether the replication throttle currently withholds this partition from the follower."""
         peers = self.ctx.services.replicas.peers
         throttle = None if peers is None else peers.throttle_of(partition, self.follower)
         return throttle is not None and throttle.exceeded(self.ctx.services.replicas.now_ms)
@@ -370,7 +382,7 @@ class FetchReader:
             throttle.record(size, self.ctx.services.replicas.now_ms)
 
     def _preferred_read_replica(self, partition: LocalReplica, part: FetchPartition) -> PartitionData | None:
-        """Send a consumer to a replica in its rack, if there is one that has what it wants (KIP-392)."""
+        """Redirect a consumer to a replica in its rack that has the fetch offset, if there is one (KIP-392)."""
         peers = self.ctx.services.replicas.peers
         assert peers is not None
         replica = peers.preferred_read_replica(partition, self.request.rack_id, part.fetch_offset)
@@ -387,10 +399,10 @@ class FetchReader:
         )
 
     def _record_follower_offset(self, partition: LocalReplica, part: FetchPartition) -> ErrorCode | None:
-        """Record a follower's fetch offset; an error if that broker is not a replica of the partition."""
+        """Record a follower's fetch offset. Return an error code if the follower may not fetch from here."""
         in_sync = partition.in_sync
         if not isinstance(partition, Partition) or in_sync is None or self.follower not in in_sync.followers:
-            # It may know a newer assignment than we do.
+            # The follower may know a newer assignment than this broker does.
             known = part.current_leader_epoch == UNCHECKED
             return ErrorCode.NOT_LEADER_OR_FOLLOWER if known else ErrorCode.UNKNOWN_LEADER_EPOCH
         log, offset = partition.log, part.fetch_offset
@@ -407,11 +419,12 @@ class FetchReader:
             if epoch == part.last_fetched_epoch and offset <= end_offset:  # else its log has diverged
                 broker_epoch = self.request.replica_state.replica_epoch
                 partition.fetched_by(self.follower, broker_epoch, offset, part.log_start_offset)
-        elif log.written_offset < offset <= log.end_offset:  # both had it from the last leader
+        elif log.written_offset < offset <= log.end_offset:  # both replicas got it from the previous leader
             self.offset_unrecorded = True
         return None
 
     def _wrong_epoch(self, partition: LocalReplica, epoch: int) -> PartitionData:
+        """Return the error result for a fetch with a different leader epoch than the partition's."""
         if epoch > partition.leader_epoch:
             return partition_error(partition.index, ErrorCode.UNKNOWN_LEADER_EPOCH)
         answer = partition_error(partition.index, ErrorCode.FENCED_LEADER_EPOCH)
@@ -419,7 +432,7 @@ class FetchReader:
         return answer
 
     def follower_replica(self, topic: str, topic_id: bytes, index: int) -> LocalReplica | None:
-        """The local follower replica of the partition, which consumers may fetch from (KIP-392)."""
+        """Return the local follower replica if this consumer may fetch from it (KIP-392), and None otherwise."""
         followed = self.ctx.services.replicas.followed
         if not followed or self.follower >= 0 or self.version < RACK_SINCE:
             return None
@@ -429,13 +442,13 @@ class FetchReader:
         return followed.get((topic_id, index))
 
     def not_leader(self, topic: str, topic_id: bytes, index: int) -> PartitionData:
-        """The result for a partition that this broker does not lead."""
+        """Return the result for a partition that this broker does not lead."""
         answer = partition_error(index, ErrorCode.NOT_LEADER_OR_FOLLOWER)
         self._hint(answer, self.ctx.leader_of(topic, topic_id, index))
         return answer
 
     def _hint(self, answer: PartitionData, leader: tuple[int, int]) -> None:
-        """Add the current leader and its endpoint (KIP-951)."""
+        """Add the current leader and its address to an error result (KIP-951)."""
         if self.version < LEADER_HINT_SINCE:
             return
         answer.current_leader = LeaderIdAndEpoch(*leader)
@@ -454,7 +467,7 @@ class DelayedFetch(Pending[FetchResponse]):
     def __init__(
         self, reading: FetchReader, loop: asyncio.AbstractEventLoop, finish: Callable[[FetchReader], None] | None
     ) -> None:
-        """`finish` is called with the last pass, before its response is sent."""
+        """Start waiting. `finish` is called with the final reader, just before the response is sent."""
         super().__init__(self._leave)
         self._finish = finish
         self.weight += WEIGHT_EACH * sum(len(topic.partitions) for topic in reading.response.responses)
@@ -474,7 +487,7 @@ class DelayedFetch(Pending[FetchResponse]):
         self._timer = loop.call_later(reading.wait_ms / 1000, self._answer)
 
     def advanced(self, partition: LocalReplica) -> None:
-        """The readable range of `partition` has changed."""
+        """React to a change in a partition's readable range: respond now, or schedule a size check."""
         if self.done:
             return
         if not self._needs_min_bytes:
@@ -487,9 +500,10 @@ class DelayedFetch(Pending[FetchResponse]):
             self._look = self._loop.call_later(LOOK_INTERVAL_S, self._recheck)
 
     def committed(self) -> None:
-        """Nothing to do: without a session every response contains the high watermark."""
+        """Ignore a new high watermark, because every response without a session contains it anyway."""
 
     def _recheck(self) -> None:
+        """Measure the partitions that changed, and respond if `min_bytes` is reached or a read fails."""
         self._look = None
         reading, sizes = self._reading, self._sizes
         moved, self._moved = self._moved, {}
@@ -503,7 +517,7 @@ class DelayedFetch(Pending[FetchResponse]):
             self._answer()
 
     def _answer(self) -> None:
-        """Respond: there is enough data, an error, or the wait is over."""
+        """Stop waiting, read all partitions again, and send the response."""
         if not self.done:
             self._leave()
             reading = self._reading.new_pass()
@@ -512,6 +526,7 @@ class DelayedFetch(Pending[FetchResponse]):
             self.complete(reading.response)
 
     def _leave(self) -> None:
+        """Cancel the timers and stop watching the partitions."""
         self._timer.cancel()
         if self._look is not None:
             self._look.cancel()
@@ -520,13 +535,13 @@ class DelayedFetch(Pending[FetchResponse]):
 
 
 def ends_wait(partition: LocalReplica, part: FetchPartition) -> bool:
-    """Whether a partition fails now that was fine when the wait began."""
+    """Return whether a waiting fetch must end because the partition closed, failed or changed its epoch."""
     epoch = part.current_leader_epoch
     return partition.closed or partition.log.offline or epoch not in (UNCHECKED, partition.leader_epoch)
 
 
 def must_respond(answer: PartitionData) -> bool:
-    """Whether this result must be sent at once, whatever max_wait_ms is."""
+    """Return whether this result must be sent at once, regardless of max_wait_ms."""
     return bool(answer.error_code or answer.diverging_epoch.epoch >= 0 or answer.preferred_read_replica >= 0)
 
 

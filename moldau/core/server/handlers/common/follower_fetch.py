@@ -37,7 +37,10 @@ COPY_MAX = 64 * KIB  # bytes of records to copy into the response; larger ones a
 def try_follower_fast_path(
     ctx: RequestContext, request: SinglePartitionFetch, version: int
 ) -> DelayedFollowerFetch | None:
-    """Park the fetch until the next records arrive; None, with nothing changed, if it needs the general path."""
+    """Park a caught-up follower's fetch until the next records arrive.
+
+    Return None, without changing anything, if the fetch needs the general path.
+    """
     services = ctx.services
     sessions = services.fetch_sessions
     session = sessions.resume(request.session_id, request.session_epoch, by_id=True)
@@ -74,13 +77,13 @@ def try_follower_fast_path(
 
 
 def _is_only_due(session: FetchSession, part: SessionPartition) -> bool:
-    """Whether no other partition of the session has changes."""
+    """Return whether no other partition of the fetch session has changes."""
     due = session.due
     return not due or (len(due) == 1 and part in due)
 
 
 def _is_plain(partition: LocalReplica | None, leader_epoch: int) -> bool:
-    """Whether this broker leads the partition in that epoch, and nothing blocks its followers."""
+    """Return whether this broker leads the partition in that epoch, and nothing blocks its followers."""
     return (
         type(partition) is Partition
         and partition.leader_epoch == leader_epoch
@@ -93,7 +96,7 @@ def _is_plain(partition: LocalReplica | None, leader_epoch: int) -> bool:
 
 
 class DelayedFollowerFetch(DelayedIncrementalFetch):
-    """A follower that waits for the next records of one partition."""
+    """A follower's fetch that waits for the next records of one partition."""
 
     __slots__ = ("_ctx", "_part", "_request", "_version", "deadline_ms")
 
@@ -126,6 +129,7 @@ class DelayedFollowerFetch(DelayedIncrementalFetch):
             session.waiter = None
 
     def moved(self, part: SessionPartition) -> None:
+        """Send new records at once if waiting for more has not paid off recently. Otherwise act as usual."""
         session = self._session
         if session.alone >= ALONE_MAX and session.alone % ALONE_TRIES and not self._gathering:
             answer = self._records()
@@ -142,6 +146,7 @@ class DelayedFollowerFetch(DelayedIncrementalFetch):
         return self._reading().readable(partition)
 
     def _read(self) -> FetchResponse | SinglePartitionFetchResponse:
+        """Build the response on the fast path if possible, and otherwise with the general reader."""
         answer = self._records()
         if answer is None:
             looked = IncrementalFetchReader(self._reading(), self._session)
@@ -153,7 +158,7 @@ class DelayedFollowerFetch(DelayedIncrementalFetch):
         return FetchReader(self._ctx, self._request.whole(), self._version)
 
     def _records(self) -> SinglePartitionFetchResponse | None:
-        """The response, if it consists only of new records."""
+        """Return a response with the partition's new records, or None if the general path is needed."""
         session, part = self._session, self._part
         partition, asked = part.partition, part.asked
         if not _is_only_due(session, part) or not _is_plain(partition, asked.current_leader_epoch):
@@ -170,30 +175,34 @@ class DelayedFollowerFetch(DelayedIncrementalFetch):
 
 
 def _records_from(log: PartitionLog, offset: int, bytes_max: int) -> Sequence[Buffer] | None:
-    """The records written from `offset` on; None unless they are small and can be read at once."""
+    """Return the records from `offset` on, or None if they are too large or cannot be read at once."""
     newest = log.last_write_from(offset)
     if newest is not None and sum(map(len, newest)) <= bytes_max:
         return newest
     try:
-        found = log.read(offset, bytes_max, upto=log.written_offset, at_least_one=True)
-        if not isinstance(found, FileSlice):
+        records = log.read(offset, bytes_max, upto=log.written_offset, at_least_one=True)
+        if not isinstance(records, FileSlice):
             return None
         try:
-            return None if len(found) > COPY_MAX or found.unverified is not None else (found.read(),)
+            return None if len(records) > COPY_MAX or records.unverified is not None else (records.read(),)
         finally:
-            found.release()
+            records.release()
     except (OSError, CorruptData):
         return None  # the general path hits the same error and reports it
 
 
 def _set_timer(ctx: RequestContext, session: FetchSession, at_ms: int) -> None:
-    """Set the session's timer. Its fetches usually complete early, so they share one that is re-armed as it fires."""
+    """Set the timer that ends the wait of a follower's fetch at `at_ms`.
+
+    Most fetches complete early, so a session's fetches share one timer, which is set again when it fires.
+    """
     session.timer_due_ms = at_ms
     wait_ms = at_ms - ctx.services.replicas.now_ms
     ctx.services.loop.call_later(max(wait_ms, 1) / 1000, _on_timer, ctx, session, at_ms)
 
 
 def _on_timer(ctx: RequestContext, session: FetchSession, at_ms: int) -> None:
+    """End the session's waiting fetch if its deadline has passed, or set the timer for that deadline."""
     if session.timer_due_ms != at_ms:
         return  # an earlier time was set since
     session.timer_due_ms = 0

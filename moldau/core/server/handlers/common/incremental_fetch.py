@@ -45,7 +45,7 @@ WEIGHT_DUE = 200  # bytes of memory that one due partition of a waiting request 
 
 
 def fetch_in_session(ctx: RequestContext, request: FetchRequest, version: int) -> Any:
-    """The response, or None if the request is to be handled as a full fetch."""
+    """Serve a Fetch in its incremental session. Return None if it must be handled as a full fetch."""
     sessions = ctx.services.fetch_sessions
     epoch = request.session_epoch
     if epoch in (FULL_EPOCH, FINAL_EPOCH):
@@ -60,12 +60,12 @@ def fetch_in_session(ctx: RequestContext, request: FetchRequest, version: int) -
     if not isinstance(session, FetchSession):
         return FetchResponse(error_code=session)
     if session.waiter is not None and session.follower >= 0:
-        session.waiter.answer()  # it follows more partitions now, and expects its responses in order
+        session.waiter.answer()  # the follower added partitions, and expects its responses in order
     elif session.waiter is not None:
         session.waiter.replaced()
     now_ms = ctx.services.replicas.now_ms
     if not sessions.update(session, request.topics, request.forgotten_topics_data, now_ms):
-        # An emptied session ends. One that grew too large starts over, if the cache has room.
+        # A session without partitions ends. A session that grew too large starts over, if the cache has room.
         return FetchResponse(error_code=ErrorCode.FETCH_SESSION_ID_NOT_FOUND) if session.partitions else None
     session.epoch = next_epoch(epoch)
     session.set_follower_epoch(request.replica_state.replica_epoch)
@@ -107,7 +107,7 @@ def _name_of(ctx: RequestContext, topic_id: bytes) -> str:
 
 
 class IncrementalFetchReader:
-    """One pass over the due partitions of a session."""
+    """Reads the due partitions of a fetch session, which are those that changed or were requested."""
 
     __slots__ = ("answers", "enough", "reading", "session")
 
@@ -118,9 +118,9 @@ class IncrementalFetchReader:
         self.enough = False
 
     def look(self) -> None:
-        """Read the due partitions; `enough` tells whether the response can be sent at once."""
+        """Read the session's changed or requested partitions, and set `enough` if no wait is needed."""
         session, reading, answers = self.session, self.reading, self.answers
-        # These affect every partition, not only the due ones.
+        # A different follower id or an invalid size limit affects every partition, so all become due.
         if reading.follower != session.follower or reading.request.max_bytes < 0:
             session.due = dict.fromkeys(session.partitions.values())
         unknown: list[tuple[SessionPartition, PartitionData]] = []
@@ -146,7 +146,7 @@ class IncrementalFetchReader:
         answers += unknown
         if reading.syncing:
             reading.wait_for_sync()
-        if reading.offset_unrecorded:  # the follower does not name it again
+        if reading.offset_unrecorded:  # the follower will not send that offset again
             session.invalidate_offsets()
         self.enough = failed or reading.size >= reading.bytes_min or len(unknown) == len(session.partitions)
 
@@ -166,7 +166,7 @@ class IncrementalFetchReader:
         return response
 
     def new_pass(self) -> IncrementalFetchReader:
-        """A fresh pass over the same session."""
+        """Read the same session again, and return the new reader."""
         reading = self.reading
         fresh = IncrementalFetchReader(FetchReader(reading.ctx, reading.request, reading.version), self.session)
         fresh.look()
@@ -180,7 +180,7 @@ class IncrementalFetchReader:
         self.answers = []
 
     def _find(self, part: SessionPartition) -> tuple[bool, PartitionData]:
-        """Look up a partition that was missing or closed; return whether it is known, and its result."""
+        """Look up and read a partition that was missing or closed. Return whether it exists, and its result."""
         reading, index = self.reading, part.asked.partition
         replicas = reading.ctx.services.replicas
         part.partition = None
@@ -245,6 +245,7 @@ class DelayedIncrementalFetch(Pending[FetchResponse | SinglePartitionFetchRespon
         self._timer = loop.call_later(reading.wait_ms / 1000, self.answer)
 
     def moved(self, part: SessionPartition) -> None:
+        """React to a change in one partition: respond, wait briefly for more records, or keep waiting."""
         if not self._needs_min_bytes:
             partition, asked = part.partition, part.asked
             if ends_wait(partition, asked):
@@ -272,8 +273,8 @@ class DelayedIncrementalFetch(Pending[FetchResponse | SinglePartitionFetchRespon
     def _gather(self, log: PartitionLog, first_end: int, turns: int) -> None:
         """Respond to a follower once no more records are waiting to be written.
 
-        A response costs three nodes more than the records in it, so batching helps with concurrent producers. A single
-        producer would only be delayed: see `ALONE_MAX`.
+        Each response has a high fixed cost on the leader and its followers, so batching helps with concurrent
+        producers. It would only delay a single producer, so it stops after `ALONE_MAX` useless waits.
         """
         if turns and log.end_offset > log.written_offset:
             self._loop.call_soon(self._gather, log, first_end, turns - 1)
@@ -283,6 +284,7 @@ class DelayedIncrementalFetch(Pending[FetchResponse | SinglePartitionFetchRespon
             self.answer()
 
     def _recheck(self) -> None:
+        """Measure the partitions that changed, and respond if `min_bytes` is reached or a read fails."""
         self._look = None
         reading, sizes = self._looked.reading, self._sizes
         moved, self._moved = self._moved, {}
@@ -297,12 +299,13 @@ class DelayedIncrementalFetch(Pending[FetchResponse | SinglePartitionFetchRespon
             self.answer()
 
     def replaced(self) -> None:
+        """Fail this waiting fetch, because a newer fetch has arrived in the same session."""
         self._leave()
         code, session_id = ErrorCode.INVALID_FETCH_SESSION_EPOCH, self._session.id
         self.complete(FetchResponse(error_code=code, session_id=session_id))
 
     def answer(self) -> None:
-        """Respond: there is enough data, an error, the wait is over, or the session ends."""
+        """Stop waiting and send the response with whatever is available now."""
         if not self.done:
             self._leave()
             self.complete(self._read())
@@ -314,6 +317,7 @@ class DelayedIncrementalFetch(Pending[FetchResponse | SinglePartitionFetchRespon
         return self._looked.new_pass().finish()
 
     def _leave(self) -> None:
+        """Cancel the timers and detach from the session."""
         self._timer.cancel()
         if self._look is not None:
             self._look.cancel()

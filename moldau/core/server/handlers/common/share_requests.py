@@ -1,4 +1,4 @@
-"""Shared by the handlers of share groups: the checks of a request, and the acknowledgements that it carries."""
+"""Validates share group requests, applies their acknowledgements, and builds their responses."""
 
 from __future__ import annotations
 
@@ -32,14 +32,14 @@ def is_enabled(ctx: RequestContext) -> bool:
 
 
 def group_problem(ctx: RequestContext, group_id: str) -> Refusal | None:
-    """For the requests of admin clients."""
+    """Return an error if share groups are disabled or an admin request has an empty group id."""
     if not is_enabled(ctx):
         return DISABLED
     return None if group_id else INVALID_GROUP_ID
 
 
 def check_member(ctx: RequestContext, group_id: str | None, member_id: str | None) -> tuple[str, str]:
-    """Return both ids. Raises KafkaError."""
+    """Return the group id and member id. Raise KafkaError if they are invalid or share groups are off."""
     if not is_enabled(ctx):
         raise KafkaError(DISABLED.code, DISABLED.message)
     if group_id is None or not member_id or len(member_id) > MEMBER_ID_MAX:
@@ -48,7 +48,10 @@ def check_member(ctx: RequestContext, group_id: str | None, member_id: str | Non
 
 
 def led_partition(ctx: RequestContext, place: TopicIdPartition) -> Partition | ErrorCode:
-    """A partition that this broker leads and the client may read. Checked on each use, since sessions last long."""
+    """Return the partition if this broker leads it and the client may read it, or else an error code.
+
+    This is checked on each use, because share sessions last long.
+    """
     topic_id, index = place
     services = ctx.services
     hosted = services.replicas.by_id.get(topic_id)
@@ -67,7 +70,7 @@ def led_partition(ctx: RequestContext, place: TopicIdPartition) -> Partition | E
 def acknowledge(
     ctx: RequestContext, session: ShareSession, request: ShareFetchRequest | ShareAcknowledgeRequest
 ) -> dict[TopicIdPartition, Refusal | Pending[Refusal]]:
-    """Apply a request's acknowledgements. Returns CONFIRMED or an error by partition."""
+    """Apply a request's acknowledgements, and return CONFIRMED or an error by partition."""
     listed: dict[TopicIdPartition, list[Acknowledgement]] = {}
     for topic in request.topics:
         for part in topic.partitions:
@@ -92,6 +95,7 @@ def acknowledge(
 
 
 def _is_valid(batches: Sequence[Acknowledgement], highest_type: int) -> bool:
+    """Return whether acknowledgement batches are in offset order and have valid types."""
     previous = -1
     for batch in batches:
         first, last, types = batch.first_offset, batch.last_offset, batch.acknowledge_types
@@ -106,7 +110,7 @@ def _is_valid(batches: Sequence[Acknowledgement], highest_type: int) -> bool:
 def fill_response(
     ctx: RequestContext, response: Any, parts: dict[TopicIdPartition, Any], topic_type: type[Any]
 ) -> None:
-    """Add the partitions' results by topic. Those that have moved name their leader."""
+    """Add partition results to a response, grouped by topic, with the new leader of any moved partition."""
     topics: dict[bytes, Any] = {}
     leaders: set[int] = set()
     for (topic_id, index), part in parts.items():

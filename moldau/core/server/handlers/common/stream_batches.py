@@ -1,7 +1,7 @@
-"""Reads the batches that hold given offsets, wherever they are in a log.
+"""Reads the batches that contain given offsets, which may be scattered over a log.
 
-Every batch is verified as it is read: its checksum, and that its offset continues the batches before it. That replaces
-the verification of old segments by ranges, which would read far more than a scattered stream needs.
+Each batch is verified as it is read: its checksum must match, and its offset must continue the previous batch. The
+usual verification of old segments works on whole ranges, and would read far more than these batches.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from moldau.core.net.send_queue import is_cached
 from moldau.core.protocol.batch import CRC_FROM, HEADER, HEADER_SIZE, LENGTH_FROM, MAGIC, checksum
 
 SEGMENTS_MAX = 16  # each is held open until the read ends
-WINDOW = 8 * KIB  # the usual distance between two index entries, and a batch
+WINDOW = 8 * KIB  # covers the usual distance between two index entries, plus one batch
 PAGE_ENTRIES = 512
 SCAN_ON_LOOP_MAX = 256 * KIB
 
@@ -31,10 +31,16 @@ class WouldBlock(Exception):
 
 
 class BatchRead:
-    """Create and `release` it on the loop; `run` it on any thread. `done` counts the offsets that were read."""
+    """Reads the batches that contain a list of offsets. `done` counts the offsets read so far.
+
+    Create and `release` it on the event loop. `run` may be called on any thread.
+    """
 
     def __init__(self, offsets: Iterable[tuple[LogReader, int]], bytes_max: int) -> None:
-        """Each offset comes with the log or the downloaded chunk in which it is written. Raises OSError."""
+        """Open the segments and look up the index entries, which can raise OSError.
+
+        Each offset is paired with the log or downloaded chunk that contains it.
+        """
         self.done = 0
         self._bytes_left = bytes_max
         self._batches: dict[int, bytes] = {}  # by base offset
@@ -54,7 +60,10 @@ class BatchRead:
             raise
 
     def run(self, *, may_block: bool) -> None:
-        """Read in the given order until the size limit; always one batch. Raises WouldBlock, CorruptData, OSError."""
+        """Read batches in the given order up to the size limit, but at least one batch.
+
+        Raise WouldBlock if a read would block and `may_block` is false. A failed read raises CorruptData or OSError.
+        """
         for reader, entry, offset in self._wanted[self.done :]:
             base_offset, batch = reader.batch_at(offset, entry, may_block)
             if base_offset not in self._batches:
@@ -65,7 +74,7 @@ class BatchRead:
             self.done += 1
 
     def records(self) -> bytes:
-        """The batches in offset order, each once."""
+        """Return the batches that were read, in offset order and without duplicates."""
         return b"".join([self._batches[offset] for offset in sorted(self._batches)])
 
     def release(self) -> None:
@@ -74,7 +83,7 @@ class BatchRead:
 
 
 class _SegmentReader:
-    """One segment as it was when the read began. Only `batch_at` may be called on another thread."""
+    """Reads batches from a segment as it was at the start. Only `batch_at` may run on another thread."""
 
     def __init__(self, log: LogReader, segment: LogSegment) -> None:
         self._files = log.files
@@ -97,7 +106,10 @@ class _SegmentReader:
             self._files.close(self._index_handle)
 
     def index_entry(self, index: OffsetIndex, offset: int) -> IndexEntry | None:
-        """As `index.floor`, but many lookups share one open file and its pages."""
+        """Return the last index entry at or before `offset`.
+
+        Unlike `index.floor`, this reuses one open file and its pages for many lookups.
+        """
         count, last = index.flushed, index.last
         if last is not None and last[0] <= offset:
             return last
@@ -111,19 +123,20 @@ class _SegmentReader:
         return self._base_offset + relative, position
 
     def _entry(self, number: int) -> tuple[int, ...]:
+        """Return the relative offset and position of an index entry, reading its page if necessary."""
         page_number, within = divmod(number, PAGE_ENTRIES)
         page = self._pages.get(page_number)
         if page is None:
             if self._index_handle is None:
                 self._index_handle = self._files.open_read(self._index_path)
             size = PAGE_ENTRIES * _ENTRY.size
-            # The entries that a truncated file lacks do not match the log, and are ignored for that.
+            # Pad a truncated index. The padded entries do not match the log, so they are ignored later.
             page = self._files.pread(self._index_handle, size, page_number * size).ljust(size, b"\x7f")
             self._pages[page_number] = page
         return _ENTRY.unpack_from(page, within * _ENTRY.size)
 
     def batch_at(self, offset: int, entry: IndexEntry | None, may_block: bool) -> tuple[int, bytes]:
-        """The base offset and the bytes of the batch that holds `offset`."""
+        """Find and verify the batch that contains `offset`, and return its base offset and bytes."""
         base_offset, next_offset, batch = self._latest
         if base_offset <= offset < next_offset:
             return base_offset, batch
@@ -150,7 +163,10 @@ class _SegmentReader:
         return header[BASE_OFFSET], batch
 
     def _scan_start(self, entry: IndexEntry | None, may_block: bool) -> tuple[int, int]:
-        """A position and its base offset. An index entry that does not match the log is ignored."""
+        """Return the file position and base offset at which to start scanning for a batch.
+
+        Without an index entry that matches the log, the scan starts at the beginning of the segment.
+        """
         if entry is not None:
             header = self._header(entry[1], may_block)
             if header is not None and header[BASE_OFFSET] + header[LAST_OFFSET_DELTA] == entry[0]:
@@ -158,6 +174,7 @@ class _SegmentReader:
         return 0, self._base_offset
 
     def _header(self, position: int, may_block: bool) -> tuple[int, ...] | None:
+        """Return the batch header at a file position, or None if there is no plausible header."""
         if not 0 <= position <= self._size - HEADER_SIZE:
             return None
         start = self._load(position, HEADER_SIZE, may_block)
@@ -166,7 +183,7 @@ class _SegmentReader:
         return header if fits and header[MAGIC_BYTE] == MAGIC and header[LAST_OFFSET_DELTA] >= 0 else None
 
     def _load(self, position: int, size: int, may_block: bool) -> int:
-        """Make the window cover these bytes, and return where they start in it."""
+        """Load a range of the file into the read buffer if needed, and return its start in that buffer."""
         start = position - self._window_start
         if start >= 0 and start + size <= len(self._window):
             return start

@@ -1,14 +1,17 @@
-"""A Fetch with `stream_queries`: reads single streams of one partition of a conditional topic. Not in Apache Kafka.
+"""Serves a Fetch with `stream_queries`, which reads individual event streams from one partition.
 
-All queries are looked up at one moment, at the log end. The response waits until the high watermark has passed what
-they found. So it has everything that was acknowledged, even while a new leader's high watermark lags, and nothing that
-can be lost. A stream that an open transaction has written is waited for, and then all queries are looked up again.
+This extension for conditional topics does not exist in Apache Kafka.
 
-A query whose wait expires gets an error of its own. Queries beyond the limits of one request get no result.
+All queries are looked up at one moment, at the log end. The response then waits until the high watermark has passed the
+records found. It therefore contains every acknowledged record, even while a new leader's high watermark lags, and no
+record that can be lost. If an open transaction has written to a stream, the request waits for the transaction and
+repeats all lookups.
 
-On a tiered topic, a query gets its first batches as far as they are local or downloaded. If the first one is neither,
-the query gets OFFSET_MOVED_TO_TIERED_STORAGE, or the error of the download, so it never delays the other queries. A
-request that may wait does so for the download of its first batch.
+A query whose wait expires gets its own error. Queries beyond the limits of one request get no result.
+
+On a tiered topic, a query returns batches until it reaches a batch that is neither local nor downloaded. If that is its
+first batch, the query gets OFFSET_MOVED_TO_TIERED_STORAGE or the download's error, and does not delay the other
+queries. A request that is allowed to wait waits only for the download of its very first batch.
 """
 
 from __future__ import annotations
@@ -45,14 +48,15 @@ from moldau.core.server.handlers.common.stream_batches import BatchRead, WouldBl
 
 logger = logging.getLogger("moldau.server")
 
-COMMIT_WAIT_MS = 100  # how long even a request that may not wait is given for a sync and replication
+COMMIT_WAIT_MS = 100  # the minimum wait for a sync and replication, even if max_wait_ms is 0
 BATCHES_ON_LOOP_MAX = 64
 WEIGHT_EACH = 400  # bytes of memory for a query, or for the location of a batch
-# The memory for a response is reserved when its request starts to wait, so a waiting one gets little.
+# A response's memory is reserved when its request starts to wait, so waiting requests get a low size limit.
 BYTES_AFTER_WAIT = 32 * KIB
 
 
 def fetch_streams(ctx: RequestContext, request: FetchRequest, version: int) -> FetchResponse | Pending[FetchResponse]:
+    """Serve a Fetch that reads individual event streams from one partition."""
     if not _is_valid(request):
         return FetchResponse(error_code=ErrorCode.INVALID_REQUEST)
     partition = _led_partition(ctx, request, version)
@@ -64,6 +68,7 @@ def fetch_streams(ctx: RequestContext, request: FetchRequest, version: int) -> F
 
 
 def _is_valid(request: FetchRequest) -> bool:
+    """Return whether a stream fetch is from a consumer, has one partition, no session and valid queries."""
     return (
         len(request.topics) == 1
         and len(request.topics[0].partitions) == 1
@@ -75,6 +80,10 @@ def _is_valid(request: FetchRequest) -> bool:
 
 
 def _led_partition(ctx: RequestContext, request: FetchRequest, version: int) -> Partition | ErrorCode:
+    """Return the requested partition if the client may read it and this broker surely leads it.
+
+    Otherwise return an error code.
+    """
     (topic,), replicas = request.topics, ctx.services.replicas
     if ctx.services.authorizer is not None and not may_read(ctx, topic.topic, topic.topic_id):
         return DENIED
@@ -98,7 +107,7 @@ def _response(request: FetchRequest, data: PartitionData, results: list[StreamRe
 
 
 class StreamFetch(Pending[FetchResponse]):
-    """Looks up, waits, reads and responds."""
+    """One fetch of event streams: locates their batches, waits until they are committed, and reads them."""
 
     __slots__ = (
         "_bytes_max",
@@ -130,6 +139,7 @@ class StreamFetch(Pending[FetchResponse]):
         self._may_await_download = request.max_wait_ms > 0
 
     def start(self) -> None:
+        """Start the fetch. If it does not finish at once, add its expected memory use to `weight`."""
         is_located = self._begin(may_block=False)
         if not self.done:
             queries = self._request.stream_queries or ()
@@ -140,7 +150,10 @@ class StreamFetch(Pending[FetchResponse]):
             self.weight += self._bytes_max + names + WEIGHT_EACH * (len(queries) + batches)
 
     def _begin(self, *, may_block: bool = True) -> bool:
-        """False if the request has ended, or begins again once the index is read from the disk."""
+        """Locate the streams, then read them or start waiting. Return whether they were located.
+
+        False means that the request has ended, or that this method runs again once the index is loaded from disk.
+        """
         if self.done or self._fail_if_unusable() or not self._look_up(may_block=may_block):
             return False
         if self._is_ready():
@@ -153,6 +166,7 @@ class StreamFetch(Pending[FetchResponse]):
     # -- looking up
 
     def _fail_if_unusable(self) -> bool:
+        """Fail the request if the partition can no longer serve it. Return whether the request has ended."""
         partition = self._partition
         epoch, damage = self._request.topics[0].partitions[0].current_leader_epoch, partition.log.damage
         if partition.closed:
@@ -167,13 +181,13 @@ class StreamFetch(Pending[FetchResponse]):
         return self.done
 
     def _locate(self, query: StreamQueryData, limit: int, *, may_block: bool = True) -> StreamLocation | None:
-        """None if the request has failed, or waits for the disk."""
+        """Look up one query in the stream index. Return None if the request failed or waits for the disk."""
         appends = self._partition.appends
         if not isinstance(appends, ConditionalLog):
             self._fail(ErrorCode.INVALID_REQUEST)
             return None
         upto = None if query.upto < 0 else query.upto
-        found = appends.locate(
+        location = appends.locate(
             query.key,
             after=query.after,
             upto=upto,
@@ -182,19 +196,19 @@ class StreamFetch(Pending[FetchResponse]):
             id=query.id,
             may_block=may_block,
         )
-        if found is COLD:
+        if location is COLD:
             services, lookups = self._ctx.services, map(_lookup_of, self._request.stream_queries or ())
             appends.prefetch_streams(
                 services.cold_reads, lookups, services.config.stream_fetch_max_records, self._begin
             )
             return None
-        if isinstance(found, Refusal):
-            self._fail(found.code)
+        if isinstance(location, Refusal):
+            self._fail(location.code)
             return None
-        return found
+        return location
 
     def _look_up(self, *, may_block: bool = True) -> bool:
-        """False if the request has failed, or waits for the disk."""
+        """Look up all queries and note what to wait for. Return False on failure or if the disk is needed."""
         log, left = self._partition.log, self._ctx.services.config.stream_fetch_max_records
         self._locations, self._held, self._needed = [], None, 0
         self._start_offset, self._end_offset = log.earliest_offset, log.end_offset
@@ -216,6 +230,7 @@ class StreamFetch(Pending[FetchResponse]):
     # -- waiting
 
     def _is_ready(self) -> bool:
+        """Return whether the located records are committed and no open transaction is awaited."""
         return self._held is None and self._needed <= self._partition.high_watermark
 
     def _wait(self) -> None:
@@ -226,15 +241,18 @@ class StreamFetch(Pending[FetchResponse]):
         self._partition.fetch_waiters[self] = None
 
     def advanced(self, _partition: Any) -> None:
-        """The high watermark or the state of the partition has changed."""
+        """React to a change of the partition's high watermark or state, and respond if possible."""
         if self._timer is not None and self._is_current() and self._is_ready():
             self._read()
 
     def committed(self) -> None:
-        """Only followers' fetches are told this."""
+        """Do nothing: this notification concerns only the fetches of followers."""
 
     def _awaits_download(self) -> bool:
-        """Wait if the first batch is being downloaded. Waiting for more could need more than the whole cache."""
+        """Wait for the first batch if it must be downloaded, and return whether the request now waits.
+
+        Later batches are not awaited, because together they could exceed the whole download cache.
+        """
         partition, remote = self._partition, self._partition.log.remote
         first = next((location.ranges for location in self._locations if location.ranges), ())
         if remote is None or not first or not self._may_await_download:
@@ -247,12 +265,13 @@ class StreamFetch(Pending[FetchResponse]):
         return True
 
     def _expire(self) -> None:
+        """End the wait and respond with what is available."""
         self._may_await_download = False
         if self._is_current():
             self._read()
 
     def _is_current(self) -> bool:
-        """Repeat the lookup if it is obsolete. False if the request has failed."""
+        """Repeat the lookup if its result is out of date. Return False if the request has failed."""
         if self._fail_if_unusable():
             return False
         log = self._partition.log
@@ -273,20 +292,24 @@ class StreamFetch(Pending[FetchResponse]):
     # -- responding
 
     def _readers_of(self, ranges: Sequence[VersionRange], used: set[ChunkKey]) -> list[LogReader] | ErrorCode:
-        """Where the first batches can be read now, or why the very first cannot."""
+        """Return the log or downloaded chunk of each batch, up to the first batch that is unavailable.
+
+        Return an error code if even the first batch is unavailable.
+        """
         log = self._partition.log
         if min(ranges[0].offset, ranges[-1].offset) >= log.start_offset:
             return [log] * len(ranges)
         if log.remote is None:  # the replica's task is about to start
             return ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE
         try:
-            return log.remote.readers_of([each.offset for each in ranges], used)
+            return log.remote.readers_of([batch.offset for batch in ranges], used)
         except NotCached:
             return ErrorCode.OFFSET_MOVED_TO_TIERED_STORAGE
         except KafkaError as error:
             return error.code
 
     def _read(self) -> None:
+        """Read the located batches and respond. Large or uncached reads run in a worker thread."""
         if self._awaits_download():
             return
         self._stop_waiting()
@@ -301,7 +324,7 @@ class StreamFetch(Pending[FetchResponse]):
         )
         offsets: list[tuple[LogReader, int]] = []
         used: set[ChunkKey] = set()
-        firsts: list[tuple[int, int]] = []  # for each query with batches: its index, and that of its first offset
+        firsts: list[tuple[int, int]] = []  # (query index, start in `offsets`) for each query with batches
         for number, location in enumerate(self._locations):
             if location.ranges and not results[number].error_code:
                 readers = self._readers_of(location.ranges, used)
@@ -309,7 +332,7 @@ class StreamFetch(Pending[FetchResponse]):
                     results[number] = StreamResult(readers)
                 else:
                     firsts.append((number, len(offsets)))
-                    offsets += zip(readers, [each.offset for each in location.ranges], strict=False)
+                    offsets += zip(readers, [batch.offset for batch in location.ranges], strict=False)
         if not offsets:
             self.complete(_response(self._request, data, results))
             return
@@ -346,7 +369,10 @@ class StreamFetch(Pending[FetchResponse]):
         self._ctx.services.cold_reads.submit(lambda: read.run(may_block=True), finish)
 
     def _fail_reading(self, error: BaseException, *, is_local: bool) -> None:
-        """`is_local`: the file is the log's, not a downloaded chunk."""
+        """Fail the request after a read error, and mark the log as damaged if its data is bad.
+
+        `is_local` means that the error came from the log's own file instead of a downloaded chunk.
+        """
         partition, corrupt = self._partition, isinstance(error, CorruptData)
         logger.error("%s-%d cannot be read: %s", partition.topic, partition.index, error)
         is_lost = isinstance(error, OSError) and error.errno == errno.EIO  # not a lack of descriptors or memory
@@ -365,7 +391,7 @@ def _lookup_of(query: StreamQueryData) -> StreamLookup:
 
 
 def _others_have_more(partition: Partition, damage: DamageKind) -> bool:
-    """Whether records are missing here that another replica has, so that a stream could look shorter than it is."""
+    """Return whether another replica has records that are missing here, so a stream could look too short."""
     in_sync = partition.in_sync
     if damage is DamageKind.CORRUPT:
         return False  # the read itself stops at the broken batch
@@ -373,6 +399,7 @@ def _others_have_more(partition: Partition, damage: DamageKind) -> bool:
 
 
 def _result(location: StreamLocation, high_watermark: int) -> StreamResult:
+    """Return a query's result, which is an error while the stream has uncommitted records."""
     if location.held:
         return StreamResult(ErrorCode.CONCURRENT_TRANSACTIONS)
     if location.last_offset >= high_watermark:

@@ -1,4 +1,4 @@
-"""Shared by the transaction handlers."""
+"""Translates transaction error codes for older clients."""
 
 from __future__ import annotations
 
