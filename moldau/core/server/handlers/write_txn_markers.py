@@ -1,7 +1,7 @@
 """WriteTxnMarkers v1-2: writes commit or abort markers to this broker's partitions.
 
-Coordinators send it, and `kafka-transactions abort` does for a hanging transaction. v2: the transaction version; a
-KIP-890 marker must have a newer epoch than the transaction.
+Transaction coordinators send this request. `kafka-transactions abort` also sends it, to end a hanging transaction. v2:
+the transaction version; a KIP-890 marker must have a newer epoch than the transaction.
 Deviations: a coordinator may send a topic's id in a tagged field. If the topic of that name has another id here, its
 partitions get NOT_LEADER_OR_FOLLOWER.
 """
@@ -47,7 +47,10 @@ def write_txn_markers(
 
 
 def markers_response(markers: list[WritableTxnMarker], errors: Iterable[ErrorCode]) -> WriteTxnMarkersResponse:
-    """One result per producer: Apache Kafka's coordinator would ignore all but the last, and wait forever."""
+    """Build the response from one error code per partition, merging the results of each producer.
+
+    If a producer had several results, Apache Kafka's coordinator would read only the last and wait forever.
+    """
     producers: dict[int, dict[str, dict[int, ErrorCode]]] = {}
     error = iter(errors)
     for asked in markers:

@@ -1,4 +1,7 @@
-"""The balancer's metrics. They read its moves, never all partitions. Only the active controller has samples."""
+"""Exports the balancer's metrics, which have values only on the active controller.
+
+They are computed from the balancer's moves, without scanning all partitions.
+"""
 
 from __future__ import annotations
 
@@ -14,15 +17,16 @@ from moldau.core.server.metrics import definitions as names
 
 
 def pieces(balancer: Balancer) -> Iterator[str]:
+    """Yield the balancer's metrics as Prometheus text."""
     for metric, samples in _samples(balancer).items():
         lines = (metric.line(value, *[label] * len(metric.labels)) for label, value in samples.items())
         yield metric.head() + ("".join(lines) if balancer.is_active else "")
 
 
 def _samples(balancer: Balancer) -> dict[Metric, dict[str, int]]:
-    """The values of each metric by its label, which is empty if it has none."""
+    """Return each balancer metric's values by label. A metric without labels uses the key ""."""
     moves, state = balancer.moves, current_state(balancer)
-    # While it is off, the plan is as old as the last request for its status.
+    # A disabled balancer plans only when its status is requested, so its plan may be stale.
     is_on = balancer.config.enabled
     findings = balancer.findings if is_on and balancer.findings else Findings()
     planned = moves.planned if is_on else ()
@@ -40,6 +44,7 @@ def _samples(balancer: Balancer) -> dict[Metric, dict[str, int]]:
 
 
 def _running_bytes(balancer: Balancer) -> int:
+    """Return the bytes that the running moves still have to copy."""
     image, sizes = balancer.controller.latest, balancer.moves.sizes()
     return sum(
         sum(bytes_left(state, sizes.get((image.topics_by_name[topic].id, index), {})).values())

@@ -26,35 +26,38 @@ IDLE_WINDOW_MS = 10_000
 
 
 class ErrorFields(NamedTuple):
-    """Where a struct has error codes: in its `own` field, and in nested fields (name, is a list, their layout)."""
+    """Describes where a struct has error codes.
+
+    `own` names its error code field, if any. `inside` has (field name, is a list, layout) for each nested struct.
+    """
 
     own: str
     inside: tuple[tuple[str, bool, ErrorFields], ...]
 
     def codes(self, item: Any) -> Iterator[int]:
-        """Every error code but NONE in `item`."""
+        """Yield every error code in `item` except NONE."""
         if self.own and (code := getattr(item, self.own)):
             yield code
         for name, many, places in self.inside:
             value = getattr(item, name)
             if value:
-                for each in value if many else (value,):
-                    yield from places.codes(each)
+                for child in value if many else (value,):
+                    yield from places.codes(child)
 
 
 def error_fields(message: type[Any]) -> ErrorFields | None:
-    """Where a message type has error codes; None if it has none."""
-    own = ""
+    """Return the error code fields of a message type, or None if it has none."""
+    code_field = ""
     inside: list[tuple[str, bool, ErrorFields]] = []
     for field in schema_of(message).fields:
         if field.name in ("error_code", "partition_error_code"):
-            own = field.name
+            code_field = field.name
         item = field.item if field.item is not None else field
         if item.struct is not None:
             places = error_fields(item.struct)
             if places is not None:
                 inside.append((field.name, field.item is not None, places))
-    return ErrorFields(own, tuple(inside)) if own or inside else None
+    return ErrorFields(code_field, tuple(inside)) if code_field or inside else None
 
 
 def timing(encode: Callable[[Any], E], times: deque[int], now_ns: Callable[[], int] = time.perf_counter_ns) -> Any:
@@ -69,7 +72,7 @@ def timing(encode: Callable[[Any], E], times: deque[int], now_ns: Callable[[], i
 
 
 def quantiles(times: Iterable[int], wanted: tuple[float, ...]) -> list[float]:
-    """The nearest-rank quantiles of `times`, in milliseconds; empty without samples."""
+    """Return nearest-rank quantiles of nanosecond `times` in milliseconds, or [] without samples."""
     ordered = sorted(times)
     if not ordered:
         return []
@@ -166,7 +169,7 @@ class FetchCounters(ResponseCounters):
         return encode_and_count
 
     def of(self, name: str, topic_id: bytes) -> TopicFetchCounters:
-        """A topic's counters, by name and id together."""
+        """Return a topic's fetch counters, adding up the fetches by name and by id."""
         total = TopicFetchCounters()
         for key in (name, topic_id):
             if key in self.topics:
@@ -174,7 +177,7 @@ class FetchCounters(ResponseCounters):
         return total
 
     def forget(self, key: bytes | str) -> None:
-        """Move a deleted topic's counters to `gone`."""
+        """Merge a deleted topic's counters into the total for deleted topics."""
         counts = self.topics.pop(key, None)
         if counts is not None:
             self.gone.add(counts)
@@ -190,6 +193,7 @@ class ShareFetchCounters(ResponseCounters):
         self._fetches = fetches
 
     def counting(self, encode: Callable[[Any], bytes], _message: type[Any]) -> Callable[[Any], bytes]:
+        """Wrap the ShareFetch encoder to count error codes and the bytes sent per topic."""
         topics = self._fetches.topics
 
         def encode_and_count(response: Any) -> bytes:
@@ -230,7 +234,7 @@ class EventLoopMeter:
         return self._thread_time() / 1e9
 
     def tick(self, now_ms: int) -> None:
-        """To be called by the ticker, each `interval_ms`."""
+        """Record how late this tick is, and update the idle ratio. Call this every `interval_ms`."""
         last, self._last_ms = self._last_ms, now_ms
         if last is None:
             self._window_ms = now_ms

@@ -1,23 +1,11 @@
-"""The broker's metrics have the names that Kafka dashboards use.
+"""Declares every metric of the broker, with its name, labels and help text.
 
-`kafka_server_...` and similar names are the JMX exporter's, as in its example configuration and in Strimzi.
-`kafka_topic_...` and `kafka_consumergroup_...` are kafka_exporter's. Moldau's own metrics begin with `moldau_`.
+The names are the ones that existing Kafka dashboards use. `kafka_server_...` and similar names come from the JMX
+exporter, as configured in its example and in Strimzi. `kafka_topic_...` and `kafka_consumergroup_...` come from
+kafka_exporter. Moldau's own metrics begin with `moldau_`.
 
-- **Not exported:** JVM metrics, and the traffic between controllers (`kafka_server_raftchannelmetrics_*` and
-  `kafka_server_raftmetrics_fetch_records_rate`).
-- **Visibility.** With an authorizer, the metrics name only the topics and groups that `moldau.metrics.principal` may
-  describe. Users and client ids with quotas appear if that principal may describe the cluster.
-- **Counters** begin at zero after a restart. Deleted topics stay in the totals.
-- **Number of series.** `moldau.metrics.partitions.max` limits the series of partitions. The totals of each topic are
-  always exported.
-- **Share groups.** The group's coordinator exports its members, the share coordinators its lag, and the partitions'
-  leaders its records in flight, so scrape all brokers. A partition has a lag from the group's first fetch or reset on,
-  also while no member runs. The counters cover all groups; the broker's log names those that lose records.
-- **Quotas** have series for clients that were active in the quota's windows, or throttled in the last minute.
-  `controller_mutation_rate` and connection quotas have none.
-- **Cost.** Nothing is measured per record: most values are read during the scrape. Requests and the garbage collector
-  are timed only while the metrics listener is open. For each API and version, at most one request every 100 ms is
-  timed, from its decoding until its response is encoded.
+Nothing is measured per record: most values are read during the scrape. Requests and the garbage collector are timed
+only while the metrics listener is open. For each API and version, at most one request is timed every 100 ms.
 """
 
 from __future__ import annotations

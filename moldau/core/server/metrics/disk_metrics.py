@@ -19,7 +19,7 @@ SYNC_BOUNDS_MS = (1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 5000)
 
 
 class DiskMetrics:
-    """All log directories of a broker, and its cleaner."""
+    """Collects the metrics of a broker's log directories and its log cleaner."""
 
     def __init__(self, directories: list[LogDirectory], cleaner: CleanerStats, clock: Clock) -> None:
         self._directories = directories
@@ -30,6 +30,7 @@ class DiskMetrics:
             directory.writer.durable_rounds.on_timed = self._syncs.add
 
     def pieces(self) -> Iterator[str]:
+        """Yield the disk and compaction metrics as Prometheus text."""
         directories = self._directories
         writers = [directory.writer for directory in directories]
         yield names.OFFLINE_DIRECTORIES.alone(sum(directory.offline for directory in directories))
@@ -45,7 +46,7 @@ class DiskMetrics:
 
 
 def disk_space(paths: list[str]) -> Iterator[str]:
-    """Total and free space of each directory's file system. Unreadable ones are skipped."""
+    """Yield metrics for the total and free space of each directory, skipping unreadable directories."""
     sizes: dict[str, tuple[int, int]] = {}
     for path in paths:
         try:
@@ -57,7 +58,7 @@ def disk_space(paths: list[str]) -> Iterator[str]:
 
 
 def compaction(stats: CleanerStats, now_ms: int) -> Iterator[str]:
-    """The cleaner's metrics. Per-round values are from the last round."""
+    """Yield the log cleaner's metrics. Per-round values are from the last round."""
     yield names.DIRTIEST.alone(percent(stats.dirtiest))
     yield names.SINCE_LOOKED.alone(max(0, now_ms - stats.looked_ms))
     yield names.UNCLEANABLE.alone(stats.uncleanable)

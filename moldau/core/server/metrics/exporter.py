@@ -77,7 +77,10 @@ class MetricSources:
 
 
 class MetricsExporter:
-    """`partitions_max` limits the per-partition series; `sees` filters topic and group names."""
+    """Generates a broker's metrics as Prometheus text.
+
+    `partitions_max` limits the per-partition series. `sees` decides which topic and group names may appear.
+    """
 
     def __init__(self, sources: MetricSources, partitions_max: int, sees: NameFilter) -> None:
         self._sources = sources
@@ -95,7 +98,7 @@ class MetricsExporter:
         self._messages_before = sum(part.log.end_offset for part in sources.services.replicas.all())
 
     def lost(self, partition: Partition) -> None:
-        """Keep the counts of a partition that is no longer hosted in the totals."""
+        """Save the counts of a partition that this broker no longer leads, so that totals do not decrease."""
         gone, log = self._gone, partition.log
         gone.messages += log.end_offset
         gone.bytes_in += log.writes.size
@@ -108,16 +111,17 @@ class MetricsExporter:
             fetches.forget(partition.topic_id)
 
     def pieces(self) -> Iterator[BodyPiece]:
+        """Yield the whole `/metrics` response in pieces. An empty piece only lets the event loop run."""
         yield from self._broker()
         yield from self._requests()
         led: list[PartitionWithImage] = []
         yield from self._look_up(led)
         hidden: set[str] = set()
-        for some in batched(list(self._sources.services.replicas.by_name), LINES_PER_PIECE):
-            hidden.update(name for name in some if not self._sees(AclResourceType.TOPIC, name))
+        for batch in batched(list(self._sources.services.replicas.by_name), LINES_PER_PIECE):
+            hidden.update(name for name in batch if not self._sees(AclResourceType.TOPIC, name))
             yield ""
         yield from self._topics([partition for partition, _ in led], hidden)
-        led = [each for each in led if each[0].topic not in hidden]
+        led = [pair for pair in led if pair[0].topic not in hidden]
         left_out = max(0, len(led) - self._partitions_max)
         yield from partition_lines(led[: self._partitions_max])
         yield from append_key_lines(led[: self._partitions_max])
@@ -128,14 +132,14 @@ class MetricsExporter:
         shares = ShareMetrics(services, self._share_starts, self._share_ends, self._partitions_max, self._sees)
         yield from shares.pieces()
         left_out += shares.left_out
-        # A tenant's right on the cluster is one on its virtual cluster.
-        own = tenant_of_principal(services.controller.image.tenants, services.config.metrics_principal)
+        # For a tenant's user, a permission on the cluster covers only that tenant.
+        tenant = tenant_of_principal(services.controller.image.tenants, services.config.metrics_principal)
         sees_cluster = self._sees(AclResourceType.CLUSTER, CLUSTER_NAME)
         tenants = tenant_metrics.TenantMetrics(
-            services, lambda name: sees_cluster and (own is None or name == own.name)
+            services, lambda name: sees_cluster and (tenant is None or name == tenant.name)
         )
         yield from tenants.pieces()
-        shown = services.quotas if sees_cluster and own is None else None
+        shown = services.quotas if sees_cluster and tenant is None else None
         clients = quota_metrics.QuotaMetrics(shown, self._partitions_max, services.clock.monotonic_ms())
         yield from clients.pieces()
         yield names.SERIES_LEFT_OUT.alone(left_out + groups.left_out + clients.left_out + tenants.left_out)
@@ -156,13 +160,16 @@ class MetricsExporter:
         yield from self._late_transactions.pieces(services.replicas.all(), coordinator.config.timeout_max_ms, now_ms)
 
     def _broker(self) -> Iterator[str]:
+        """Yield the metrics of the cluster, this broker's state and the metadata quorum."""
         controller = self._sources.services.controller
         image = controller.image
         live = len(image.live_brokers())
         quorum = controller.quorum
         topics = image.topics_by_name.values()
         yield names.BROKERS.alone(live)
-        places = [(each.id, place) for each in image.live_brokers() for place in list(each.endpoints.values())[:1]]
+        places = [
+            (broker.id, place) for broker in image.live_brokers() for place in list(broker.endpoints.values())[:1]
+        ]
         yield from family(names.BROKER_INFO, [(id, f"{place.host}:{place.port}", 1) for id, place in places])
         yield names.BROKER_STATE.alone(STOPPING if self._sources.connections.quiescing else RUNNING)
         yield names.ACTIVE_CONTROLLERS.alone(int(quorum.leading))
@@ -190,6 +197,7 @@ class MetricsExporter:
         yield names.RAFT_APPENDS.alone(round(quorum.appended.per_second(now_ms), 3))
 
     def _requests(self) -> Iterator[str]:
+        """Yield the metrics of connections, requests, the audit log, fetch sessions and the event loop."""
         connections = self._sources.connections
         yield from family(names.CONNECTIONS, sorted(connections.by_listener().items()))
         yield names.CONNECTIONS_CREATED.alone(connections.accepted)
@@ -220,9 +228,9 @@ class MetricsExporter:
         metric = names.TOTAL_TIME
         yield metric.head()
         for key, counts in sorted(connections.table.counts.items()):
-            found = zip(QUANTILES, quantiles(counts.times, QUANTILES), strict=False)
+            samples = zip(QUANTILES, quantiles(counts.times, QUANTILES), strict=False)
             api = connections.table.apis[key].name
-            yield "".join(metric.line(value, api, part) for part, value in found)
+            yield "".join(metric.line(value, api, part) for part, value in samples)
         loop = self._sources.loop
         yield names.HANDLER_IDLE.alone(loop.idle)
         yield names.NETWORK_IDLE.alone(loop.idle)
@@ -230,7 +238,7 @@ class MetricsExporter:
         yield loop.lag.text(names.LOOP_LAG)
 
     def _produce_errors(self) -> dict[int, int]:
-        """Produce errors by code, including those of deleted and unknown partitions."""
+        """Return the Produce error counts by code, including deleted and unknown partitions."""
         replicas = self._sources.services.replicas
         total = Counter(self._gone.failures)
         for failures in [replicas.failures, *(part.failures for part in replicas.all() if part.failures)]:
@@ -244,15 +252,15 @@ class MetricsExporter:
         image = self._sources.services.controller.image
         partitions = self._sources.services.replicas.all()
         behind = too_few = just_enough = offline = 0
-        for some in batched(partitions, LINES_PER_PIECE):
-            for partition in some:
+        for batch in batched(partitions, LINES_PER_PIECE):
+            for partition in batch:
                 state = image.partition(partition.topic, partition.index)
                 if state is not None:
-                    each = (partition, state)
-                    led.append(each)
-                    behind += under_replicated(each)
-                    too_few += under_min_isr(each)
-                    just_enough += at_min_isr(each)
+                    pair = (partition, state)
+                    led.append(pair)
+                    behind += under_replicated(pair)
+                    too_few += under_min_isr(pair)
+                    just_enough += at_min_isr(pair)
                     offline += partition.log.offline
             yield ""
         offline += sum(
@@ -266,7 +274,7 @@ class MetricsExporter:
         yield names.OFFLINE_PARTITIONS.alone(offline)
 
     def _topics(self, partitions: list[Partition], hidden: Collection[str]) -> Iterator[str]:
-        """Totals include hidden topics."""
+        """Yield the per-topic traffic metrics. `hidden` topics count only in the totals."""
         topics: dict[str, list[Partition]] = {}
         for partition in partitions:
             topics.setdefault(partition.topic, []).append(partition)
@@ -286,31 +294,32 @@ class MetricsExporter:
         yield from family(names.TOPIC_PARTITIONS, sizes)
 
     def _fetched(self, topics: dict[str, list[Partition]], hidden: Collection[str]) -> Iterator[str]:
+        """Yield the per-topic fetch metrics. `hidden` topics count only in the totals."""
         counts = self._sources.connections.table.counts.get(FETCH)
         if not isinstance(counts, FetchCounters):
             return
-        found: list[tuple[str, TopicFetchCounters]] = []
-        for some in batched(list(topics.items()), LINES_PER_PIECE):
-            found += [(topic, counts.of(topic, parts[0].topic_id)) for topic, parts in some]
+        by_topic: list[tuple[str, TopicFetchCounters]] = []
+        for batch in batched(list(topics.items()), LINES_PER_PIECE):
+            by_topic += [(topic, counts.of(topic, parts[0].topic_id)) for topic, parts in batch]
             yield ""
         readers: tuple[tuple[Metric, Callable[[TopicFetchCounters], int], int], ...] = (
-            (names.FETCHES, lambda each: each.answers, 0),
-            (names.BYTES_OUT, lambda each: each.sent, 0),
-            (names.FAILED_FETCHES, lambda each: each.failed, counts.failed_unknown),
+            (names.FETCHES, lambda fetches: fetches.answers, 0),
+            (names.BYTES_OUT, lambda fetches: fetches.sent, 0),
+            (names.FAILED_FETCHES, lambda fetches: fetches.failed, counts.failed_unknown),
         )
         for metric, read, more in readers:
-            values = ((topic, read(counters)) for topic, counters in found)
+            values = ((topic, read(counters)) for topic, counters in by_topic)
             yield from _topic_lines(metric, values, hidden, read(counts.gone) + more)
 
 
 def _topic_lines(
     metric: Metric, values: Iterable[tuple[str, int]], hidden: Collection[str], total: int
 ) -> Iterator[str]:
-    """A line for each visible topic, and one for the sum of `total` and all topics."""
+    """Yield a metric's line for each visible topic, and a final line with `total` plus all topics."""
     yield metric.head()
-    for some in batched(values, LINES_PER_PIECE):
-        total += sum(value for _, value in some)
-        yield "".join(f'{metric.name}{{topic="{topic}"}} {value}\n' for topic, value in some if topic not in hidden)
+    for batch in batched(values, LINES_PER_PIECE):
+        total += sum(value for _, value in batch)
+        yield "".join(f'{metric.name}{{topic="{topic}"}} {value}\n' for topic, value in batch if topic not in hidden)
     yield f"{metric.name} {total}\n"
 
 
@@ -322,47 +331,47 @@ def _failures(partition: Partition) -> int:
     return sum(partition.failures.values())
 
 
-def under_replicated(each: PartitionWithImage) -> bool:
-    """A replica that the balancer is adding is no fault."""
-    state = each[1]
+def under_replicated(pair: PartitionWithImage) -> bool:
+    """Return whether a replica is out of sync, not counting replicas that the balancer is adding."""
+    state = pair[1]
     if state.is_balancing:
         return any(id not in state.isr and id not in state.adding for id in state.replicas)
     return len(state.isr) < len(state.replicas)
 
 
-def _min_isr(each: PartitionWithImage) -> int:
-    """The effective minimum, capped at the replication factor."""
-    return min(each[0].log.config.min_insync_replicas, each[1].min_isr_cap)
+def _min_isr(pair: PartitionWithImage) -> int:
+    """Return a partition's min.insync.replicas, capped at its replication factor."""
+    return min(pair[0].log.config.min_insync_replicas, pair[1].min_isr_cap)
 
 
-def under_min_isr(each: PartitionWithImage) -> bool:
-    return len(each[1].isr) < _min_isr(each)
+def under_min_isr(pair: PartitionWithImage) -> bool:
+    return len(pair[1].isr) < _min_isr(pair)
 
 
-def at_min_isr(each: PartitionWithImage) -> bool:
-    return len(each[1].isr) == _min_isr(each)
+def at_min_isr(pair: PartitionWithImage) -> bool:
+    return len(pair[1].isr) == _min_isr(pair)
 
 
 PER_PARTITION: tuple[tuple[Metric, Callable[[PartitionWithImage], int]], ...] = (
-    (names.CURRENT_OFFSET, lambda each: each[0].high_watermark),
-    (names.OLDEST_OFFSET, lambda each: each[0].log.earliest_offset),
-    (names.LEADER, lambda each: each[1].leader),
-    (names.REPLICAS, lambda each: len(each[1].replicas)),
-    (names.IN_SYNC, lambda each: len(each[1].isr)),
-    (names.PREFERRED, lambda each: int(each[1].replicas[:1] == (each[1].leader,))),
-    (names.PARTITION_UNDER_REPLICATED, lambda each: int(under_replicated(each))),
-    (names.PARTITION_UNDER_MIN_ISR, lambda each: int(under_min_isr(each))),
-    (names.PARTITION_AT_MIN_ISR, lambda each: int(at_min_isr(each))),
-    (names.PARTITION_REPLICAS, lambda each: len(each[1].replicas)),
-    (names.LOG_SIZE, lambda each: each[0].log.size),
-    (names.LOG_START, lambda each: each[0].log.earliest_offset),
-    (names.LOG_END, lambda each: each[0].log.end_offset),
-    (names.LOG_SEGMENTS, lambda each: len(each[0].log.segments)),
+    (names.CURRENT_OFFSET, lambda pair: pair[0].high_watermark),
+    (names.OLDEST_OFFSET, lambda pair: pair[0].log.earliest_offset),
+    (names.LEADER, lambda pair: pair[1].leader),
+    (names.REPLICAS, lambda pair: len(pair[1].replicas)),
+    (names.IN_SYNC, lambda pair: len(pair[1].isr)),
+    (names.PREFERRED, lambda pair: int(pair[1].replicas[:1] == (pair[1].leader,))),
+    (names.PARTITION_UNDER_REPLICATED, lambda pair: int(under_replicated(pair))),
+    (names.PARTITION_UNDER_MIN_ISR, lambda pair: int(under_min_isr(pair))),
+    (names.PARTITION_AT_MIN_ISR, lambda pair: int(at_min_isr(pair))),
+    (names.PARTITION_REPLICAS, lambda pair: len(pair[1].replicas)),
+    (names.LOG_SIZE, lambda pair: pair[0].log.size),
+    (names.LOG_START, lambda pair: pair[0].log.earliest_offset),
+    (names.LOG_END, lambda pair: pair[0].log.end_offset),
+    (names.LOG_SEGMENTS, lambda pair: len(pair[0].log.segments)),
 )
 
 
 def append_key_lines(led: list[PartitionWithImage]) -> Iterator[str]:
-    """The number of tracked keys in each partition with conditional appends."""
+    """Yield the metric for the number of tracked keys in each partition with conditional appends."""
     yield names.APPEND_KEYS.head()
     for partition, _ in led:
         if isinstance(partition.appends, ConditionalLog):
@@ -371,11 +380,11 @@ def append_key_lines(led: list[PartitionWithImage]) -> Iterator[str]:
 
 
 def partition_lines(led: list[PartitionWithImage]) -> Iterator[str]:
-    """The per-partition series. Legal topic names need no escaping."""
+    """Yield the per-partition metrics. Legal topic names need no escaping."""
     for metric, read in PER_PARTITION:
         name = metric.name
         yield metric.head()
-        for some in batched(led, LINES_PER_PIECE):
+        for batch in batched(led, LINES_PER_PIECE):
             yield "".join(
-                [f'{name}{{topic="{each[0].topic}",partition="{each[0].index}"}} {read(each)}\n' for each in some]
+                [f'{name}{{topic="{pair[0].topic}",partition="{pair[0].index}"}} {read(pair)}\n' for pair in batch]
             )

@@ -14,8 +14,8 @@ LINES_PER_PIECE = 50
 def family(metric: Metric, samples: Iterable[tuple[Any, ...]]) -> Iterator[str]:
     """Yield the metric's header and its lines. A sample is a tuple of the labels and then the value.
 
-    The broker runs between two pieces, so `samples` must not iterate over a collection that it changes.
+    The event loop runs between pieces, so `samples` must not iterate over a collection that the broker changes.
     """
     yield metric.head()
-    for some in batched(samples, LINES_PER_PIECE):
-        yield "".join(metric.line(value, *labels) for *labels, value in some)
+    for batch in batched(samples, LINES_PER_PIECE):
+        yield "".join(metric.line(value, *labels) for *labels, value in batch)

@@ -52,6 +52,7 @@ class GroupMetrics:
         self.positions: list[GroupOffset] = []  # the exported offsets, set by `pieces`
 
     def pieces(self) -> Iterator[BodyPiece]:
+        """Yield the consumer group metrics, asking other leaders for end offsets to compute the lag."""
         classic = [group for shard in self._shards for group in shard.groups.values()]
         consumers = [group for shard in self._shards for group in shard.consumers.by_id.values()]
         states, newer = Counter(group.state for group in classic), Counter(group.state for group in consumers)
@@ -70,7 +71,7 @@ class GroupMetrics:
         positions: list[GroupOffset] = []
         for shard, group_id, _ in groups:
             yield from self._look_up(shard, group_id, positions)
-        if elsewhere := {each.place for each in positions if each.place is not None and each.lag is None}:
+        if elsewhere := {entry.place for entry in positions if entry.place is not None and entry.lag is None}:
             asked = self._leaders.ends(elsewhere)
             yield asked
             ends = asked.value or {}
@@ -83,6 +84,7 @@ class GroupMetrics:
         self.positions = positions
 
     def _look_up(self, shard: GroupShard, group_id: str, positions: list[GroupOffset]) -> Iterator[str]:
+        """Append a group's committed offsets to `positions`, yielding regularly to let the event loop run."""
         keys = [key for key in shard.offsets.partitions_of(group_id) if self._sees(AclResourceType.TOPIC, key[0])]
         room = self._positions_max - len(positions)
         self.left_out += max(0, len(keys) - room)
@@ -90,32 +92,35 @@ class GroupMetrics:
         for at, (topic, index) in enumerate(keys[:room]):
             if at % LINES_PER_PIECE == 0:
                 yield ""
-            found = shard.offsets.get(group_id, topic, index)
-            if found is None:
+            committed = shard.offsets.get(group_id, topic, index)
+            if committed is None:
                 continue  # it was removed since
-            there = self._image.topics_by_name.get(topic)
+            image = self._image.topics_by_name.get(topic)
             place = (
-                None if there is None or index >= len(there.partitions) else MetricsPartition(topic, there.id, index)
+                None if image is None or index >= len(image.partitions) else MetricsPartition(topic, image.id, index)
             )
             partition = self._replicas.get(topic, index)
-            lag = None if partition is None else max(0, partition.high_watermark - found.offset)
+            lag = None if partition is None else max(0, partition.high_watermark - committed.offset)
             labels = f'consumergroup="{group}",topic="{escaped(topic)}"'
-            positions.append(GroupOffset(labels, index, found.offset, lag, place, self._replicas.replica(topic, index)))
+            positions.append(
+                GroupOffset(labels, index, committed.offset, lag, place, self._replicas.replica(topic, index))
+            )
 
 
 def _sizes(shard: GroupShard) -> Iterator[tuple[str, int]]:
-    """The groups of either protocol, and how many members they have."""
+    """Yield the id and member count of each classic and KIP-848 group in a shard."""
     yield from ((group_id, len(group.members)) for group_id, group in shard.groups.items())
     yield from ((group_id, len(group.subscriptions)) for group_id, group in shard.consumers.by_id.items())
 
 
 def _lines(positions: list[GroupOffset]) -> Iterator[str]:
+    """Yield the committed offset and lag metrics, per partition and summed per topic."""
     offsets: Counter[str] = Counter()
     lags: Counter[str] = Counter()
     yield from position_lines(names.GROUP_OFFSET, positions, lambda position: position.offset)
     yield from position_lines(names.GROUP_LAG, positions, lambda position: position.lag)
-    for some in batched(positions, LINES_PER_PIECE):
-        for position in some:
+    for batch in batched(positions, LINES_PER_PIECE):
+        for position in batch:
             offsets[position.labels] += position.offset
             lags[position.labels] += position.lag or 0
         yield ""

@@ -1,13 +1,11 @@
-"""`moldau_consumergroup_lag_seconds` is the broker's clock minus the first timestamp of the group's next batch.
+"""Computes `moldau_consumergroup_lag_seconds`, the age of the next batch that a group will read.
 
-The value depends on the producers' clocks, and is 0 if the group has caught up. A scrape looks up at most 100 changed
-offsets, in rotation, and fetches at most 4 MB from other brokers. The other series report the age at their previous
-offset, which is too high. After a start, a series appears at its first lookup. The lookup of an offset in remote
-storage downloads its object, so it may succeed only in the next scrape.
+A lookup reads one batch header from the local log, or asks the leader if this broker does not have the record. Results
+are cached, so a stalled group costs one lookup, and a group that has caught up costs nothing.
 
-Implementation:
-A lookup reads one batch header from the local log, or asks the leader if there is no local replica. Results are cached,
-so a stalled group costs one lookup and a caught-up group none.
+A scrape looks up at most `LOOK_UPS_MAX` changed offsets, in rotation. The other series report the age at their previous
+offset, which is too high. An offset in remote storage needs a download, so its lookup may succeed only in the next
+scrape.
 """
 
 from __future__ import annotations
@@ -32,7 +30,7 @@ LOOK_UPS_MAX = 100  # per scrape; each takes well under a millisecond
 
 
 class GroupOffset(NamedTuple):
-    """A group's committed offset in one partition. `labels`: group and topic."""
+    """A group's committed offset in one partition. `labels` holds the formatted group and topic labels."""
 
     labels: str
     number: int
@@ -43,7 +41,7 @@ class GroupOffset(NamedTuple):
 
     @property
     def key(self) -> tuple[str, int, bytes]:
-        """Includes the topic id, which changes when a topic is recreated."""
+        """The cache key of this series. It includes the topic id, which changes when a topic is recreated."""
         return self.labels, self.number, b"" if self.place is None else self.place.topic_id
 
 
@@ -55,7 +53,7 @@ class OffsetTimestamp(NamedTuple):
 
 
 class LagSecondsMetrics:
-    """For all groups; kept between scrapes."""
+    """Computes the lag in seconds for all groups, and caches record timestamps between scrapes."""
 
     def __init__(self, leaders: LeaderOffsets) -> None:
         self._leaders = leaders
@@ -63,37 +61,40 @@ class LagSecondsMetrics:
         self._turn = 0
 
     def pieces(self, positions: Sequence[GroupOffset], now_ms: int) -> Iterator[BodyPiece]:
-        """`now_ms` is wall-clock time, like record timestamps."""
+        """Look up the record timestamps at changed offsets, and yield each group's lag in seconds.
+
+        `now_ms` is wall-clock time, like the record timestamps.
+        """
         seen: dict[tuple[str, int, bytes], OffsetTimestamp] = {}
         moved: list[GroupOffset] = []
-        for some in batched(positions, LINES_PER_PIECE):
-            for each in some:
-                if each.lag:
-                    before = self._seen.get(each.key)
-                    if before is not None and before.offset <= each.offset:
-                        seen[each.key] = before
-                    if before is None or before.offset != each.offset:
-                        moved.append(each)
+        for batch in batched(positions, LINES_PER_PIECE):
+            for entry in batch:
+                if entry.lag:
+                    before = self._seen.get(entry.key)
+                    if before is not None and before.offset <= entry.offset:
+                        seen[entry.key] = before
+                    if before is None or before.offset != entry.offset:
+                        moved.append(entry)
             yield ""
         elsewhere: list[GroupOffset] = []
-        for each in self._chosen(moved):
-            if not _is_local(each):
-                elsewhere.append(each)
-            elif (timestamp := _timestamp(each)) is not None:
-                seen[each.key] = OffsetTimestamp(each.offset, timestamp)
+        for entry in self._chosen(moved):
+            if not _is_local(entry):
+                elsewhere.append(entry)
+            elif (timestamp := _timestamp(entry)) is not None:
+                seen[entry.key] = OffsetTimestamp(entry.offset, timestamp)
             yield ""
         if elsewhere:
-            asked = self._leaders.times([(each.place, each.offset) for each in elsewhere if each.place is not None])
+            asked = self._leaders.times([(other.place, other.offset) for other in elsewhere if other.place is not None])
             yield asked
-            for each in elsewhere:
-                found = None if each.place is None else (asked.value or {}).get((each.place, each.offset))
-                if found is not None:
-                    seen[each.key] = OffsetTimestamp(each.offset, found)
+            for entry in elsewhere:
+                remote_ms = None if entry.place is None else (asked.value or {}).get((entry.place, entry.offset))
+                if remote_ms is not None:
+                    seen[entry.key] = OffsetTimestamp(entry.offset, remote_ms)
         self._seen = seen
         yield from position_lines(names.GROUP_LAG_SECONDS, positions, lambda position: _age(position, seen, now_ms))
 
     def _chosen(self, moved: list[GroupOffset]) -> list[GroupOffset]:
-        """The offsets to look up in this scrape."""
+        """Return the offsets to look up in this scrape, taking turns if there are too many."""
         if len(moved) <= LOOK_UPS_MAX:
             return moved
         start = self._turn % len(moved)
@@ -106,23 +107,24 @@ def position_lines(
 ) -> Iterator[str]:
     """Yield the metric's header, and a line for each committed offset whose value is known."""
     yield metric.head()
-    for some in batched(positions, LINES_PER_PIECE):
+    for batch in batched(positions, LINES_PER_PIECE):
         yield "".join(
             f'{metric.name}{{{position.labels},partition="{position.number}"}} {value}\n'
-            for position in some
+            for position in batch
             if (value := read(position)) is not None
         )
 
 
 def _age(position: GroupOffset, seen: dict[tuple[str, int, bytes], OffsetTimestamp], now_ms: int) -> float | None:
+    """Return the age in seconds of the record at a committed offset, or None if it is unknown."""
     if position.lag == 0:
         return 0
-    found = seen.get(position.key)
-    return None if found is None else max(0, now_ms - found.timestamp) / 1000
+    cached = seen.get(position.key)
+    return None if cached is None else max(0, now_ms - cached.timestamp) / 1000
 
 
 def _is_local(position: GroupOffset) -> bool:
-    """Whether this broker has the record, as leader or follower."""
+    """Return whether this broker can read the record at a committed offset from its own replica."""
     replica = position.replica
     if replica is None or replica.closed or replica.log.offline:
         return False
@@ -132,7 +134,7 @@ def _is_local(position: GroupOffset) -> bool:
 
 
 def _timestamp(position: GroupOffset) -> int | None:
-    """None if it cannot be read, or not yet."""
+    """Read the record timestamp at a committed offset from the local replica, or return None on failure."""
     if position.replica is None:
         return None
     log = position.replica.log

@@ -1,4 +1,4 @@
-"""Counts the partitions with a late transaction."""
+"""Counts the partitions with a transaction that has stayed open well beyond the maximum timeout."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ class LateTransactions:
         self._watches: dict[tuple[bytes, int], TransactionWatch] = {}  # of the partitions with an open transaction
 
     def pieces(self, led: Iterable[Partition], timeout_max_ms: int, now_ms: int) -> Iterator[str]:
-        """`now_ms` is monotonic."""
+        """Yield the metric that counts partitions with an overdue transaction. `now_ms` is monotonic."""
         watches, count = {}, 0
-        for some in batched(led, PARTITIONS_PER_PIECE):
-            for partition in some:
+        for batch in batched(led, PARTITIONS_PER_PIECE):
+            for partition in batch:
                 if (first := partition.log.producers.first_open()) is not None:
                     key = partition.topic_id, partition.index
                     watches[key] = watch = self._watches.get(key) or TransactionWatch()

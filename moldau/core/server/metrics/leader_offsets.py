@@ -1,12 +1,10 @@
-"""A group's lag is exported by its coordinator, which gets the end offsets from the partitions' leaders.
+"""Asks other brokers for the offsets and timestamps that a coordinator needs to compute group lag.
 
-Scrape all brokers to see all groups. If a leader does not respond within 2 seconds, its last known offset is used. With
-ACLs, the brokers' principal needs DESCRIBE and READ on the topics, or must be in `super.users`. For groups that an
-Apache Kafka broker coordinates, use kafka_exporter.
+A scrape sends ListOffsets to each leader for the high watermarks, and one small Fetch per committed offset for its
+timestamp. It waits at most `TIMEOUT_MS` for each of these two phases.
 
-Implementation:
-A scrape sends one ListOffsets per leader for high watermarks, and one small Fetch per committed offset for its age. It
-waits at most `TIMEOUT_MS` for each of the two. Leaders may be Moldau or Apache Kafka brokers.
+Leaders may be Moldau or Apache Kafka brokers. The requests are those of a consumer, so with ACLs the broker's principal
+needs DESCRIBE and READ on the topics.
 """
 
 from __future__ import annotations
@@ -61,9 +59,10 @@ class MetricsPartition(NamedTuple):
 
 
 class LeaderOffsets:
-    """Kept between scrapes: the last known high watermark is used when a leader does not respond.
+    """Looks up offsets and timestamps of partitions that other brokers lead.
 
-    With `which=EARLIEST`, `ends` returns the other end: the log start offsets.
+    If a leader does not respond, its last known offset is used. With `which=EARLIEST`, `ends` returns log start offsets
+    instead of high watermarks.
     """
 
     def __init__(
@@ -77,7 +76,7 @@ class LeaderOffsets:
         self._warnings = LogLimiter(log)
 
     def ends(self, places: Iterable[MetricsPartition]) -> Pending[dict[MetricsPartition, int]]:
-        """The high watermarks, except those that were never known."""
+        """Ask the leaders for these partitions' high watermarks. The result omits any that are unknown."""
         wanted = set(places)
         self._ends = {place: end for place, end in self._ends.items() if place in wanted}
         answer: Pending[dict[MetricsPartition, int]] = Pending()
@@ -86,12 +85,13 @@ class LeaderOffsets:
             leader = self._leader_of(place)
             if leader != NO_LEADER:
                 by_leader.setdefault(leader, []).append(place)
-        asked = [(leader, some) for leader, led in by_leader.items() for some in batched(led, PARTITIONS_AT_ONCE)]
-        requests: list[bool | Pending[bool]] = [self._request_end_offsets(leader, some) for leader, some in asked]
+        asked = [(leader, batch) for leader, led in by_leader.items() for batch in batched(led, PARTITIONS_AT_ONCE)]
+        requests: list[bool | Pending[bool]] = [self._request_end_offsets(leader, batch) for leader, batch in asked]
         when_complete(gather_pending(requests), lambda _: answer.complete(self._ends))
         return answer
 
     def _request_end_offsets(self, leader: int, places: list[MetricsPartition]) -> Pending[bool]:
+        """Send one ListOffsets request to a leader, and store the offsets that it returns."""
         done: Pending[bool] = Pending()
         topics: dict[str, ListOffsetsTopic] = {}
         by_name: dict[tuple[str, int], MetricsPartition] = {}
@@ -118,7 +118,7 @@ class LeaderOffsets:
     def times(
         self, positions: Sequence[tuple[MetricsPartition, int]]
     ) -> Pending[dict[tuple[MetricsPartition, int], int]]:
-        """The timestamps of the batches at these offsets, as far as the time limit and `BYTES_MAX` allow."""
+        """Fetch the batch timestamps at these offsets from their leaders, within the time and size limits."""
         answer: Pending[dict[tuple[MetricsPartition, int], int]] = Pending()
         timestamps: dict[tuple[MetricsPartition, int], int] = {}
         waiting = deque(positions)
@@ -158,6 +158,7 @@ class LeaderOffsets:
         return answer
 
     def _leader_of(self, place: MetricsPartition) -> int:
+        """Return a partition's leader, or NO_LEADER if it has none or this broker leads it."""
         partition = self._image().partition(place.topic, place.partition)
         leader = NO_LEADER if partition is None else partition.leader
         return NO_LEADER if leader == self._replicas.node_id else leader
@@ -180,7 +181,7 @@ class LeaderOffsets:
 
 
 def _first_timestamp(records: bytes) -> int | None:
-    """The timestamp of a batch's first record, as for a lookup in the local log."""
+    """Return the timestamp of a batch's first record, or None if it has none or the batch is corrupt."""
     try:
         batch = RecordBatch(records)
     except CorruptData:

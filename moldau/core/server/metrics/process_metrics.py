@@ -15,7 +15,7 @@ from moldau.core.base import macos
 from moldau.core.base.prometheus import Histogram
 from moldau.core.server.metrics import definitions as names
 
-# The Kafka release whose protocol and names these are.
+# The Kafka release whose protocol and metric names Moldau follows.
 KAFKA = "4.3"
 
 PAUSE_BOUNDS_US = (100, 200, 500, 1000, 2000, 5000, 10_000, 20_000, 50_000, 100_000, 200_000, 500_000, 1_000_000)
@@ -24,7 +24,10 @@ _PAGE = os.sysconf("SC_PAGE_SIZE")
 
 
 class ProcessMetrics:
-    """Created at startup, which it records. `loop`: the event loop implementation."""
+    """Collects the process metrics. Its creation time counts as the start time of the process.
+
+    `loop` is the name of the event loop implementation.
+    """
 
     def __init__(self, loop: str) -> None:
         self._started_s = round(time.time(), 3)
@@ -41,6 +44,7 @@ class ProcessMetrics:
             gc.callbacks.remove(self._collecting)
 
     def _collecting(self, phase: str, _info: dict[str, int]) -> None:
+        """Time a garbage collection. The collector calls this when it starts and when it stops."""
         now_ns = time.perf_counter_ns()
         if phase == "start":
             self._paused_ns = now_ns
@@ -48,6 +52,7 @@ class ProcessMetrics:
             self._pauses.add((now_ns - self._paused_ns) // 1000)
 
     def pieces(self) -> Iterator[str]:
+        """Yield the process's CPU, memory, disk and garbage collector metrics as Prometheus text."""
         yield names.BUILD.head() + names.BUILD.line(1, *self._labels)
         yield names.START_TIME.alone(self._started_s)
         times = os.times()
@@ -65,11 +70,11 @@ class ProcessMetrics:
         yield self._pauses.text(names.GC_PAUSES)
         generations = list(enumerate(gc.get_stats()))
         for metric, key in ((names.GC_RUNS, "collections"), (names.GC_FOUND, "collected")):
-            yield metric.head() + "".join(metric.line(each[key], generation) for generation, each in generations)
+            yield metric.head() + "".join(metric.line(stats[key], generation) for generation, stats in generations)
 
 
 def _memory() -> tuple[int, int] | None:
-    """Virtual and resident bytes."""
+    """Return the process's virtual and resident memory in bytes, or None if they are unavailable."""
     try:
         with open("/proc/self/statm", "rb") as file:
             total, resident = file.read().split()[:2]
@@ -79,7 +84,7 @@ def _memory() -> tuple[int, int] | None:
 
 
 def _disk() -> tuple[int, int] | None:
-    """Bytes read from and written to block devices."""
+    """Return the bytes that the process has read from and written to disk, or None if unavailable."""
     try:
         with open("/proc/self/io", "rb") as file:
             rows = dict(line.split(b": ") for line in file.read().splitlines())
@@ -89,7 +94,10 @@ def _disk() -> tuple[int, int] | None:
 
 
 def open_files() -> int | None:
-    """How many descriptors are open. Since Linux 6.2 the directory's size says so; before, it has to be listed."""
+    """Return the number of open file descriptors, or None if it is unavailable.
+
+    Since Linux 6.2, the size of /proc/self/fd is that number. Older kernels need a directory listing.
+    """
     with suppress(OSError):
         return os.stat("/proc/self/fd").st_size or len(os.listdir("/proc/self/fd"))
     with suppress(OSError):

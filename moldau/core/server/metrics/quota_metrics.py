@@ -29,6 +29,7 @@ class QuotaMetrics:
         self.left_out = 0
 
     def pieces(self) -> Iterator[str]:
+        """Yield the byte rate and throttle time of each active client that has a quota."""
         rates: list[tuple[str, str, str, float]] = []
         throttles: list[tuple[str, str, str, float]] = []
         meters = [] if self._quotas is None else self._quotas.meters()

@@ -1,4 +1,4 @@
-"""The metrics of tiered storage. A broker without it has no samples."""
+"""Exports the metrics of tiered storage. They have no values while tiered storage is disabled."""
 
 from __future__ import annotations
 
@@ -26,7 +26,11 @@ BY_BROKER = (
 
 
 def pieces(manager: RemoteStatus | None, hidden: Collection[str]) -> Iterator[str]:
-    """`hidden` topics count only in the totals. An unknown size has no sample, nor has its total."""
+    """Yield the tiered storage metrics as Prometheus text.
+
+    `hidden` topics count only in the totals. If a topic's size is unknown, both its size and the total size are
+    omitted.
+    """
     if manager is None:
         yield "".join(metric.head() for metric in BY_TOPIC + BY_BROKER)
         return
@@ -49,8 +53,8 @@ def pieces(manager: RemoteStatus | None, hidden: Collection[str]) -> Iterator[st
     for metric, values in by_topic.items():
         unknown = unsized if metric is names.REMOTE_BYTES else ()
         yield metric.head()
-        for some in batched((entry for entry in values.items() if entry[0] not in unknown), PER_PIECE):
-            yield "".join(metric.line(value, topic) for topic, value in some if topic not in hidden)
+        for batch in batched((entry for entry in values.items() if entry[0] not in unknown), PER_PIECE):
+            yield "".join(metric.line(value, topic) for topic, value in batch if topic not in hidden)
         if not unknown:
             yield f"{metric.name} {values.total()}\n"
     yield names.REMOTE_UPLOADED.alone(manager.context.uploaded_bytes)

@@ -41,7 +41,7 @@ _GROUP_COUNTERS = {
 
 
 class ShareMetrics:
-    """One scrape. `left_out` counts the share-partitions beyond `partitions_max`."""
+    """One scrape of the share group metrics. `left_out` counts the series beyond `partitions_max`."""
 
     def __init__(
         self,
@@ -72,8 +72,8 @@ class ShareMetrics:
         for state in (ConsumerGroupState.EMPTY, ConsumerGroupState.STABLE):
             yield names.SHARE_GROUPS.line(states[state], state.value.lower())
         yield names.SHARE_MEMBERS.head()
-        for some in batched(groups, LINES_PER_PIECE):
-            visible = (group for group in some if self._sees(AclResourceType.GROUP, group.group_id))
+        for batch in batched(groups, LINES_PER_PIECE):
+            visible = (group for group in batch if self._sees(AclResourceType.GROUP, group.group_id))
             yield "".join(names.SHARE_MEMBERS.line(len(group.members), group.group_id) for group in visible)
 
     def _totals(self) -> Iterator[str]:
@@ -85,6 +85,7 @@ class ShareMetrics:
         yield "".join(metric.alone(share.counters[event]) for event, metric in _COUNTERS.items())
 
     def _in_flight(self) -> Iterator[str]:
+        """Yield the metrics for in-flight records, locked records and blocked dead letters."""
         active = [part for part in self._services.share.sessions.share_partitions() if part.error is None]
         yield names.SHARE_BLOCKED.alone(sum(part.blocked_dead_letters for part in active))
         selected: dict[_Series, InFlightRecords] = {}
@@ -95,12 +96,14 @@ class ShareMetrics:
         yield from _lines(names.SHARE_LOCKED, locked)
 
     def _deliveries(self) -> Iterator[str]:
+        """Yield each share-partition's counts of accepted, redelivered, expired and rejected records."""
         selected: dict[_Series, Counter[str]] = {}
         yield from self._select(list(self._services.share.sessions.env.totals.items()), selected)
         for event, metric in _GROUP_COUNTERS.items():
             yield from _lines(metric, ((series, totals[event]) for series, totals in selected.items()))
 
     def _lag(self) -> Iterator[BodyPiece]:
+        """Yield each share-partition's lag, asking other leaders for their offsets where necessary."""
         selected: dict[_Series, ShareState] = {}
         for shard in self._services.share.coordinator.shards():
             started = [(key, state) for key, state in shard.states.items() if state.start_offset != UNSET]
@@ -114,7 +117,7 @@ class ShareMetrics:
             for known, response in ((starts, self._starts.ends(remote)), (ends, self._ends.ends(remote))):
                 yield response
                 known |= response.value or {}
-        # A group skips deleted records only when a member fetches.
+        # A group's start offset can be below the log start, because it skips deleted records only on a fetch.
         lags = (
             (
                 (group_id, place),
@@ -126,17 +129,20 @@ class ShareMetrics:
         yield from _lines(names.SHARE_LAG, lags)
 
     def _added_partitions(self) -> Iterator[tuple[SharePartitionKey, ShareState]]:
-        """Those that have no state until a member returns. A pool that scales from zero needs their lag."""
+        """Yield an initial state for each partition that was added while its share group had no members.
+
+        Such partitions have no stored state yet, but an autoscaler needs their lag to start the first member.
+        """
         groups = [group for shard in self._services.groups.shards() for group in shard.shares.by_id.values()]
         for group in groups:
             for place in () if group.members else topic_state.added(group, self._services.controller.image):
                 yield SharePartitionKey(group.group_id, *place), ShareState(start_offset=0)
 
     def _select(self, values: Iterable[tuple[SharePartitionKey, T]], selected: dict[_Series, T]) -> Iterator[str]:
-        """Collect those that may be exported."""
+        """Add the values whose group and topic may be exported to `selected`, up to the series limit."""
         topics, sees = self._services.controller.image.topics_by_id, self._sees
-        for some in batched(values, LINES_PER_PIECE):
-            for (group_id, topic_id, index), value in some:
+        for batch in batched(values, LINES_PER_PIECE):
+            for (group_id, topic_id, index), value in batch:
                 topic = topics.get(topic_id)
                 if topic and sees(AclResourceType.GROUP, group_id) and sees(AclResourceType.TOPIC, topic.name):
                     if len(selected) < self._partitions_max:

@@ -13,6 +13,7 @@ if TYPE_CHECKING:
 
 
 def pieces(tls: TlsListeners) -> Iterator[str]:
+    """Yield the TLS metrics as Prometheus text."""
     handshakes = tls.handshakes
     yield from family(names.HANDSHAKES, [("done", handshakes.done), ("failed", handshakes.failed)])
     yield names.HANDSHAKES_OPEN.alone(len(handshakes))

@@ -5,9 +5,9 @@ each response one line of JSON:
 
     cut         take a snapshot of all logs; their files are kept until `release`, disconnection or HOLD_S
     changed     the partitions whose files no longer match the snapshot
-    release     let the files go
-    begun       note that a backup has taken the state of share groups
-    others      by how many milliseconds each other broker's backup did that earlier; null if it has not
+    release     stop keeping the snapshot's files
+    begun       record the time at which a backup copied the state of share groups
+    others      how many milliseconds earlier each other broker received `begun`; null if it has not
     state       diagnostics: threads, tasks, directories, settings without secrets
 """
 
@@ -42,6 +42,8 @@ CHECKPOINT_S = 30.0  # without a checkpoint, a restored backup only takes longer
 
 
 class ControlSocket:
+    """Serves backup and diagnostics requests from local commands on a Unix socket."""
+
     def __init__(
         self,
         directories: Callable[[], Sequence[LogDirectory]],
@@ -57,7 +59,7 @@ class ControlSocket:
         self.hold_s = HOLD_S
 
     async def listen(self, directory: str) -> None:
-        """Listen in `directory`, which this process has locked. Only warns if the socket cannot be created."""
+        """Listen in `directory`, which this process has locked. Log a warning if that fails."""
         path = f"{directory}/{CONTROL_FILE}"
         listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
@@ -100,6 +102,7 @@ class ControlSocket:
             writer.close()
 
     async def _handle_connection(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """Answer one client's requests, and release its backup snapshot when it disconnects or times out."""
         hold: BackupSnapshot | None = None
         try:
             async with asyncio.timeout(self.hold_s):
@@ -151,7 +154,7 @@ def _set(future: asyncio.Future[Any], result: object) -> None:
 
 
 async def _line(reader: asyncio.StreamReader) -> bytes:
-    """Read one line; empty at the end of input or if the line is too long."""
+    """Read one line. Return no bytes at the end of input, or if the line is too long."""
     try:
         return await reader.readline()
     except ValueError:

@@ -34,7 +34,7 @@ def process_diagnostics(
         "settings": redacted_settings(configs.given),
         "threads": _threads(),
         "tasks": _tasks(loop),
-        "directories": [_directory(each) for each in directories.opened],
+        "directories": [_directory(directory) for directory in directories.opened],
         # `moldau backup` reads these two.
         "nodes": len({*controller.image.brokers, *controller.quorum.voters.ids}),
         "has_share_state": SHARE_STATE in controller.image.topics_by_name,
@@ -42,7 +42,7 @@ def process_diagnostics(
 
 
 def redacted_settings(given: Mapping[str, str]) -> dict[str, str]:
-    """The settings with secret and unknown values hidden."""
+    """Return the settings with the values of secret and unknown keys hidden."""
     known = {**options(), **listener_options(given)}
     return {
         key: text if key in known and not known[key].secret and not is_secret(key) else HIDDEN
@@ -51,7 +51,8 @@ def redacted_settings(given: Mapping[str, str]) -> dict[str, str]:
 
 
 def _threads() -> dict[str, list[str]]:
-    names = {each.ident: each.name for each in threading.enumerate()}
+    """Return the current stack of each thread, as code locations."""
+    names = {thread.ident: thread.name for thread in threading.enumerate()}
     return {
         f"{names.get(ident, '?')} ({ident})": [
             f"{frame.filename}:{frame.lineno} {frame.name}"
@@ -64,13 +65,13 @@ def _threads() -> dict[str, list[str]]:
 
 
 def _tasks(loop: asyncio.AbstractEventLoop) -> dict[str, int]:
-    """The number of tasks waiting at each code location."""
-    found: Counter[str] = Counter()
+    """Return the number of asyncio tasks that wait at each code location."""
+    counts: Counter[str] = Counter()
     for task in list(asyncio.all_tasks(loop))[:TASKS_MAX]:
         stack = task.get_stack(limit=1)
         where = f"{stack[0].f_code.co_filename}:{stack[0].f_lineno}" if stack else "done"
-        found[where] += 1
-    return dict(found)
+        counts[where] += 1
+    return dict(counts)
 
 
 def _directory(directory: Any) -> dict[str, object]:

@@ -1,17 +1,11 @@
-"""A broker serves these HTTP paths if `moldau.metrics.listener` is set.
+"""Serves the broker's metrics and health checks over HTTP, if `moldau.metrics.listener` is set.
 
-| Path | Response |
-|---|---|
-| `/metrics` | Metrics in Prometheus' text format 0.0.4 |
-| `/livez` | 200 while the event loop responds. Restart a broker that stays unresponsive. |
-| `/readyz` | 200 while the broker can serve clients, otherwise 503 |
-| `/readyz/replicas` | Like `/readyz`, but 503 until all of the broker's replicas have caught up since its start |
+    /metrics            metrics in Prometheus' text format
+    /livez              200 while the event loop responds
+    /readyz             200 while the broker can serve clients, otherwise 503
+    /readyz/replicas    like /readyz, but 503 until all of the broker's replicas have caught up
 
-- The body of `/readyz` is JSON with `ready`, `reasons`, `node_id`, `cluster_id` and `version`.
-- `/readyz/replicas` is for rolling restarts. Falling behind later does not make a broker unready.
-- A failed log directory makes the broker unready only if it holds the metadata, or is the last one.
-- The listener opens with the client listeners, so it does not respond during log recovery.
-- The listener accepts 32 connections at a time, with one request each.
+`/readyz/replicas` is meant for rolling restarts, so falling behind later does not make a broker unready.
 """
 
 from __future__ import annotations
@@ -48,7 +42,7 @@ JSON = "application/json"
 
 
 class MonitoringEndpoints:
-    """`endpoint` is the address of the HTTP listener; None before `listen`."""
+    """The HTTP routes for metrics and health checks. `endpoint` is their address, set by `listen`."""
 
     def __init__(
         self, services: BrokerServices, connections: ConnectionManager, cleaner: CleanerStats, tls: TlsListeners
@@ -76,13 +70,14 @@ class MonitoringEndpoints:
         self.lost: Callable[[Partition], None] = self._exporter.lost
 
     def tick(self, now_ms: int) -> None:
+        """Measure the event loop's lag and, if metrics are enabled, time the next request of each API."""
         self._meter.tick(now_ms)
         if self.endpoint is not None:
-            for each in self._connections.table.ready.values():
-                each.sampling = True
+            for api_endpoint in self._connections.table.ready.values():
+                api_endpoint.sampling = True
 
     async def listen(self, endpoint: ListenerAddress) -> None:
-        """Open the HTTP listener. Raises OSError."""
+        """Open the HTTP listener. Raise OSError if the address cannot be bound."""
         port = await self._http.listen(endpoint.host, endpoint.port)
         self.endpoint = endpoint._replace(port=port)
         self._process.watch_gc()
@@ -92,13 +87,13 @@ class MonitoringEndpoints:
         self._process.close()
 
     def why_not_ready(self) -> list[str]:
-        """The reasons why this broker cannot serve clients; empty if it is ready."""
+        """Return the reasons why this broker cannot serve clients, or an empty list if it is ready."""
         reasons = []
         if self._connections.quiescing:
             reasons.append("it is stopping")
         homes = self._services.replicas.directories
-        if homes.metadata.offline or not homes.online:  # losing one of several only shows in the metrics
-            reasons += [f"the log directory {each.path} is offline" for each in homes.opened if each.offline]
+        if homes.metadata.offline or not homes.online:  # other directory failures show only in the metrics
+            reasons += [f"the log directory {home.path} is offline" for home in homes.opened if home.offline]
         node_id = self._services.config.node_id
         registered = self._services.controller.image.brokers.get(node_id)
         if registered is None:
@@ -122,6 +117,7 @@ class MonitoringEndpoints:
         return False
 
     def _readyz(self, *, replicas: bool = False) -> MonitoringResponse:
+        """Build the readiness response. `replicas` also requires all replicas to have caught up once."""
         reasons = self.why_not_ready()
         if replicas and not reasons and not self._caught_up:
             behind = out_of_sync_replica(self._services.controller.image, self._services.config.node_id)
@@ -138,13 +134,13 @@ class MonitoringEndpoints:
 
 
 def out_of_sync_replica(image: MetadataImage, node_id: int) -> str:
-    """A partition whose local replica is not in sync; empty if there is none.
+    """Return the name of a partition whose replica on this node is out of sync, or "" if there is none.
 
     Replicas being added by a reassignment and partitions without a leader are ignored.
     """
     for topic in image.topics_by_name.values():
-        for index, each in enumerate(topic.partitions):
-            is_behind = node_id not in each.isr and node_id in each.replicas
-            if is_behind and each.leader != NO_LEADER and node_id not in each.adding:
+        for index, state in enumerate(topic.partitions):
+            is_behind = node_id not in state.isr and node_id in state.replicas
+            if is_behind and state.leader != NO_LEADER and node_id not in state.adding:
                 return f"{topic.name}-{index}"
     return ""

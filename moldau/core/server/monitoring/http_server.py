@@ -1,8 +1,8 @@
 """A minimal HTTP server for health probes and metric scrapes, on the broker's event loop.
 
-It supports GET and HEAD, one request per connection, and reads no body. Connections, request size and total time are
-limited. A long response is generated in short time slices, so that it does not delay Kafka requests, and pauses while
-the client is not reading. That is why it is not a general-purpose web server.
+It supports GET and HEAD with one request per connection, and reads no body. Connections, request size and total time
+are limited. Unlike a general-purpose web server, it generates a long response in short time slices, so that Kafka
+requests are not delayed. Generation pauses while the client is not reading.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ BodyPiece = str | Pending[Any]
 
 
 class MonitoringResponse(NamedTuple):
-    """`body`: the text, or an iterator of pieces that each take well under a millisecond to generate."""
+    """An HTTP response. `body` is text, or an iterator whose pieces each take well under a millisecond."""
 
     status: int
     body: str | Iterator[BodyPiece]
@@ -47,7 +47,7 @@ Route = Callable[[], MonitoringResponse]
 
 
 class MonitoringHttpServer:
-    """The listener and its connections. `routes` are by path."""
+    """The HTTP listener and its connections. `routes` maps each path to its handler."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, routes: Mapping[str, Route]) -> None:
         self.loop = loop
@@ -57,12 +57,13 @@ class MonitoringHttpServer:
         self._server: asyncio.Server | None = None
 
     async def listen(self, host: str, port: int) -> int:
-        """Start listening and return the port. Raises OSError."""
+        """Start listening and return the port. Raise OSError if the address cannot be bound."""
         self._server = await self.loop.create_server(lambda: MonitoringHttpConnection(self), host or None, port)
-        found: int = self._server.sockets[0].getsockname()[1]
-        return found
+        bound_port: int = self._server.sockets[0].getsockname()[1]
+        return bound_port
 
     def page(self, path: str) -> MonitoringResponse:
+        """Return the response for a path, or 503 if too many responses are already being streamed."""
         route = self.routes.get(path)
         if route is None:
             return MonitoringResponse(404, f"not found; the paths are {', '.join(sorted(self.routes))}\n")
@@ -80,6 +81,8 @@ class MonitoringHttpServer:
 
 
 class MonitoringHttpConnection(asyncio.Protocol):
+    """One HTTP connection, which reads one request, responds and closes."""
+
     __slots__ = ("_chunked", "_head", "_next", "_pieces", "_ready", "_server", "_timeout", "_transport", "_waiting")
 
     def __init__(self, server: MonitoringHttpServer) -> None:
@@ -133,6 +136,7 @@ class MonitoringHttpConnection(asyncio.Protocol):
         self._transport.abort()
 
     def _answer(self, head: bytes) -> None:
+        """Parse the HTTP request line and send the response."""
         request = head.partition(b"\r\n")[0].split(b" ")
         if len(head) > HEAD_MAX or len(request) != 3 or request[2] not in (b"HTTP/1.0", b"HTTP/1.1"):
             self._send(MonitoringResponse(400, "not an HTTP/1.0 or HTTP/1.1 request\n"))
@@ -149,6 +153,7 @@ class MonitoringHttpConnection(asyncio.Protocol):
         self._send(page, chunked=version == b"HTTP/1.1", body=method == b"GET")
 
     def _send(self, page: MonitoringResponse, *, chunked: bool = False, body: bool = True) -> None:
+        """Send a text response and close the connection, or start streaming a generated response."""
         head = (
             f"HTTP/1.1 {page.status} {HTTPStatus(page.status).phrase}\r\nContent-Type: {page.content_type}\r\n"
             f"Date: {format_date_time(time.time())}\r\nCache-Control: no-store\r\nConnection: close\r\n"
@@ -177,7 +182,7 @@ class MonitoringHttpConnection(asyncio.Protocol):
         pieces = self._pieces
         if pieces is None or self._transport.is_closing():
             return
-        made: list[str] = []
+        texts: list[str] = []
         done = False
         until = time.perf_counter() + SLICE_S
         try:
@@ -187,7 +192,7 @@ class MonitoringHttpConnection(asyncio.Protocol):
                     done = True
                     break
                 if isinstance(piece, str):
-                    made.append(piece)
+                    texts.append(piece)
                 elif not piece.done:
                     self._waiting = piece
                     break
@@ -195,7 +200,7 @@ class MonitoringHttpConnection(asyncio.Protocol):
             log.exception("an HTTP response failed after it was partly sent")
             self.abort()  # a truncated response must not look complete
             return
-        data = "".join(made).encode()
+        data = "".join(texts).encode()
         if data:
             self._transport.write(b"%x\r\n%b\r\n" % (len(data), data) if self._chunked else data)
         if done:
@@ -209,11 +214,13 @@ class MonitoringHttpConnection(asyncio.Protocol):
             self._next = self._server.loop.call_later(PAUSE_S, self._continue)
 
     def _waited(self, _value: Any) -> None:
+        """Resume generating the response once the awaited result has arrived."""
         self._waiting = None
         if self._ready:
             self._next = self._server.loop.call_soon(self._continue)
 
     def _end_pieces(self) -> None:
+        """Stop generating a streamed response and free its slot."""
         if self._waiting is not None:
             self._waiting.abandon()
             self._waiting = None

@@ -22,7 +22,7 @@ MOLDAU_LOGGER = "moldau"  # the parent of all our loggers
 
 
 def set_up(form: str, level: str, stream: TextIO, node_id: int | None = None) -> None:
-    """Log at `level` and above to `stream`, in the format `console` or `json`. Replaces any earlier setup."""
+    """Log at `level` and above to `stream`, replacing any earlier setup. `form` is `console` or `json`."""
     handler = logging.StreamHandler(stream)
     handler.setFormatter(JsonFormatter(node_id) if form == "json" else ConsoleFormatter())
     logging.basicConfig(level=LEVELS["INFO"], handlers=[handler], force=True)
@@ -30,12 +30,12 @@ def set_up(form: str, level: str, stream: TextIO, node_id: int | None = None) ->
 
 
 def json_line(level: str, message: str, **more: object) -> str:
-    """One JSON log line, without the newline."""
+    """Format one JSON log line, without the newline."""
     return json.dumps({"time": _utc(time.time()), "level": level, "logger": MOLDAU_LOGGER, "message": message, **more})
 
 
 class ConsoleFormatter(logging.Formatter):
-    """`2026-11-24 12:00:00,000 INFO moldau.server: words`."""
+    """Formats log records as text, such as `2026-11-24 12:00:00,000 INFO moldau.server: message`."""
 
     def __init__(self) -> None:
         super().__init__("%(asctime)s %(levelname)s %(name)s: %(message)s")
@@ -46,7 +46,10 @@ class ConsoleFormatter(logging.Formatter):
 
 
 class JsonFormatter(logging.Formatter):
-    """One object per line: time (UTC), level, logger, message, `broker` if known, `error` for a traceback."""
+    """Formats each log record as one line of JSON.
+
+    The fields are `time` (UTC), `level`, `logger` and `message`, plus `broker` if known and `error` for a traceback.
+    """
 
     def __init__(self, node_id: int | None = None) -> None:
         super().__init__()

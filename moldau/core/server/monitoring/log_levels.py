@@ -16,15 +16,16 @@ ROOT = "root"
 
 
 def levels() -> dict[str, str]:
-    found = {ROOT: _level_name(logging.getLogger())}
+    """Return the effective level of the root logger and of each Moldau logger."""
+    by_name = {ROOT: _level_name(logging.getLogger())}
     for name, logger in sorted(logging.Logger.manager.loggerDict.items()):
         if isinstance(logger, logging.Logger) and (name == MOLDAU_LOGGER or name.startswith(f"{MOLDAU_LOGGER}.")):
-            found[name] = _level_name(logger)
-    return found
+            by_name[name] = _level_name(logger)
+    return by_name
 
 
 def alter(changes: Sequence[ConfigChange], *, validate_only: bool = False) -> Refusal | None:
-    """Set levels or reset them to the parent's. Applies all changes or none."""
+    """Set or reset log levels. If any change is invalid, apply none and return the error."""
     known = levels()
     for change in changes:
         refusal = _refusal(change, known)
@@ -37,6 +38,7 @@ def alter(changes: Sequence[ConfigChange], *, validate_only: bool = False) -> Re
 
 
 def _refusal(change: ConfigChange, known: dict[str, str]) -> Refusal | None:
+    """Return Kafka's error for an invalid change of a log level, or None if the change is valid."""
     name, op, value = change
     if op in (AlterConfigOp.APPEND, AlterConfigOp.SUBTRACT):
         text = f"{AlterConfigOp(op).name} operation is not allowed for the BROKER_LOGGER resource"

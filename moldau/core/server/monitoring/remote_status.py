@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 
 class RemoteStatus(Protocol):
-    """What handlers may read of `RemoteLogManager`, which they cannot import without a cycle."""
+    """The read-only view of `RemoteLogManager` for handlers, which cannot import it without a cycle."""
 
     tasks: dict[tuple[bytes, int], PartitionTask]
     context: TaskContext
@@ -26,7 +26,7 @@ class RemoteStatus(Protocol):
 
 
 def waiting_for_upload(log: PartitionLog) -> list[int]:
-    """The sizes of the closed segments that are not known to be in the store. Empty if uploads are turned off."""
+    """Return the sizes of the closed segments that still await upload, or [] if uploads are disabled."""
     if log.remote is None or log.config.remote_log_copy_disable:
         return []
     uploaded = max(log.remote.uploaded_offset, log.earliest_offset)
@@ -34,7 +34,7 @@ def waiting_for_upload(log: PartitionLog) -> list[int]:
 
 
 def read_problem(log: PartitionLog) -> str:
-    """Why the records before the local start offset cannot be read; empty if no reason is known."""
+    """Return why a log's remote records cannot be read, or "" if no problem is known."""
     remote = log.remote
     if remote is None or log.earliest_offset >= log.start_offset:
         return ""

@@ -10,7 +10,7 @@ log = logging.getLogger("moldau.server")
 
 
 class BrokerStatus(NamedTuple):
-    """`appended`: the total number of records, which does not decrease when a log is deleted."""
+    """The figures for a status line. `appended` counts all records, including those of deleted logs."""
 
     connections: int
     partitions: int
@@ -18,7 +18,7 @@ class BrokerStatus(NamedTuple):
 
 
 class StatusLog:
-    """Call `tick` with monotonic time. An interval of 0 disables the line."""
+    """Logs the broker's status periodically. An interval of 0 disables it."""
 
     def __init__(self, interval_ms: int, look: Callable[[], BrokerStatus]) -> None:
         self._interval_ms = interval_ms
@@ -27,6 +27,7 @@ class StatusLog:
         self._appended = 0
 
     def tick(self, now_ms: int) -> None:
+        """Log a status line if one is due. `now_ms` is monotonic."""
         if not self._interval_ms:
             return
         if self._due_ms is None:

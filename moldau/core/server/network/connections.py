@@ -33,25 +33,27 @@ CHECKED_PER_TICK_MIN = 250
 
 
 class ManagedSession(Protocol):
+    """A client connection, as the connection manager sees it."""
+
     peer_host: str
     listener_name: str
 
     @property
     def held_bytes(self) -> int:
-        """Bytes of its responses in memory."""
+        """The bytes of memory that this connection's responses occupy."""
 
     @property
     def has_unsent_responses(self) -> bool:
         """Whether completed responses are still unsent."""
 
     def timeout_reason(self, now_ms: int) -> str:
-        """Why it has timed out; empty if it has not."""
+        """Return why the connection has timed out, or "" if it has not."""
 
     def tenants_changed(self) -> None:
         """Close the connection if its principal has joined or left a tenant, or its tenant is suspended."""
 
     def users_deleted(self, principals: frozenset[str]) -> None:
-        """Close the connection if it belongs to one of them."""
+        """Close the connection if it belongs to one of the deleted principals."""
 
     def quiesce(self) -> None:
         """Stop processing requests."""
@@ -122,16 +124,16 @@ class ConnectionManager:
         return len(self._sessions)
 
     def by_listener(self) -> dict[str, int]:
-        """The number of open connections per listener, including zeros."""
+        """Return the number of open connections per listener, including zeros."""
         open_by = Counter(session.listener_name for session in self._sessions)
         return dict.fromkeys(self._listeners, 0) | open_by
 
     # -- listeners
 
     async def listen(self, endpoint: ListenerAddress, make_session: SessionFactory, *, shared: bool = False) -> int:
-        """Accept connections at `endpoint`. Returns the port, which the kernel chooses if 0 was given.
+        """Accept connections at `endpoint`. Return the port, which the kernel chooses if 0 was given.
 
-        `shared`: use SO_REUSEPORT, so that the kernel spreads connections over several processes.
+        `shared` sets SO_REUSEPORT, so that the kernel spreads connections over several processes.
         """
         server = await self.services.loop.create_server(
             lambda: make_session(self, endpoint.name),
@@ -159,9 +161,9 @@ class ConnectionManager:
     # -- connections
 
     def admit(self, session: ManagedSession, descriptor: int = 0) -> bool:
-        """Register a new connection, unless a connection limit is reached or file descriptors run low."""
+        """Register a new connection. Return False if a limit or a lack of file descriptors rejects it."""
         if self.quiescing:
-            return False  # accepted in the loop's last turn before the stop; nobody would close it
+            return False  # it arrived just before the shutdown, which would not close it
         config = self.services.config
         host = session.peer_host
         from_host = self._by_host.get(host, 0)
@@ -188,16 +190,17 @@ class ConnectionManager:
         return True
 
     def connection_delay_ms(self) -> int:
-        """How long to mute a new connection to stay within `max.connection.creation.rate`."""
+        """Count a new connection, and return how long to mute it for `max.connection.creation.rate`."""
         limit = self.services.config.connections_per_second
         if limit == INT_MAX:
             return 0
         return self._client_quotas.connected(max(limit, 1), self.services.clock.monotonic_ms())
 
     def apply_quotas(self, quotas: Mapping[QuotaEntity, Mapping[str, float]]) -> None:
+        """Apply new client quotas. If there are none, requests skip the quota checks altogether."""
         self._client_quotas.tenants = lambda: self.services.controller.image.tenants
-        there = self._client_quotas.update(quotas)
-        self.services.quotas = self._client_quotas if there else None
+        has_quotas = self._client_quotas.update(quotas)
+        self.services.quotas = self._client_quotas if has_quotas else None
 
     def tenants_changed(self) -> None:
         for session in list(self._sessions):
@@ -208,7 +211,7 @@ class ConnectionManager:
             session.users_deleted(principals)
 
     def serialize_requests(self, wanted: bool) -> None:
-        """Whether a connection's next request waits for the previous response, as it always does in Kafka."""
+        """Set whether a connection's next request waits for the previous response, as it always does in Kafka."""
         self.responses_max = 0 if wanted else self.services.config.pipeline_max_answers
 
     def remove(self, session: ManagedSession) -> None:
@@ -227,7 +230,7 @@ class ConnectionManager:
     # -- memory
 
     def _budget_exceeded(self) -> None:
-        """Unsent responses exceed the send budget: free memory after this loop iteration."""
+        """Schedule dropping the largest connections, because unsent responses exceed the send budget."""
         if not self._relieving:
             self._relieving = True
             self.services.loop.call_soon(self._drop_largest)
@@ -288,9 +291,9 @@ def listen_error(endpoint: ListenerAddress, error: OSError | UnicodeError) -> St
 
 
 def _disable_loopback_pacing(listener: socket.socket) -> None:
-    """Use Reno on loopback listeners, where nothing is lost and pacing only costs time.
+    """Use Reno congestion control on loopback listeners, where no packets are lost and pacing wastes time.
 
-    With BBR as the system default, its timers cost a sixth of consumer throughput. Connections inherit the setting.
+    If BBR is the system default, its timers cost a sixth of consumer throughput. Connections inherit the setting.
     """
     host = str(listener.getsockname()[0])
     if hasattr(socket, "TCP_CONGESTION") and (host.startswith("127.") or host == "::1"):

@@ -1,11 +1,11 @@
 """Fast path for a connection that keeps sending single batches to one topic, one request at a time.
 
-Such requests differ only in their correlation id, partition and records. Once the general path has authorized, mapped
-and appended one, the next ones are compared with its bytes instead of being decoded and dispatched. That halves the
-interpreter's work for a request.
+Such Produce requests differ only in their correlation id, partition and records. Once the general path has accepted a
+request, it becomes a template. Later requests are compared with the template's bytes instead of being decoded and
+dispatched, which halves the interpreter's work.
 
-This path only appends. A request that differs, or that would be rejected, is left unchanged to the general path, and so
-is every request once the dispatch table, the authorizer or the principal has changed.
+This path only appends. The general path handles any request that differs or would be rejected. The template becomes
+invalid when the dispatch table, the authorizer or the principal changes.
 """
 
 from __future__ import annotations
@@ -38,7 +38,10 @@ _NO_TAGS = (TAGS,)
 
 
 class RepeatedProduce(DelayedSingleProduce):
-    """A connection's template of a Produce request. It is also the pending response of each request that it takes."""
+    """Handles Produce requests that match a connection's earlier request, without decoding them.
+
+    The same object also serves as the pending response of each request that it handles.
+    """
 
     __slots__ = (
         "_authorizer",
@@ -74,12 +77,15 @@ class RepeatedProduce(DelayedSingleProduce):
         responses: ResponseQueue,
         mute: Callable[[int], None],
     ) -> None:
-        """`request` was just accepted, so its `topic` is the stored name. `header` is its request header."""
+        """Build the template from a Produce request that was just accepted, and from its encoded `header`.
+
+        `request.topic` is already the stored name, including any tenant prefix.
+        """
         super().__init__(b"", 0)
         self.weight = 0  # there is at most one for each connection
         self.outdated = False  # later requests are unlikely to match
         self._counter = counter
-        self.request_number = -1  # the count of all connections' requests after the last one taken here
+        self.request_number = -1  # the node's request count right after the last request handled here
         self._writer: DirectoryWriter  # of that request's partition
         services = ctx.services
         self._ctx, self._responses, self._mute = ctx, responses, mute
@@ -97,10 +103,13 @@ class RepeatedProduce(DelayedSingleProduce):
         self._frame = b""  # the response, if all goes well
 
     def take(self, view: memoryview, end: int, table: DispatchTable) -> bool:
-        """Handle `view[:end]` if it is exactly one such request with its size. No response may be queued."""
+        """Append the batch in `view[:end]` if it matches the template, and return whether it was handled.
+
+        The range must hold exactly one request, with its size prefix. The response queue must be empty.
+        """
         ctx, endpoint, stop = self._ctx, self._endpoint, end - 3
         account = ctx.account
-        began_ns = 0 if account is None else perf_counter_ns()  # a sample of the general path would be far too high
+        began_ns = 0 if account is None else perf_counter_ns()  # the general path's sampled time would be too high
         read, template, at, pack_response, response_size, response_head = self._layout
         frame_size, api, correlation, common, index, size, more = read(view)
         if size > 127:
@@ -159,17 +168,21 @@ class RepeatedProduce(DelayedSingleProduce):
         return True
 
     def take_and_write(self, view: memoryview, end: int, table: DispatchTable) -> bool:
-        """`take` for the only active client: no other batch would join its write at the end of the loop turn."""
+        """Handle a request with `take`, and write its batch at once instead of after the loop iteration.
+
+        This is for the only active client, because no other batch could share the write.
+        """
         return self._writer.write_at_once(partial(self.take, view, end, table))
 
     def settled(self, part: Any, code: ErrorCode) -> None:  # noqa: ARG002 - required by the protocol
+        """Send the prepared response. After an error, or if others are queued, use the general path."""
         if (code or not self._responses.send_only(self._frame)) and not self.done:
             pending = self._ordinary_response()
             self._responses.replace_first(pending)
             pending.settled(self._endpoint.version, code)
 
     def _ordinary_response(self) -> DelayedSingleProduce:
-        """What the general path would have returned for the current request."""
+        """Return the pending response that the general path would have created for the current request."""
         pending = DelayedSingleProduce(self._frame[RESPONSE_BODY_AT:], self.deadline_ms)
         pending.remaining = 1
         return pending

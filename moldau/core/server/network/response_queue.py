@@ -22,13 +22,15 @@ from moldau.core.server.dispatch.api_registry import ApiEndpoint
 
 log = logging.getLogger("moldau.server")
 
-LARGE_RESPONSE_BYTES = (
-    64 * KIB
-)  # a pending response of this size is checked against the budget at once, not at the next tick
+# A pending response of this size is checked against the budget at once, not at the next tick.
+LARGE_RESPONSE_BYTES = 64 * KIB
 
 
 class ResponseQueue:
-    """`on_fewer_waiting` is called when the queue shrinks, `on_broken` when a response cannot be encoded."""
+    """Queues one connection's responses and sends them in request order.
+
+    `on_fewer_waiting` is called when the queue shrinks. `on_broken` is called when a response cannot be encoded.
+    """
 
     __slots__ = (
         "_budget",
@@ -90,7 +92,10 @@ class ResponseQueue:
         answer.then(self._on_completed)
 
     def send_only(self, frame: bytes) -> bool:
-        """Send `frame` for the weightless pending response at the head. Returns False if others are queued too."""
+        """Send `frame` in place of the only queued response. Return False if there are other responses.
+
+        The queued response must have no weight, because nothing is returned to the memory budget.
+        """
         queue = self.queue
         if len(queue) != 1 or self.closed:
             return False
@@ -100,7 +105,7 @@ class ResponseQueue:
         return True
 
     def replace_first(self, answer: Pending[Any]) -> None:
-        """Wait for `answer` instead of the weightless pending response at the head."""
+        """Replace the pending response at the head with `answer`. The old response must have no weight."""
         _, correlation, endpoint = self.queue.popleft()
         self.wait(answer, correlation, endpoint)
         self.queue.rotate()
@@ -121,7 +126,7 @@ class ResponseQueue:
         self._on_fewer_waiting = self._on_broken = self._on_completed = do_nothing
 
     def _completed(self, value: Any) -> None:
-        """Send a completed response: now if it is the only one, else with the others in the next loop iteration."""
+        """Handle a completed response. Send it now if it is alone, and otherwise with the others later."""
         if self.closed:
             return
         queue = self.queue
@@ -142,7 +147,7 @@ class ResponseQueue:
             self._call_soon(self.send_due)
 
     def send_due(self) -> None:
-        """Perform the scheduled send, if any. Called in the next loop iteration, or when the connection closes."""
+        """Perform the scheduled send, if any. This runs in the next loop iteration or on closing."""
         if self.due:
             self.due = False
             self._send(self._ready())
@@ -187,6 +192,7 @@ class ResponseQueue:
                 self._budget.give_back(answer.weight)
 
     def _held(self, answer: Any, correlation: int, endpoint: ApiEndpoint) -> list[Any]:
+        """Encode a response that must wait for earlier responses, and charge it to the memory budget."""
         chunks = self._encode(answer, correlation, endpoint)
         size = _bytes_in(chunks)
         self.held_bytes += size
@@ -194,9 +200,9 @@ class ResponseQueue:
         return chunks
 
     def _encode(self, answer: Any, correlation: int, endpoint: ApiEndpoint) -> list[Any]:
-        """The response frame as chunks: bytes, and file slices for records.
+        """Encode a response as chunks of bytes and file slices, or close the connection if that fails.
 
-        Never raises: the caller that completed a pending response has other waiters to complete.
+        This never raises, because the code that completed the response has other waiters to complete.
         """
         encode = endpoint.encode
         try:

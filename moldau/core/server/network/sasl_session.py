@@ -1,6 +1,7 @@
 """A connection on a SASL listener: only ApiVersions and SASL are allowed until the client has authenticated.
 
-The gate swaps the connection's dispatch table, so authenticated requests pay nothing for it.
+Until then the connection uses a restricted dispatch table, called the gate. A login swaps the table, so authenticated
+requests need no further check.
 """
 
 from __future__ import annotations
@@ -45,7 +46,7 @@ class PreAuthDispatchTable(DispatchTable):
         self.ready = {}  # stays empty, so that every request goes through `resolve`
 
     def resolve(self, key: int, version: int) -> ApiEndpoint | None:
-        """The endpoint, or None if the request is not allowed in the current SASL state."""
+        """Return the API's endpoint, or None if the request is not allowed in the current SASL state."""
         state = self._authentication.dialogue.state
         if state is SaslState.FAILED:
             return None
@@ -59,12 +60,14 @@ class PreAuthDispatchTable(DispatchTable):
 
     @property
     def api_versions_allowed(self) -> bool:
-        """ApiVersions is allowed once, before the handshake."""
+        """Whether ApiVersions is allowed now. It is allowed once, before the handshake."""
         authentication = self._authentication
         return not authentication.api_versions_requested and authentication.dialogue.state is SaslState.HANDSHAKE
 
 
 class SaslSession(ClientSession):
+    """A client connection that must authenticate with SASL before it can send other requests."""
+
     __slots__ = ("_authentication", "_connected_ms", "_gate", "_settings")
 
     def __init__(self, connections: ConnectionManager, listener_name: str, settings: SaslSettings) -> None:
@@ -89,7 +92,10 @@ class SaslSession(ClientSession):
         super().connection_lost(error)
 
     def timeout_reason(self, now_ms: int) -> str:
-        """Also times out a client that does not authenticate, so that it cannot hold a connection slot."""
+        """Return why the connection must be closed, or "" if it may stay open.
+
+        A client that does not authenticate times out, so that it cannot hold a connection slot forever.
+        """
         unknown = self._authentication is not None and not self._authentication.authenticated
         if unknown and now_ms - self._connected_ms > self._connections.services.config.frame_stall_timeout_ms:
             return "it did not authenticate in time"
@@ -98,16 +104,18 @@ class SaslSession(ClientSession):
         return super().timeout_reason(now_ms)
 
     def _open_gate(self) -> None:
+        """Allow the authenticated client's requests, or close the connection if its principal is rejected."""
         try:
             self._use_principals_table()
         except PermissionError as error:
             self._hang_up(str(error))
 
     def _shut_gate(self) -> None:
+        """Allow only the requests that are needed to authenticate."""
         self._table = self._gate
 
     def _session_expired(self) -> None:
-        """The client did not re-authenticate in time: allow only SASL until it does.
+        """Allow only SASL requests, because the client did not re-authenticate in time.
 
         Earlier requests still get their responses, as in Kafka: a SaslHandshake may be queued after a waiting
         JoinGroup. A waiting Fetch or ShareFetch would keep reading without valid credentials, so it closes the
@@ -126,7 +134,10 @@ class SaslSession(ClientSession):
             super()._dispatch(view, start, end)
 
     def _reject_version(self, key: int, version: int, correlation: int, frame: tuple[memoryview, int, int]) -> None:
-        """An unsupported ApiVersions version gets a response and does not use up the one allowed request."""
+        """Reject a request that is not supported or not allowed yet.
+
+        A client may retry an ApiVersions request of an unsupported version, although only one is normally allowed.
+        """
         gated = self._table is self._gate
         if gated and key == API_VERSIONS_KEY and not self._gate.api_versions_allowed:
             self._log_and_finish(CloseConnection("ApiVersions was repeated before authentication"))
@@ -136,7 +147,7 @@ class SaslSession(ClientSession):
             self._authentication.api_versions_requested = False
 
     def _rejection_reason(self, key: int, version: int) -> str:
-        """For a request that only needs authentication, the reason says what the client must do."""
+        """Return the log message for a rejected request, with advice if the client has to authenticate."""
         api = self._connections.table.apis.get(key)
         if self._table is not self._gate or api is None or not api.supports(version):
             return super()._rejection_reason(key, version)
@@ -148,7 +159,7 @@ class SaslSession(ClientSession):
         )
 
     def _reserve_memory(self) -> None:
-        """Limits the memory that an unauthenticated client can use."""
+        """Reserve memory for a partly received request, with a low limit for unauthenticated clients."""
         partial = self._unhandled.partial
         if partial is not None and self._table is self._gate:
             limit = self._settings.token_bytes_max + HEADER_BYTES_MAX
@@ -157,7 +168,10 @@ class SaslSession(ClientSession):
         super()._reserve_memory()
 
     def _raw_token(self, authentication: SaslAuthenticator, token: bytes) -> None:
-        """After SaslHandshake v0 there are no headers or error codes: a failure closes the connection after a delay."""
+        """Process a SASL message without a request header, as sent after SaslHandshake v0.
+
+        This format has no error codes, so a failure closes the connection after a delay.
+        """
         try:
             outcome = authentication.step(token)
         except IllegalSaslState as error:

@@ -41,9 +41,10 @@ log = logging.getLogger("moldau.server")
 ALTER_USER_SCRAM_CREDENTIALS_KEY = 51
 
 SIZE_BYTES = SIZE.size
-HEAVY_MS = 20  # a request that blocks the loop this long mutes its connection equally long, leaving others half
+HEAVY_MS = 20  # after a request blocks the loop this long, its connection is muted for the same time
 TURN_MAX = 256  # requests handled for one connection before yielding to the others
-# A template costs as much as it saves on a few requests, so a client whose requests never match rarely gets a new one.
+# Building a Produce template (`RepeatedProduce`) costs as much as it saves on a few requests. So a client whose
+# requests never match gets a new template only after this many requests.
 TEMPLATE_INTERVAL = 64
 FIRST_TEMPLATE_AFTER = 4
 TEMPLATE_HEADER_MAX = 512  # bytes; a client chooses the size of its headers
@@ -57,13 +58,15 @@ class NoResponse:
 
 
 class CloseConnection(MoldauError):
-    """Close the connection: Kafka's way to reject a request when no response can carry the error."""
+    """Raised to close the connection, which is how Kafka rejects a request without an error field."""
 
 
 NO_RESPONSE = NoResponse()
 
 
 class ClientSession(asyncio.BufferedProtocol):
+    """One client connection: reads its requests, calls their handlers and sends the responses."""
+
     __slots__ = (
         "_admitted",
         "_after_large_frame",
@@ -114,6 +117,7 @@ class ClientSession(asyncio.BufferedProtocol):
     # -- asyncio callbacks
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        """Admit a new connection and set up its context and queues, or abort it if a limit is reached."""
         assert isinstance(transport, asyncio.Transport) or hasattr(transport, "pause_reading")
         self._transport = transport  # type: ignore[assignment]
         peer = transport.get_extra_info("peername") or ("", 0)
@@ -131,7 +135,7 @@ class ClientSession(asyncio.BufferedProtocol):
         self._ctx.hang_up = self._hang_up
         self.login = SessionLogin(self._ctx)
         budget = self._connections.send_budget
-        make_outbox = transport.get_extra_info("outbox") or SendQueue  # a connection under TLS brings its own
+        make_outbox = transport.get_extra_info("outbox") or SendQueue  # a TLS transport has its own send queue
         self._outbox = make_outbox(
             services.loop, descriptor, services.cold_reads, budget, self._resume_reading, self._abort
         )
@@ -141,13 +145,16 @@ class ClientSession(asyncio.BufferedProtocol):
         self._mute(self._connections.connection_delay_ms())
 
     def handshake_succeeded(self, ends_ms: int, principal: str | None = None, tenant: str | None = None) -> None:
-        """Take the expiry and the names of the client's TLS certificate. Raises PermissionError to reject it."""
+        """Apply the expiry and identity of the client's TLS certificate. Raise PermissionError to reject it."""
         self.login.accept_certificate(ends_ms, principal, tenant)
         if principal is not None and self._ctx.authentication is None:  # else SASL decides who the client is
             self._use_principals_table()
 
     def _use_principals_table(self) -> None:
-        """Dispatch for the principal that has just logged in. Raises PermissionError if it may not connect."""
+        """Switch to the dispatch table for the principal that has just logged in.
+
+        Raise PermissionError if the principal may not connect.
+        """
         self._repeated = None
         self._table = self.login.enter_tenant(self._mute) or self._connections.table
 
@@ -158,7 +165,7 @@ class ClientSession(asyncio.BufferedProtocol):
             self.close()
 
     def users_deleted(self, principals: frozenset[str]) -> None:
-        """Close the connection if it is a deleted user's. A user who deletes itself still gets the response."""
+        """Close the connection if its user was deleted. A user who deletes itself still gets the response."""
         if not must_close(self._ctx, principals):
             return
         why = f"{self._ctx.principal} was deleted"
@@ -180,15 +187,16 @@ class ClientSession(asyncio.BufferedProtocol):
             self._ctx.detach()
 
     def get_buffer(self, _sizehint: int) -> memoryview:
+        """Return the buffer for the next read: the partly received request's buffer, or a shared buffer."""
         partial = self._unhandled.partial
         if partial is not None:
             return partial.view()
-        if self._after_large_frame:  # another one is likely, and its start must be copied out of the shared buffer
+        if self._after_large_frame:  # another large frame is likely, so keep the part that must be copied small
             return self._connections.pool.small_room
         return self._connections.pool.room
 
     def buffer_updated(self, size: int) -> None:
-        """No error from receiving or handling a request propagates beyond this method."""
+        """Handle newly received bytes. Errors close the connection and never propagate to the event loop."""
         try:
             partial = self._unhandled.partial
             if partial is not None:
@@ -216,7 +224,7 @@ class ClientSession(asyncio.BufferedProtocol):
             self._abort()
 
     def missing(self) -> int:
-        """The number of bytes still missing from a partly received request."""
+        """Return the number of bytes still missing from a partly received request."""
         return 0 if self._unhandled.partial is None else self._unhandled.partial.missing
 
     def eof_received(self) -> bool:
@@ -259,6 +267,7 @@ class ClientSession(asyncio.BufferedProtocol):
             self._reserve_memory()
 
     def _receive_more(self, partial: PartialFrame, size: int) -> None:
+        """Add received bytes to a partial request, and handle the request once it is complete."""
         partial.received(size)
         self.last_active_ms = self._connections.now_ms
         if not partial.complete:
@@ -372,7 +381,7 @@ class ClientSession(asyncio.BufferedProtocol):
                 self._mute(account.pacer.charge(spent_ns))
 
     def _error_response(self, endpoint: ApiEndpoint, code: ErrorCode, message: str | None) -> Any:
-        """An error-only response, if the API has a top-level error code; otherwise closes the connection."""
+        """Return a response with only an error code. If the API has no such field, close the connection."""
         if not endpoint.has_error_code:
             self._finish()
             return NO_RESPONSE
@@ -383,7 +392,10 @@ class ClientSession(asyncio.BufferedProtocol):
         return response
 
     def _reject_version(self, key: int, version: int, correlation: int, frame: tuple[memoryview, int, int]) -> None:
-        """As in Kafka: ApiVersions gets a v0 response with UNSUPPORTED_VERSION; other APIs close the connection."""
+        """Reject an unsupported API version by closing the connection.
+
+        As in Kafka, ApiVersions instead gets a v0 response with UNSUPPORTED_VERSION.
+        """
         if key != API_VERSIONS_KEY:
             self._log_and_finish(CloseConnection(self._rejection_reason(key, version)))
             return
@@ -415,7 +427,7 @@ class ClientSession(asyncio.BufferedProtocol):
     # -- backpressure
 
     def _must_wait(self) -> bool:
-        """Whether the next request must wait: throttling, shutdown, or too many unsent or queued responses."""
+        """Return whether throttling, a shutdown or a backlog of responses blocks the next request."""
         connections = self._connections
         if self._outbox.waiting or connections.quiescing or self._mutes:
             return True
@@ -428,14 +440,14 @@ class ClientSession(asyncio.BufferedProtocol):
             self._transport.pause_reading()
 
     def _resume_reading(self) -> None:
-        """Responses were sent: resume reading, or finish closing."""
+        """Resume reading, or finish closing, now that responses were sent or a throttle has ended."""
         if self._finishing:
             self._finish()
         elif self._paused:
             self._resume_if_clear()
 
     def _resume_if_clear(self) -> None:
-        """If nothing blocks it, handle the backlog and resume reading."""
+        """Handle the buffered requests and resume reading, unless the connection must still wait."""
         if not self._paused or self._closed or self._unhandled.awaits_memory or self._must_wait():
             return
         self._paused = False
@@ -468,7 +480,7 @@ class ClientSession(asyncio.BufferedProtocol):
         return self._responses.held_bytes + self._responses.waiting_bytes + self._outbox.waiting_bytes
 
     def timeout_reason(self, now_ms: int) -> str:
-        """Why the connection has timed out; empty if it has not."""
+        """Return why the connection has timed out, or "" if it has not."""
         if self.login.certificate_has_expired:
             return "its client certificate has expired"
         config = self._connections.services.config
@@ -486,7 +498,7 @@ class ClientSession(asyncio.BufferedProtocol):
                 return "its request arrives too slowly while other connections wait for memory"
         if self._finishing and silent_ms > stall_ms:
             return "it did not read its last responses"
-        # Closing it would hand the records of a busy share consumer to another one.
+        # A share consumer that holds record locks is not idle: closing it would hand its records to another member.
         is_idle = 0 <= idle_ms < silent_ms and not self._connections.services.share.sessions.holds_locks(self._ctx)
         return "it was idle for longer than connections.max.idle.ms" if is_idle else ""
 

@@ -1,4 +1,4 @@
-"""Ties a connection to the tenant of its principal, and says when a change of the metadata or the time ends that."""
+"""Binds a connection to its principal's tenant, and detects when its login is no longer valid."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from moldau.security.tenants.logins import external_login_problem, login_problem
 
 
 class SessionLogin:
-    """What a connection logged in as. Its methods raise PermissionError to reject the client."""
+    """The tenant and certificate of one connection. Its methods raise PermissionError to reject a client."""
 
     __slots__ = ("_certificate_ends_ms", "_ctx", "_tenant_id")
 
@@ -23,7 +23,7 @@ class SessionLogin:
         self._certificate_ends_ms = 0  # by the wall clock; 0 without a client certificate
 
     def accept_certificate(self, ends_ms: int, principal: str | None, tenant: str | None) -> None:
-        """Take the expiry of the client's certificate, and the principal and tenant that it names, if any."""
+        """Record a client certificate's expiry, and log in as its principal if it names one."""
         self._certificate_ends_ms = ends_ms
         if principal is None:
             return
@@ -49,7 +49,8 @@ class SessionLogin:
         ctx = self._ctx
         tenant, table_of, authorizer = ctx.tenant, ctx.services.tenant_table, ctx.services.authorizer
         if tenant is None:
-            # At its start a controller takes rights from the stored metadata, which is ahead of the committed one.
+            # A starting controller authorizes with its stored metadata, which may know tenants that the committed
+            # metadata does not know yet.
             if isinstance(authorizer, TenantAuthorizer) and authorizer.confines(ctx.principal):
                 raise PermissionError(f"{ctx.principal} belongs to a tenant that this node has not loaded yet")
             self._tenant_id = None
@@ -63,12 +64,12 @@ class SessionLogin:
         return table_of(tenant)
 
     def _join_account(self, mute: Callable[[int], None]) -> None:
-        """Count this connection for its tenant, once, unless the tenant has too many."""
+        """Count this connection for its tenant, once. Raise PermissionError if the tenant has too many."""
         ctx = self._ctx
         account = ctx.find_account()
         if account is None or ctx.account is not None:
             return
-        # A SASL client has been checked and delayed within its login, where it can be told why.
+        # A SASL client was already checked and throttled during its login, where it can get an error message.
         problem = account.connection_problem() if ctx.authentication is None else None
         if problem is not None:
             raise PermissionError(problem)
@@ -81,7 +82,7 @@ class SessionLogin:
         authentication, tenant = self._ctx.authentication, self._ctx.tenant
         if authentication is not None and not authentication.authenticated:
             return ""
-        if (None if tenant is None else tenant.id) != self._tenant_id:  # its names mean other things now
+        if (None if tenant is None else tenant.id) != self._tenant_id:  # its resource names would now map differently
             return f"the tenant of {self._ctx.principal} was created or deleted"
         if tenant is not None and tenant.suspended:
             return f"the tenant {tenant.name} is suspended"

@@ -25,12 +25,12 @@ _VERSIONS = {"TLSv1.2": ssl.TLSVersion.TLSv1_2, "TLSv1.3": ssl.TLSVersion.TLSv1_
 
 
 def is_inline_pem(place: str) -> bool:
-    """Whether a setting holds PEM itself, not a path."""
+    """Return whether a setting holds PEM text instead of a path."""
     return _BEGIN in place
 
 
 def files_of(place: str) -> list[Path]:
-    """The files that a setting's value names."""
+    """Return the files to which a key store or trust store setting refers."""
     if not place or is_inline_pem(place):
         return []
     path = Path(place)
@@ -38,22 +38,25 @@ def files_of(place: str) -> list[Path]:
 
 
 def read(place: str) -> bytes:
-    """The PEM text at a path, or the inline text itself; empty for an empty value. Raises ConfigError."""
+    """Return a setting's PEM text, which is inline or at a path. Raise ConfigError if it is unreadable."""
     if not place or is_inline_pem(place):
         return pem_lines(place).encode()
     try:
         path = Path(place)
         if path.is_dir():
             # Kubernetes swaps a mounted secret atomically through a symlink: resolve it once for both files.
-            behind = (path / _KEY).resolve(strict=True).parent
-            return (behind / _KEY).read_bytes() + b"\n" + (behind / _CERTIFICATE).read_bytes()
+            resolved = (path / _KEY).resolve(strict=True).parent
+            return (resolved / _KEY).read_bytes() + b"\n" + (resolved / _CERTIFICATE).read_bytes()
         return path.read_bytes()
     except OSError as error:
         raise ConfigError(f"{place}: {error.strerror}") from None
 
 
 def make_context(settings: TlsSettings, own: bytes, trusted: bytes) -> ssl.SSLContext:
-    """The context of a listener. Raises ConfigError; no message holds a key."""
+    """Build a listener's SSL context from its PEM key and certificate (`own`) and its trusted CAs.
+
+    Raise ConfigError if they are unusable. The message never contains a key.
+    """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = _VERSIONS[min(settings.versions)]
     context.maximum_version = _VERSIONS[max(settings.versions)]
@@ -82,7 +85,10 @@ def make_context(settings: TlsSettings, own: bytes, trusted: bytes) -> ssl.SSLCo
 
 
 def make_client_context(settings: TlsSettings) -> ssl.SSLContext:
-    """The context of a connection to another node. Raises ConfigError; no message holds a key."""
+    """Build the SSL context for connecting to another node.
+
+    Raise ConfigError if the key or certificates are unusable. The message never contains a key.
+    """
     own, trusted = read(settings.own), read(settings.trusted)
     try:
         context = client_context(ca_text=trusted.decode("ascii", "ignore") or None)
@@ -101,9 +107,9 @@ def make_client_context(settings: TlsSettings) -> ssl.SSLContext:
 
 
 def _choose_suites(context: ssl.SSLContext, names: Sequence[str]) -> None:
-    """Enable only these cipher suites. Raises ConfigError for an unknown one, or if no TLS version is left.
+    """Enable only these cipher suites. Raise ConfigError if one is unknown or no TLS version is left.
 
-    Python cannot select among the three TLS 1.3 suites, all of which are safe: naming one enables all.
+    Python cannot select among the three TLS 1.3 suites, so naming any of them enables all three. All are safe.
     """
     older = [openssl_name(name) for name in names if name not in SUITES_OF_1_3]
     if len(older) == len(names):
@@ -122,7 +128,7 @@ def _choose_suites(context: ssl.SSLContext, names: Sequence[str]) -> None:
 
 
 def openssl_name(name: str) -> str:
-    """TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 -> ECDHE-RSA-AES128-GCM-SHA256."""
+    """Convert an IANA cipher suite name to OpenSSL's name, such as ECDHE-RSA-AES128-GCM-SHA256."""
     name = name.removeprefix("TLS_").replace("WITH_", "").removeprefix("RSA_").replace("AES_", "AES")
     if "CHACHA20" in name:
         name = name.removesuffix("_SHA256")
@@ -131,7 +137,7 @@ def openssl_name(name: str) -> str:
 
 @contextmanager
 def _as_file(text: bytes) -> Iterator[str]:
-    """OpenSSL reads keys only from files: use an in-memory file if possible, else a private temporary one."""
+    """Provide `text` as a temporary file, in memory if possible, because OpenSSL reads keys only from files."""
     if hasattr(os, "memfd_create") and os.path.isdir("/proc/self/fd"):
         descriptor = os.memfd_create("pem")
         try:
@@ -147,7 +153,7 @@ def _as_file(text: bytes) -> Iterator[str]:
 
 
 def _likely_key_problem(own: bytes) -> str:
-    """The likely reason why a key and certificate cannot be loaded; empty if none is evident."""
+    """Return the likely reason why a key and certificate cannot be loaded, or "" if none is evident."""
     if b"PRIVATE KEY-----" not in own:
         return "there is no private key in PEM form"
     if b"BEGIN CERTIFICATE-----" not in own:

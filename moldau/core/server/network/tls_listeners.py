@@ -1,17 +1,9 @@
-"""The broker reloads its certificates while it runs, and limits TLS handshakes.
+"""Runs the TLS listeners: accepts connections, limits handshakes, and reloads certificates.
 
-- Changed files are loaded within `moldau.tls.look.interval.ms`, and at once after SIGHUP or a change of the listener's
-  settings. Open connections are not affected. If a new file is invalid, the broker logs why and keeps the old
-  certificate.
-- `moldau cluster alter` can change a listener's trust store, TLS versions and `ssl.client.auth`. The broker validates
-  the new values first.
-- The broker logs a daily warning in the last 30 days before its certificate expires. It closes a connection within
-  seconds after the client's certificate has expired.
-- At most `moldau.tls.handshakes.max` handshakes are open at once. One more closes the oldest, so unfinished handshakes
-  cannot block other clients. Each must finish within `moldau.tls.handshake.timeout.ms`, and counts as a connection from
-  its start.
-- `moldau_tls_handshakes_total` counts successful and failed handshakes. At most one failure is logged in ten seconds.
-- Plan about 20 KB of memory for an idle TLS connection, and 100 KB for a busy one.
+A reload does not affect open connections. If a new file is invalid, the listener keeps its old certificate.
+
+When too many handshakes are open, the oldest is closed, so that unfinished handshakes cannot lock out other clients. A
+handshake counts as a connection from its start.
 """
 
 from __future__ import annotations
@@ -84,10 +76,13 @@ class PendingHandshakes:
 
 
 class TlsListener:
-    """One listener's TLS context. `ends_at`: the earliest expiry in its certificate chain, in seconds since 1970."""
+    """One listener's TLS context, which can be reloaded.
+
+    `ends_at` is the earliest expiry in its certificate chain, in seconds since 1970.
+    """
 
     def __init__(self, name: str, settings: TlsSettings) -> None:
-        """Raises ConfigError."""
+        """Load the listener's keys and certificates. Raise ConfigError if they are unusable."""
         self.name = name
         self.settings = settings
         self._rules = SslPrincipalMapper(settings.principal_rules) if settings.identifies else None
@@ -98,12 +93,12 @@ class TlsListener:
         self.load(settings)
 
     def load(self, settings: TlsSettings) -> None:
-        """Load these keys and certificates. Raises ConfigError and keeps the old ones if they are unusable."""
+        """Load keys and certificates. If they are unusable, keep the old context and raise ConfigError."""
         self._seen = _file_fingerprints(settings)  # before reading, so that a concurrent change is seen next time
         try:
             own = read(settings.own)
             context = make_context(settings, own, read(settings.trusted))
-            ends_at = min(each.ends_at for each in x509.in_pem(own))
+            ends_at = min(certificate.ends_at for certificate in x509.in_pem(own))
         except (ConfigError, ValueError) as error:
             raise ConfigError(f"listener {self.name}: {error}") from None
         self.settings, self.context, self.ends_at = settings, context, ends_at
@@ -124,9 +119,9 @@ class TlsListener:
         return self._rules is not None
 
     def principal(self, connection: ssl.SSLObject) -> tuple[str, str | None] | None:
-        """The principal from the client's certificate and the tenant that it names; None if none is used.
+        """Return the principal and tenant from the client's certificate, or None if no certificate is used.
 
-        Raises PermissionError if it maps to no user.
+        Raise PermissionError if the certificate maps to no user.
         """
         der = connection.getpeercert(binary_form=True) if self._rules is not None else None
         if der is None or self._rules is None:
@@ -141,10 +136,12 @@ class TlsListener:
 
 
 class TlsListeners:
+    """All TLS listeners of a node, and their unfinished handshakes."""
+
     def __init__(
         self, loop: asyncio.AbstractEventLoop, clock: Clock, limits: TlsLimits, settings: Mapping[str, TlsSettings]
     ) -> None:
-        """Raises ConfigError."""
+        """Load the keys and certificates of all listeners. Raise ConfigError if any are unusable."""
         self._loop = loop
         self._clock = clock
         self._limits = limits
@@ -152,7 +149,7 @@ class TlsListeners:
         self._look_due_ms = 0
         self._warn_due_ms = 0
         self.handshakes = PendingHandshakes(clock, limits)
-        self.listeners = {name: TlsListener(name, each) for name, each in settings.items()}
+        self.listeners = {name: TlsListener(name, tls) for name, tls in settings.items()}
 
     # -- connections
 
@@ -163,6 +160,7 @@ class TlsListeners:
         )
 
     def _accept(self, accepted: socket.socket, listener: TlsListener, session: ClientSession) -> None:
+        """Start the TLS handshake on an accepted socket, and pass the client's identity to its session."""
         transport = TlsTransport(self._loop, accepted, listener.context, session, self._scratch, session.missing)
 
         def settled(problem: str) -> None:
@@ -185,7 +183,10 @@ class TlsListeners:
             transport.begin(settled)
 
     def _certificate_end_ms(self, connection: ssl.SSLObject) -> int:
-        """When the client's certificate expires; 0 without one. Raises PermissionError if it has expired."""
+        """Return when the client's certificate expires, or 0 if there is none.
+
+        Raise PermissionError if it is malformed or has already expired.
+        """
         der = connection.getpeercert(binary_form=True)
         try:
             ends_ms = 0 if der is None else x509.certificate(der).ends_at * 1000
@@ -198,11 +199,11 @@ class TlsListeners:
     # -- keys and certificates
 
     def problem(self, settings: Mapping[str, TlsSettings]) -> str | None:
-        """Why new settings are unusable; None if they work."""
+        """Try loading changed TLS settings without applying them, and return the error message or None."""
         try:
-            for name, each in settings.items():
-                if name in self.listeners and each != self.listeners[name].settings:
-                    TlsListener(name, each)
+            for name, tls in settings.items():
+                if name in self.listeners and tls != self.listeners[name].settings:
+                    TlsListener(name, tls)
         except ConfigError as error:
             return str(error)
         return None
@@ -236,6 +237,7 @@ class TlsListeners:
                 self._warn()
 
     def _warn(self) -> None:
+        """Log each listener certificate that has expired or will expire soon."""
         for listener in self.listeners.values():
             days = (listener.ends_at * 1000 - self._clock.wall_ms()) // MS_PER_DAY
             if days < 0:

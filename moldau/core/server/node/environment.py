@@ -1,4 +1,4 @@
-"""What a node takes from its process: loop, clock, disk, randomness, threads and sockets.
+"""Provides a node with its event loop, clock, disk, randomness, threads and sockets.
 
 The cluster simulation replaces this class, and runs everything else as it is.
 """
@@ -75,14 +75,14 @@ class NodeEnvironment:
         self._planner.run(job, done)
 
     def remote_jobs(self, config: RemoteConfig) -> RemoteProcesses:
-        """Create what runs the jobs of tiered storage."""
+        """Create the pool of child processes that runs the jobs of tiered storage."""
         from moldau.core.server.subprocesses.remote_processes import RemoteProcesses  # most brokers never need it
 
         self._remote_jobs = RemoteProcesses(self.loop, config)
         return self._remote_jobs
 
     def log_directory(self, path: str) -> LogDirectory:
-        """Create the object of a log directory, with its threads, without opening it."""
+        """Create a `LogDirectory` and its threads, without opening the directory."""
         directory = LogDirectory(
             path,
             self.files,

@@ -1,4 +1,7 @@
-"""Detects topics that Apache Kafka has tiered. Moldau cannot read their remote segments, and would serve the rest."""
+"""Detects topics that Apache Kafka has tiered.
+
+Moldau cannot read Kafka's remote segments, so it would serve only the local part of such a topic.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,10 @@ KAFKA_SEGMENTS_TOPIC = "__remote_log_metadata"
 
 
 def kafka_tiering_problem(image: MetadataImage) -> str | None:
-    """Why a broker cannot join, or None. Moldau's controllers allow no tiered topic beside Apache Kafka's brokers."""
+    """Return an error message if the cluster has topics that Apache Kafka has tiered, and None otherwise.
+
+    Moldau's controllers allow no tiered topics while Kafka brokers are present, so such topics must be Kafka's.
+    """
     topics = sorted(tiered_topics(image))
     if not topics or all(map(is_moldau_broker, image.brokers.values())):
         return None
@@ -27,7 +33,10 @@ def kafka_tiering_problem(image: MetadataImage) -> str | None:
 
 
 def warn_about_kafka_segments(image: MetadataImage) -> None:
-    """Only a warning: Kafka's topic may be a leftover, and the topics may have been tiered after the migration."""
+    """Warn if tiered topics may have records in Apache Kafka's remote storage.
+
+    This is not an error, because the topics may have been tiered only after the migration to Moldau.
+    """
     if KAFKA_SEGMENTS_TOPIC in image.topics_by_name and (topics := sorted(tiered_topics(image))):
         log.warning(
             "this cluster has used Apache Kafka's tiered storage. Records of %s that are only there cannot be read by "

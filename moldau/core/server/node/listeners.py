@@ -74,6 +74,7 @@ class Listeners:
     async def _open(
         self, endpoint: ListenerAddress, connections: ConnectionManager, *, shared: bool = False
     ) -> ListenerAddress:
+        """Open one listener with its SASL and TLS settings, and return its address with the actual port."""
         sasl = self._env.configs.sasl.get(endpoint.name)
 
         def make_session(connections: ConnectionManager, name: str) -> ClientSession:
@@ -84,6 +85,7 @@ class Listeners:
         return endpoint._replace(port=port)
 
     async def _or_stop_listening(self, endpoint: ListenerAddress, opening: Awaitable[T]) -> T:
+        """Wait for a listener to open. If it fails, stop all listeners and raise StorageError."""
         try:
             return await opening
         except (OSError, UnicodeError) as error:
@@ -91,7 +93,7 @@ class Listeners:
             raise listen_error(endpoint, error) from error
 
     def _pace_clients(self) -> None:
-        """While a disk lags, turn off request pipelining: producers are slowed down instead of rejected."""
+        """Turn off request pipelining while a disk lags, so that producers slow down instead of failing."""
         self.clients.serialize_requests(any(directory.writer.backpressure for directory in self._directories))
 
     def _check_settings(self, settings: Mapping[str, str]) -> str | None:

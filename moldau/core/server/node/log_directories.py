@@ -29,7 +29,7 @@ log = logging.getLogger("moldau.server")
 
 
 def log_dir_paths(config: BrokerConfig) -> tuple[list[str], str]:
-    """The log directories and the metadata log directory, which may be one of them."""
+    """Return the absolute log directories and the metadata log directory, which may be among them."""
     paths = [os.path.abspath(path) for path in config.log_dirs]
     return paths, os.path.abspath(config.metadata_log_dir) if config.metadata_log_dir else paths[0]
 
@@ -37,6 +37,7 @@ def log_dir_paths(config: BrokerConfig) -> tuple[list[str], str]:
 def create_formatter(
     config: BrokerConfig, files: Files, clock: Clock, random: Callable[[int], bytes]
 ) -> StorageFormatter:
+    """Create the storage formatter, with this node as the first voter if it starts a new quorum."""
     if not bootstraps_quorum(config):
         return StorageFormatter(files, clock, random, None)
     # A single node may have no controller listener; its voter endpoint is then unused.
@@ -47,30 +48,31 @@ def create_formatter(
 def open_directories(
     config: BrokerConfig, formatter: StorageFormatter, make: Callable[[str], LogDirectory]
 ) -> tuple[LogManager, StorageIdentity]:
-    """Open all directories. Closes them again if it raises ConfigError or StorageError."""
+    """Format the log directories if necessary, and open them. If that fails, close them again and raise."""
     paths, metadata_path = log_dir_paths(config)
     formatter = formatter._replace(automatic=True, forbidden=_why_not_format(config, formatter.files))
     identity = prepare_directories(formatter, paths, config.node_id, config.cluster_id, metadata_path)
     _write_format_marker(config, formatter.files, identity.cluster_id)
-    made = {path: make(path) for path in dict.fromkeys([metadata_path, *paths])}
-    for path, directory in made.items():
-        directory.siblings = [each for each in paths if each != path]
+    by_path = {path: make(path) for path in dict.fromkeys([metadata_path, *paths])}
+    for path, directory in by_path.items():
+        directory.siblings = [other for other in paths if other != path]
     problems = dict(zip(paths, identity.problems, strict=True))
-    directories = LogManager([made[path] for path in paths], made[metadata_path])
+    directories = LogManager([by_path[path] for path in paths], by_path[metadata_path])
     try:
-        for path, directory in made.items():
+        for path, directory in by_path.items():
             _open(directory, problems.get(path, ""), needed=path == metadata_path)
         if not directories.online:
-            raise StorageError("no log dir can be used: " + "; ".join(each.problem for each in directories.all))
+            raise StorageError("no log dir can be used: " + "; ".join(failed.problem for failed in directories.all))
         directories.check_duplicates()
     except StorageError:
-        for directory in made.values():
+        for directory in by_path.values():
             directory.close()
         raise
     return directories, identity
 
 
 def _why_not_format(config: BrokerConfig, files: Files) -> str:
+    """Return why an empty directory must not be formatted automatically, or "" if it may be."""
     if not config.auto_format:
         return (
             "moldau.auto.format.enable is false. For a new node or a replaced disk, run `moldau storage format`, or "
@@ -86,6 +88,7 @@ def _format_marker(config: BrokerConfig) -> str:
 
 
 def _write_format_marker(config: BrokerConfig, files: Files, cluster_id: str) -> None:
+    """Record on another disk that this node has data, so that a lost disk is not formatted unnoticed."""
     path = _format_marker(config)
     try:
         if config.format_marker_dir and not files.exists(path):
@@ -109,6 +112,10 @@ def warn_about_missing_log_dirs(image: MetadataImage, node_id: int) -> None:
 
 
 def _open(directory: LogDirectory, problem: str, *, needed: bool) -> None:
+    """Open a log directory, or mark it offline if it has a problem.
+
+    A failure to open is raised instead if the directory is `needed`, or is in use by another process.
+    """
     if not problem:
         try:
             directory.open()

@@ -1,4 +1,4 @@
-"""What serves a node's requests: the dispatch tables, and the services that handlers use, with their authorizer."""
+"""Assembles a node's dispatch tables, its authorizer, and the services that handlers use."""
 
 from __future__ import annotations
 
@@ -132,6 +132,7 @@ class RequestHandling:
             self.tenant_limits.tenants_changed()
 
     def _acl_image(self, image: MetadataImage) -> MetadataImage:
+        """Return the image whose ACLs apply: the metadata on disk, until the committed `image` catches up."""
         if self._stored is not None and image.offset >= self._stored.offset:
             self._stored = self.logins.stored = None
         return self._stored or image

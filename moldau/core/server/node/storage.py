@@ -1,4 +1,4 @@
-"""A node's log directories while it runs: compaction, moves, full and failed disks, and the flush at shutdown."""
+"""Manages a running node's log directories: compaction, moves, full or failed disks, and shutdown."""
 
 from __future__ import annotations
 
@@ -35,7 +35,10 @@ ALL_OFFLINE = "the metadata log directory or all log directories are offline"
 
 
 class NodeStorage:
-    """Keeps the open log directories, and the controller's knowledge of them, up to date. `fail` stops the node."""
+    """Maintains the open log directories and reports their state to the controller.
+
+    The callback `fail` stops the node.
+    """
 
     def __init__(
         self,
@@ -67,7 +70,7 @@ class NodeStorage:
         self.moves.on_moved = lambda moved, home: self.assignments.report({(moved.topic_id, moved.partition): home.id})
         for directory in directories.opened:
             directory.on_offline = partial(self._directory_lost, directory)
-        if directories.metadata.offline:  # while the controller was created
+        if directories.metadata.offline:  # it failed before the callbacks above were set
             fail(ALL_OFFLINE)
 
     def reconfigure(self, configs: NodeConfig) -> None:
@@ -81,7 +84,10 @@ class NodeStorage:
         self._lifecycle.run_now()
 
     def tick(self, now_ms: int, *, catching_up: bool) -> None:
-        """Run timed work. `catching_up`: the metadata image may be stale, so no decision is based on it."""
+        """Run the periodic work of the log directories, and decide on fencing for a full disk.
+
+        While `catching_up`, the metadata image may be stale, so no decision is based on it.
+        """
         self.assignments.tick(now_ms)
         self._directories.tick(now_ms)
         image = self._controller.image
@@ -100,7 +106,10 @@ class NodeStorage:
             self._directories.housekeeping()
 
     def keep_unassigned_partitions(self) -> None:
-        """Set aside what would otherwise be deleted: after a restore or a quorum's recovery it may be the only copy."""
+        """Rename the partitions that are not assigned to this broker, so that they are not deleted.
+
+        After a restore or a quorum recovery, they may be the only copy.
+        """
         image, node_id = self._controller.image, self._env.configs.broker.node_id
 
         def is_assigned(stored: PartitionLog) -> bool:
@@ -119,7 +128,7 @@ class NodeStorage:
         return home is not None and home.reserve.released
 
     def _directory_lost(self, lost: LogDirectory, _problem: str) -> None:
-        """Continue with the other directories, unless this one held the metadata or was the last."""
+        """Report a failed log directory. Stop the node if it held the metadata or was the last directory."""
         directories = self._directories
         if lost is directories.metadata or not directories.online:
             self._fail(ALL_OFFLINE)
@@ -140,7 +149,10 @@ class NodeStorage:
         await self._cleaner_process.wait_ended()
 
     def flush(self, *, keep: bool) -> Pending[bool]:
-        """Flush every directory. True if all online ones shut down cleanly. `keep`: prepare for the next start."""
+        """Flush and shut down the online directories. The result says whether all shut down cleanly.
+
+        `keep` also writes what the next start needs.
+        """
         metadata = self._directories.metadata
         flushing = [metadata, *(online for online in self._directories.online if online is not metadata)]
         epoch = self._controller.broker_epoch if keep else None
@@ -151,7 +163,7 @@ class NodeStorage:
 
 
 def _warn_on_failure(what: str) -> Callable[[object], None]:
-    """A callback that logs a failed update of log directories. Heartbeats repeat the update."""
+    """Return a callback that logs a failed update of log directories. Heartbeats will retry the update."""
 
     def check(outcome: object) -> None:
         if isinstance(outcome, Refusal):

@@ -20,7 +20,10 @@ def is_pid_1() -> bool:
 
 
 def with_init(run: Callable[[], int]) -> int:
-    """Call `run` in a child process. Returns its exit status. No thread may be running."""
+    """Call `run` in a child process, and act as its init until it exits. Return its exit status.
+
+    This forks, so no other thread may be running.
+    """
     watched = {*FORWARDED_SIGNALS, signal.SIGCHLD}
     before = signal.pthread_sigmask(signal.SIG_BLOCK, watched)  # signals now stay pending until `sigwait`
     sys.stdout.flush()
@@ -41,7 +44,7 @@ def with_init(run: Callable[[], int]) -> int:
 
 
 def reap() -> dict[int, int]:
-    """Reap all exited children and orphans. Returns their exit statuses by pid (128 + N after signal N)."""
+    """Reap all exited children and orphans, and return their exit statuses by pid (128 + N for signal N)."""
     statuses: dict[int, int] = {}
     while True:
         try:

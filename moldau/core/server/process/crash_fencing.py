@@ -24,7 +24,10 @@ TIMEOUT_MS = 2000
 
 
 def crash_note(epoch: int, controller: NodeAddress | None) -> str:
-    """The note, as one line; empty if the broker is not registered or no remote controller is known."""
+    """Encode what the supervisor needs to fence this broker after a crash, as one line.
+
+    Return "" if the broker is not registered, or knows no active controller on another node.
+    """
     return "" if epoch < 0 or controller is None else json.dumps([epoch, *controller])
 
 
@@ -34,6 +37,7 @@ def fence_crashed_broker(settings: Mapping[str, str], note: str) -> None:
 
 
 async def _send_fence_request(settings: Mapping[str, str], note: str) -> None:
+    """Send a heartbeat in a crashed broker's name that asks the controller to fence it."""
     configs, loop = parse_node_config(settings), asyncio.get_running_loop()
     node_id = configs.broker.node_id
     epoch, *place = json.loads(note)

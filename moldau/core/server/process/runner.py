@@ -41,7 +41,7 @@ log = logging.getLogger("moldau.server")
 def serve(settings: Mapping[str, str], report: Callable[[str], None] | None = None) -> int:
     """Run a broker until SIGTERM or SIGINT and return the exit code. `settings` are strings under Kafka's keys.
 
-    A supervisor passes `report`, which is called instead of printing the `ready` line. Raises ConfigError or
+    A supervisor passes `report`, which is called instead of printing the `ready` line. Raise ConfigError or
     StorageError if the broker cannot start; the disk is then unchanged, except that a new directory may have been
     formatted.
     """
@@ -56,7 +56,7 @@ def serve(settings: Mapping[str, str], report: Callable[[str], None] | None = No
 
 
 def _has_left(config: BrokerConfig) -> bool:
-    """Whether the node has left its cluster. If so, tells the log and systemd."""
+    """Return whether the node has left its cluster. If so, also log that and notify systemd."""
     _, directory = log_dir_paths(config)
     if not os.path.exists(f"{directory}/{LEFT_FILE}"):
         return False
@@ -71,16 +71,19 @@ def _warn_about_omitted_broker(config: BrokerConfig) -> None:
     """Warn if brokers of an earlier `--brokers N` run still own partitions."""
     from moldau.core.server.config.multi_broker_config import find_omitted_broker
 
-    found = find_omitted_broker(config, 1)
-    if found is not None:
+    omitted = find_omitted_broker(config, 1)
+    if omitted is not None:
         log.warning(
             "%s holds %s of broker %d: unless that broker runs separately, start with --brokers %d",
-            *(found.path, found.partition, found.broker_id, found.broker_id - config.node_id + 1),
+            *(omitted.path, omitted.partition, omitted.broker_id, omitted.broker_id - config.node_id + 1),
         )
 
 
 def serve_multi_broker(settings: Mapping[str, str], count: int) -> int:
-    """Run `count` brokers of one cluster as child processes, to use several cores. Raises ConfigError."""
+    """Run `count` brokers of one cluster as child processes, to use several cores.
+
+    Return the exit code. Raise ConfigError if the settings are not suitable.
+    """
     # Imported here to keep the startup of a single broker fast.
     from moldau.core.server.config.multi_broker_config import (
         check_no_broker_omitted,
@@ -92,12 +95,12 @@ def serve_multi_broker(settings: Mapping[str, str], count: int) -> int:
 
     config = parse_node_config(settings).broker
     log_format.set_up(config.log_format, config.log_level, sys.stderr, config.node_id)
-    every = multi_broker_settings(settings, count, cluster_id_of(config))
+    all_settings = multi_broker_settings(settings, count, cluster_id_of(config))
     check_no_broker_omitted(config, count)
     addresses = ", ".join(map(str, config.endpoints()))
     brokers = [
-        SupervisedBroker(int(each["node.id"]), partial(serve, each), partial(fence_crashed_broker, each))
-        for each in every
+        SupervisedBroker(int(node["node.id"]), partial(serve, node), partial(fence_crashed_broker, node))
+        for node in all_settings
     ]
     return supervise(brokers, lambda: _print_ready(config, addresses))
 
@@ -118,7 +121,7 @@ def _run(configs: NodeConfig, report: Callable[[str], None] | None) -> int:
 
 
 def loop_factory(name: str) -> Callable[[], asyncio.AbstractEventLoop]:
-    """The event loop that `moldau.event.loop` selects. `auto` prefers uvloop."""
+    """Return a factory for the event loop that `moldau.event.loop` selects. `auto` prefers uvloop."""
     if name in ("auto", "uvloop"):
         try:
             import uvloop
@@ -131,7 +134,8 @@ def loop_factory(name: str) -> Callable[[], asyncio.AbstractEventLoop]:
 
 
 async def _serve(configs: NodeConfig, report: Callable[[str], None] | None) -> int:
-    tell = notifier()
+    """Start the broker, serve until a stop signal or a failure, shut down, and return the exit code."""
+    systemd = notifier()
     broker = BrokerServer(NodeEnvironment(configs))
     stop = asyncio.Event()
     broker.on_left = stop.set
@@ -145,7 +149,7 @@ async def _serve(configs: NodeConfig, report: Callable[[str], None] | None) -> i
             log.info("stopped before it was ready")
             return EXIT_OK
     except Exception as error:
-        tell.send(*failed_start(error))
+        systemd.send(*failed_start(error))
         raise
     reduce_gc_frequency()
     control = ControlSocket(lambda: broker.directories.opened, broker.state, broker.coordinators.share.backups)
@@ -156,8 +160,8 @@ async def _serve(configs: NodeConfig, report: Callable[[str], None] | None) -> i
     else:
         log.info("serving %s", addresses)
         _refresh_crash_note(broker, report, None)
-    tell.send(READY, f"STATUS=serving {addresses}")
-    tell.keep_alive(loop)
+    systemd.send(READY, f"STATUS=serving {addresses}")
+    systemd.keep_alive(loop)
     console = ConsoleProcess(configs.broker, broker.endpoints)
     console.start()
     failed = await _first(stop.wait(), broker.failed.wait())
@@ -165,11 +169,11 @@ async def _serve(configs: NodeConfig, report: Callable[[str], None] | None) -> i
         log.error("stopping: %s", broker.failure)
     else:
         log.info("stopping")
-    tell.send(STOPPING, "STATUS=stopping")
+    systemd.send(STOPPING, "STATUS=stopping")
     control.close()
     await console.stop(CONSOLE_STOP_TIMEOUT_S)
     clean = await broker.stop()
-    tell.close()
+    systemd.close()
     return EXIT_OK if clean and not failed else EXIT_FAILED
 
 
@@ -184,9 +188,9 @@ def _refresh_crash_note(broker: BrokerServer, report: Callable[[str], None], las
 
 
 async def _started(broker: BrokerServer, stop: asyncio.Event) -> bool:
-    """Start the broker. Returns False if `stop` is set while it waits for other nodes.
+    """Start the broker, and return False if `stop` is set while it waits for other nodes.
 
-    Raises StorageError if the node fails while it waits.
+    Raise StorageError if the node fails during that wait.
     """
     starting, stopped = asyncio.ensure_future(broker.start()), asyncio.ensure_future(stop.wait())
     failed = asyncio.ensure_future(broker.failed.wait())
@@ -207,7 +211,7 @@ async def _started(broker: BrokerServer, stop: asyncio.Event) -> bool:
 
 
 async def _first(stop: Coroutine[Any, Any, Any], failed: Coroutine[Any, Any, Any]) -> bool:
-    """Wait for one of the two; True if it was the second."""
+    """Wait until `stop` or `failed` finishes, and return whether `failed` did."""
     tasks = [asyncio.ensure_future(stop), asyncio.ensure_future(failed)]
     await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
     outcome = tasks[1].done()

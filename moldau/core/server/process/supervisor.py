@@ -32,8 +32,9 @@ READ_BYTES = 65536
 class SupervisedBroker(NamedTuple):
     """One broker to supervise.
 
-    `run` runs it and returns the exit status. It calls its argument with a one-line note once it is ready, and whenever
-    the note changes. If it dies, `died` is called in a new process with the last note, unless that is empty.
+    `run(report)` runs the broker and returns its exit status. The broker calls `report` with a one-line note once it is
+    ready, and whenever the note changes. If the broker dies and its last note is not empty, `died` is called with that
+    note in a new process.
     """
 
     id: int
@@ -42,7 +43,7 @@ class SupervisedBroker(NamedTuple):
 
 
 class _BrokerProcess:
-    """One broker's process: `pid` is 0 while there is none."""
+    """The process of one supervised broker. `pid` is 0 while the broker is not running."""
 
     def __init__(self, broker: SupervisedBroker) -> None:
         self.broker = broker
@@ -56,7 +57,7 @@ class _BrokerProcess:
         self._received = b""  # its last complete note, and any partial next one
 
     def fork(self) -> bool:
-        """Fork its process. Returns True in the child."""
+        """Fork the broker's process. Return True in the child and False in the supervisor."""
         reading, writing = os.pipe()
         parent = os.getpid()
         self.pid = os.fork()
@@ -72,12 +73,12 @@ class _BrokerProcess:
         return True
 
     def report(self, note: str) -> None:
-        """In the child: report readiness and the current note."""
+        """Tell the supervisor that this broker is ready, with its current note. This runs in the child."""
         with contextlib.suppress(BrokenPipeError):  # the supervisor is gone, and this process is about to exit
             os.write(self._reports, f"{note}\n".encode())
 
     def read_reports(self) -> None:
-        """Read its readiness and latest note from the pipe."""
+        """Read the broker's readiness and latest note from its pipe."""
         if self.pid:
             with contextlib.suppress(BlockingIOError):
                 lines = (self._received + os.read(self._reports, READ_BYTES)).split(b"\n")
@@ -86,7 +87,7 @@ class _BrokerProcess:
                 self.was_ready |= self.ready
 
     def report_crash(self) -> None:
-        """Call `died` with its last note, in a new process so that the supervisor never blocks on the network."""
+        """Call the broker's `died` callback in a new process, so that the supervisor never blocks on it."""
         note = self._received.rpartition(b"\n")[0].decode()
         if note and not os.fork():
             try:
@@ -97,7 +98,7 @@ class _BrokerProcess:
                 os._exit(0)
 
     def ended(self) -> float:
-        """Record its exit and return the delay before the restart."""
+        """Record the broker's exit, and return the seconds to wait before restarting it."""
         self.read_reports()
         os.close(self._reports)
         wait_s = self._backoff.ended(time.monotonic() - self.started)
@@ -114,34 +115,34 @@ def supervise(brokers: Sequence[SupervisedBroker], say_ready: Callable[[], None]
     stops = {*STOP_SIGNALS, signal.SIGHUP} if os.isatty(0) else {*STOP_SIGNALS}
     watched = {*STOP_SIGNALS, signal.SIGHUP, signal.SIGCHLD}
     before = signal.pthread_sigmask(signal.SIG_BLOCK, watched)  # signals now stay pending until `_next_signal`
-    tell = notifier()
+    systemd = notifier()
     children = [_BrokerProcess(broker) for broker in brokers]
-    stopping = last_told = said = False
+    stopping = first_signalled = announced = False
     status, alive_due, last_due = 0, 0.0, 0.0
     while not stopping or any(child.pid for child in children):
         now = time.monotonic()
         for child in children:
             if not stopping and not child.pid and now >= child.due and child.fork():
                 signal.pthread_sigmask(signal.SIG_SETMASK, before)
-                tell.close()
+                systemd.close()
                 return child.broker.run(child.report)
             child.read_reports()
-        if not said and not stopping and all(child.ready for child in children):
-            said = True
+        if not announced and not stopping and all(child.ready for child in children):
+            announced = True
             say_ready()
-            tell.send(READY, f"STATUS=serving with {len(children)} brokers")
-        if said and tell.interval_s is not None and now >= alive_due:
-            tell.send(ALIVE)
-            alive_due = now + tell.interval_s
-        if stopping and not last_told and (now >= last_due or not any(child.pid for child in children[1:])):
-            last_told = True
+            systemd.send(READY, f"STATUS=serving with {len(children)} brokers")
+        if announced and systemd.interval_s is not None and now >= alive_due:
+            systemd.send(ALIVE)
+            alive_due = now + systemd.interval_s
+        if stopping and not first_signalled and (now >= last_due or not any(child.pid for child in children[1:])):
+            first_signalled = True
             _send_signal(children[:1], signal.SIGTERM)
-        heard = _next_signal(watched)
-        if heard in stops and not stopping:
+        received = _next_signal(watched)
+        if received in stops and not stopping:
             stopping, last_due = True, now + STOP_OTHERS_TIMEOUT_S
             _send_signal(children[1:], signal.SIGTERM)
-            tell.send(STOPPING, "STATUS=stopping")
-        elif heard == signal.SIGHUP and not stopping:
+            systemd.send(STOPPING, "STATUS=stopping")
+        elif received == signal.SIGHUP and not stopping:
             _send_signal(children, signal.SIGHUP)
         exited = reap()
         for child, code in [(child, exited[child.pid]) for child in children if child.pid in exited]:
@@ -149,13 +150,13 @@ def supervise(brokers: Sequence[SupervisedBroker], say_ready: Callable[[], None]
             if stopping:
                 status = status or code
             elif not child.was_ready:  # it has printed the cause
-                stopping, last_told, status = True, True, code or 1
+                stopping, first_signalled, status = True, True, code or 1
                 _send_signal(children, signal.SIGTERM)
             else:
                 log.error("broker %d exited with code %d: restarting it in %.1f s", child.broker.id, code, wait_s)
                 child.report_crash()
     signal.pthread_sigmask(signal.SIG_SETMASK, before)
-    tell.close()
+    systemd.close()
     return status
 
 

@@ -21,7 +21,7 @@ _VARIABLES = ("NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID")
 
 
 class SystemdNotifier:
-    """A connection to the service manager. `interval_s`: how often to send ALIVE; None for never."""
+    """Sends states to systemd. `interval_s` is how often to send ALIVE, or None without a watchdog."""
 
     def __init__(self, address: str = "", interval_s: float | None = None) -> None:
         self.interval_s = interval_s
@@ -37,9 +37,9 @@ class SystemdNotifier:
 
     @classmethod
     def from_environment(cls, environment: MutableMapping[str, str], pid: int) -> SystemdNotifier:
-        """Create it from systemd's variables, and remove them so that child processes do not inherit them."""
-        address, microseconds, meant = (environment.pop(name, "") for name in _VARIABLES)
-        wanted = microseconds.isdigit() and int(microseconds) > 0 and meant in ("", str(pid))
+        """Create a notifier from systemd's variables, and remove them so that children do not inherit them."""
+        address, microseconds, watched_pid = (environment.pop(name, "") for name in _VARIABLES)
+        wanted = microseconds.isdigit() and int(microseconds) > 0 and watched_pid in ("", str(pid))
         # Half the watchdog timeout, as the manual recommends.
         return cls(address, int(microseconds) / 2_000_000 if wanted else None)
 
@@ -68,7 +68,7 @@ class SystemdNotifier:
 
 
 def failed_start(error: BaseException) -> tuple[str, str]:
-    """The states for a failed start: the underlying errno (0 if none) and the error message."""
+    """Return the systemd states for a failed start: the underlying errno (or 0) and the error message."""
     cause: BaseException | None = error
     while cause is not None and not isinstance(cause, OSError):
         cause = cause.__cause__

@@ -1,11 +1,7 @@
-"""A quota limits a user, a client id, both, or an address. `<default>` stands for all without a quota of their own.
+"""Finds the quotas that apply to a client, measures its usage, and computes its throttle times.
 
-| Quota | Above the limit |
-|---|---|
-| `producer_byte_rate`, `request_percentage` | The broker responds, then mutes the connection for a while (KIP-219). |
-| `consumer_byte_rate` | Fetch responses are empty. A ShareFetch acknowledges records, but acquires none. |
-| `controller_mutation_rate` | Partition changes fail with THROTTLING_QUOTA_EXCEEDED. Older clients are delayed. |
-| `connection_creation_rate` | New connections from the address are closed. |
+A quota applies to a user, a client id, both, or an address. A `<default>` quota covers every client that has no quota
+of its own.
 """
 
 from __future__ import annotations
@@ -37,7 +33,7 @@ from moldau.core.protocol.produce_fast_path import SingleBatchProduce
 from moldau.core.server.quotas.rates import QuotaConfig, TokenBucket, WindowedRate
 from moldau.security.tenants.tenant import Tenant, tenant_of_principal
 
-METERS_MAX = 10_000  # above this, idle meters are dropped; if most are active, all are
+METERS_MAX = 10_000  # above this, idle meters are dropped; if most are active, all meters are dropped
 UNLIMITED = float(1 << 62)
 
 K = TypeVar("K")
@@ -47,7 +43,8 @@ QuotaIdentity = tuple[str, str]  # the user's name, and the client id
 MeteredLimit = tuple[float, WindowedRate]  # a limit, and the meter that counts for it
 RequestStart = tuple[int, int]  # a request's throttle time so far in ms, and its start time in ns
 QuotaLimit = tuple[float, tuple[str, str | None, str | None]]  # the limit, and the key of its meter
-QuotaLevel = tuple[tuple[tuple[str, str | None], ...], tuple[str | None, str | None]]  # an entity, and whose meter
+# An entity, and its meter's owner.
+QuotaLevel = tuple[tuple[tuple[str, str | None], ...], tuple[str | None, str | None]]
 
 EXCEEDED = Refusal(ErrorCode.THROTTLING_QUOTA_EXCEEDED)
 
@@ -100,20 +97,20 @@ class ClientMeters:
         self.quota_identity = principal.partition(":")[2], client_id or ""
 
     def begin(self, request: Any, size: int, lately_ms: int) -> RequestStart | None:
-        """Called before handling a request of `size` bytes. Returns None if no further accounting is needed.
+        """Apply quotas before a request is handled: charge a Produce, or cap the size of a Fetch.
 
-        Charges a Produce at once, and caps a Fetch at what the client's rate allows. `lately_ms` is the time of the
-        last tick, which is accurate enough far below the limit.
+        Return the throttle time so far and the start time, or None if no further accounting is needed. `lately_ms` is
+        the time of the last tick, which is accurate enough for a client far below its limit.
         """
         held_ms = 0
         if type(request) is SingleBatchProduce or type(request) is ProduceRequest:
             meters = self._meters
-            found = meters[PRODUCE] if PRODUCE in meters else self._find(PRODUCE)
-            if found is not None and not found[1].record_if_below(size, found[0], lately_ms):
+            metered = meters[PRODUCE] if PRODUCE in meters else self._find(PRODUCE)
+            if metered is not None and not metered[1].record_if_below(size, metered[0], lately_ms):
                 now_ms = self._clock.monotonic_ms()
-                held_ms = found[1].use(size, found[0], now_ms)
+                held_ms = metered[1].use(size, metered[0], now_ms)
                 if held_ms:
-                    found[1].held(held_ms, now_ms)
+                    metered[1].held(held_ms, now_ms)
             if not held_ms and not self._quotas.timing:
                 return None
         elif type(request) is FetchRequest or type(request) is SinglePartitionFetch:
@@ -129,10 +126,10 @@ class ClientMeters:
         return held_ms, perf_counter_ns()
 
     def _limit_share_fetch(self, request: ShareFetchRequest) -> int:
-        """Cap a ShareFetch, and return the throttle time for what the client has acquired before.
+        """Cap a ShareFetch, and return the throttle time for the records that the client acquired earlier.
 
-        A throttle can outlast the locks of records. So it comes with an empty response, not with acquired records, and
-        not with a request that only acknowledges or renews.
+        A throttle can last longer than record locks. A throttled request therefore acquires no records, and a request
+        that only acknowledges or renews is not throttled.
         """
         metered, readable = self._find(FETCH), self._quotas.max_fetch_bytes(self.quota_identity)
         if metered is None or readable is None or request.max_bytes <= 0 or request.max_records <= 0:
@@ -146,17 +143,18 @@ class ClientMeters:
 
     def record_request_time(self, held_ms: int, took_ns: int) -> int:
         """Charge the handling time of a request and return the throttle time."""
-        found = self._find(REQUEST) if self._quotas.timing else None
-        if found is None:
+        metered = self._find(REQUEST) if self._quotas.timing else None
+        if metered is None:
             return held_ms
         # As in Kafka, the request quota throttles for at most one window.
         now_ms = self._clock.monotonic_ms()
-        wait_ms = min(found[1].use(took_ns * 100 / 1e9, found[0], now_ms), self._quotas.window_ms)
+        wait_ms = min(metered[1].use(took_ns * 100 / 1e9, metered[0], now_ms), self._quotas.window_ms)
         if wait_ms:
-            found[1].held(wait_ms, now_ms)
+            metered[1].held(wait_ms, now_ms)
         return max(held_ms, wait_ms)
 
     def _find(self, key: str) -> MeteredLimit | None:
+        """Return this client's limit and meter for a quota key, or None if it has no such quota."""
         if key not in self._meters:
             self._meters[key] = self._quotas.metered(key, self.quota_identity, self._clock.monotonic_ms())
         return self._meters[key]
@@ -187,25 +185,25 @@ class ClientQuotaManager:
         self._meters: dict[tuple[str, str | None, str | None], WindowedRate] = {}
         self._buckets: dict[tuple[str, str | None, str | None], TokenBucket] = {}
         self.epoch = 0  # incremented to invalidate cached lookups
-        self.tenants: Callable[[], Mapping[str, Tenant]] = dict  # returns the current ones
+        self.tenants: Callable[[], Mapping[str, Tenant]] = dict  # returns the current tenants
         self.timing = False  # whether any request quota exists
 
     def update(self, quotas: Mapping[QuotaEntity, Mapping[str, float]]) -> bool:
-        """Replace the quotas, keeping recorded usage. Returns whether there are any."""
+        """Replace the quotas, keeping the recorded usage. Return whether any quota is defined."""
         self._quotas = quotas
         self._connection_rates = {
-            None if name is None else address_of(name): each[CONNECTION]
-            for entity, each in quotas.items()
+            None if name is None else address_of(name): values[CONNECTION]
+            for entity, values in quotas.items()
             for kind, name in entity
-            if kind == IP and CONNECTION in each
+            if kind == IP and CONNECTION in values
         }
         self._limits.clear()
         self.epoch += 1
-        self.timing = any(REQUEST in each for each in quotas.values())
+        self.timing = any(REQUEST in values for values in quotas.values())
         return bool(quotas)
 
     def limit(self, key: str, user: str, client_id: str) -> QuotaLimit | None:
-        """The limit by Kafka's eight precedence levels: user before client id, name before default."""
+        """Return a client's limit for a quota key together with its meter's key, or None if it has none."""
         asked = (key, user, client_id)
         if asked not in self._limits:
             if len(self._limits) >= METERS_MAX:
@@ -214,16 +212,16 @@ class ClientQuotaManager:
         return self._limits[asked]
 
     def metered(self, key: str, who: QuotaIdentity, now_ms: int) -> MeteredLimit | None:
-        """A client's limit and its meter."""
+        """Return a client's limit for a quota key together with its meter, or None if it has none."""
         limit = self.limit(key, *who)
         return None if limit is None else (limit[0], self._meter(limit[1], now_ms))
 
     def meters(self) -> list[tuple[tuple[str, str | None, str | None], WindowedRate]]:
-        """All meters, by quota key, user and client id."""
+        """Return all meters, each with its quota key, user and client id."""
         return list(self._meters.items())
 
     def may_connect(self, host: str, now_ms: int) -> bool:
-        """Record a connection from `host` if it is within that address's rate; otherwise return False."""
+        """Return whether `host` is within its connection rate quota. If so, count the new connection."""
         limit = self._connection_rates.get(host.partition("%")[0], self._connection_rates.get(None))
         if limit is None:
             return True
@@ -241,15 +239,18 @@ class ClientQuotaManager:
         return meter.wait_ms(limit, now_ms)
 
     def max_fetch_bytes(self, who: QuotaIdentity) -> int | None:
-        """The size limit of one Fetch: the quota of all windows but one. A larger one would always be throttled."""
+        """Return the size limit of one Fetch under the client's quota, or None if it has no quota.
+
+        The limit is the quota of all windows but one, because a larger response would always be throttled.
+        """
         limit = self.limit(FETCH, *who)
         return None if limit is None else int(limit[0] * max(1, self._config.samples - 1) * self._config.window_s)
 
     def read(self, who: QuotaIdentity, size: int, held_ms: int, now_ms: int) -> int:
-        """Charge a Fetch response and return the throttle time, given the `held_ms` so far.
+        """Charge a Fetch response and return the throttle time. `held_ms` is the throttle time so far.
 
-        If it is not 0, the records are neither sent nor charged. An idle client gets them whatever their size, so that
-        a batch larger than the quota cannot block it forever.
+        A throttled client's records are neither sent nor charged. An idle client gets its records regardless of their
+        size, so that a batch larger than the quota cannot block it forever.
         """
         limit = self.limit(FETCH, *who)
         if limit is None or held_ms:
@@ -270,7 +271,7 @@ class ClientQuotaManager:
             metered[1].record(size, now_ms)
 
     def mutations(self, who: QuotaIdentity, now_ms: int, *, strict: bool) -> MutationQuota:
-        """The mutation quota for one request of a client."""
+        """Return the controller mutation quota for one request of a client."""
         limit = self.limit(MUTATION, *who)
         if limit is None:
             return MutationQuota(None, 0, now_ms, strict=strict)
@@ -278,22 +279,27 @@ class ClientQuotaManager:
         bucket = self._buckets.get(whose)
         if bucket is None:
             if len(self._buckets) >= METERS_MAX:
-                self._buckets = _active_meters(self._buckets, lambda each: each.overdrawn(rate, now_ms))
+                self._buckets = _active_meters(self._buckets, lambda other: other.overdrawn(rate, now_ms))
             span_s = self._config.mutation_samples * self._config.mutation_window_s
             bucket = self._buckets[whose] = TokenBucket(rate, span_s, now_ms)
         return MutationQuota(bucket, rate, now_ms, strict=strict)
 
     def _meter(self, whose: tuple[str, str | None, str | None], now_ms: int) -> WindowedRate:
+        """Return the meter for a key, creating it and evicting idle meters if necessary."""
         meter = self._meters.get(whose)
         if meter is None:
             if len(self._meters) >= METERS_MAX:
                 self.epoch += 1
-                self._meters = _active_meters(self._meters, lambda each: not each.idle(now_ms))
+                self._meters = _active_meters(self._meters, lambda other: not other.idle(now_ms))
             meter = self._meters[whose] = WindowedRate(self._config.samples, self.window_ms)
         return meter
 
     def _look_up(self, key: str, user: str, client_id: str) -> QuotaLimit | None:
-        """A tenant's own defaults come before the cluster's. Tenants never share the meter of a client id."""
+        """Find the most specific quota for a client, and return its limit and its meter's key.
+
+        As in Kafka, a user takes precedence over a client id, and a name over a default. A tenant's defaults come
+        before the cluster's defaults. Tenants never share the meter of a client id.
+        """
         tenant = tenant_of_principal(self.tenants(), f"User:{user}")
         any_user = None if tenant is None else tenant.stored_user(ANY_USER)
         both, one_user, one_client = (user, client_id), (user, None), (any_user, client_id)
@@ -319,11 +325,11 @@ class ClientQuotaManager:
 
 
 def _finite_limit(limit: float) -> float:
-    """A finite limit. Kafka also accepts infinity and NaN, which are never reached."""
+    """Replace infinity and NaN, which Kafka accepts as quotas, by a finite limit that is never reached."""
     return limit if limit < UNLIMITED else UNLIMITED
 
 
 def _active_meters(meters: dict[K, M], is_busy: Callable[[M], bool]) -> dict[K, M]:
-    """The meters to keep from a full table: at most half, so that eviction is rare."""
+    """Return the busy meters of a full table, or none if they fill over half, so that eviction stays rare."""
     kept = {whose: meter for whose, meter in meters.items() if is_busy(meter)}
     return kept if len(kept) <= METERS_MAX // 2 else {}

@@ -40,7 +40,7 @@ class QuotaConfig:
 
 
 class WindowedRate:
-    """Amounts per second, over the last `samples` windows of `window_ms`."""
+    """Measures an amount per second over the last `samples` windows of `window_ms` each."""
 
     __slots__ = ("_fresh_until_ms", "_held", "_span_ms", "_sum", "_window", "_windows", "samples", "window_ms")
 
@@ -65,7 +65,7 @@ class WindowedRate:
         self._sum += amount
 
     def record_if_below(self, amount: float, limit: float, lately_ms: int) -> bool:
-        """Fast path: record the amount and return True if the rate certainly stays below the limit.
+        """Record the amount only if the rate certainly stays below the limit, and return whether it did.
 
         `lately_ms` may be slightly stale: this far below the limit, counting into the previous window does no harm.
         """
@@ -83,12 +83,12 @@ class WindowedRate:
         return self.wait_ms(limit, now_ms)
 
     def wait_ms(self, limit: float, now_ms: int) -> int:
-        """The throttle time that brings the rate back to the limit; 0 if it is not above it."""
+        """Return the throttle time that brings the rate back to the limit, or 0 if the rate is within it."""
         rate = self.rate(now_ms)
         return round((rate - limit) / limit * self._elapsed_ms(now_ms)) if rate > limit else 0
 
     def rate(self, now_ms: int) -> float:
-        """Amounts per second."""
+        """Return the measured amount per second."""
         self._forget(now_ms)
         return self._sum * 1000 / self._elapsed_ms(now_ms) if self._windows else 0.0
 
@@ -99,16 +99,16 @@ class WindowedRate:
         self._held.add(wait_ms, now_ms)
 
     def held_ms(self, now_ms: int) -> float:
-        """The average throttle time of the last minute."""
+        """Return the average throttle time of the last minute."""
         return 0.0 if self._held is None else self._held.average(now_ms)
 
     def idle(self, now_ms: int) -> bool:
-        """Whether all windows are empty."""
+        """Return whether all windows are empty."""
         self._forget(now_ms)
         return self._sum <= 0
 
     def _elapsed_ms(self, now_ms: int) -> float:
-        """The time over which the rate is measured: at least all windows but one."""
+        """Return the time over which the rate is measured, which is at least all windows but one."""
         elapsed = now_ms - self._windows[0][0]
         missing = self.samples - 1 - elapsed // self.window_ms
         if missing > 0:
@@ -116,6 +116,7 @@ class WindowedRate:
         return max(elapsed, 1)
 
     def _forget(self, now_ms: int) -> None:
+        """Drop the windows that have expired."""
         windows = self._windows
         oldest = now_ms - self.samples * self.window_ms
         while windows and windows[0][0] <= oldest:
@@ -125,7 +126,10 @@ class WindowedRate:
 
 
 class TokenBucket:
-    """Gains `limit` tokens per second, up to `span_s` seconds' worth. May be overdrawn (KIP-599)."""
+    """A bucket that gains `limit` tokens per second, holds `span_s` seconds' worth, and can be overdrawn.
+
+    It implements the controller mutation quota (KIP-599).
+    """
 
     __slots__ = ("_at_ms", "_span_s", "_tokens")
 
@@ -142,11 +146,12 @@ class TokenBucket:
         return self._tokens_at(limit, now_ms) < 0
 
     def wait_ms(self, limit: float, now_ms: int) -> int:
-        """How long until it is not overdrawn any more."""
+        """Return the time until the bucket is no longer overdrawn."""
         tokens = self._tokens_at(limit, now_ms)
         return round(-tokens / limit * 1000) if tokens < 0 else 0
 
     def _tokens_at(self, limit: float, now_ms: int) -> float:
+        """Refill the bucket for the elapsed time, and return its tokens."""
         self._tokens = min(limit * self._span_s, self._tokens + limit * (now_ms - self._at_ms) / 1000)
         self._at_ms = now_ms
         return self._tokens

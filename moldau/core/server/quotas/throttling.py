@@ -27,9 +27,9 @@ def apply_quotas(
     begun: RequestStart,
     mute: Callable[[int], None],
 ) -> Any:
-    """The response with its throttle time, set now or when a pending response completes.
+    """Charge a handled request to the client's quotas, and return its response with the throttle time.
 
-    `begun`: the meters' result before the request was handled. `mute` stops reading from the client for that many ms.
+    `begun` is the result of `ClientMeters.begin` for this request. `mute(ms)` stops reading from the client.
     """
     clock = ctx.services.clock
     held_ms, began_ns = begun
@@ -54,10 +54,10 @@ def apply_quotas(
             mute(wait_ms)
         return endpoint.throttled(value, wait_ms) if wait_ms else value
 
-    made = map_pending(answer.value if isinstance(answer, Pending) and answer.done else answer, with_throttle_time)
-    if isinstance(made, Pending):
-        made.weight = answer.weight
-    return made
+    result = map_pending(answer.value if isinstance(answer, Pending) and answer.done else answer, with_throttle_time)
+    if isinstance(result, Pending):
+        result.weight = answer.weight
+    return result
 
 
 def bytes_read(answer: FetchResponse | ShareFetchResponse) -> int:
@@ -65,10 +65,9 @@ def bytes_read(answer: FetchResponse | ShareFetchResponse) -> int:
 
 
 def throttled_fetch_response(answer: FetchResponse, sessions: FetchSessionCache) -> FetchResponse:
-    """The empty response that a throttled consumer gets, as in Kafka.
+    """Drop a response's records, and return the empty response for a throttled consumer, as Kafka does.
 
-    An existing fetch session will send the dropped partitions again; one that this response would have created is
-    removed.
+    An existing fetch session will send the dropped partitions again. A session that this response created is removed.
     """
     if answer.error_code:
         return answer

@@ -17,7 +17,10 @@ LOCK_SUFFIX = ".lock"
 
 
 class FolderStore:
-    """obstore's store for folders neither syncs nor writes conditionally."""
+    """Stores objects as files in a folder.
+
+    obstore's own store for folders is not used, because it neither syncs nor writes conditionally.
+    """
 
     def __init__(self, root: str) -> None:
         self._root = root.rstrip("/")
@@ -32,6 +35,7 @@ class FolderStore:
         return StoredObject(content, _version(content) if key.endswith(".json") else "")
 
     def put(self, key: str, content: bytes) -> None:
+        """Write an object, and verify it by reading it back from the disk."""
         with self._request("write", key) as path:
             self._make_folder(os.path.dirname(path))
             self._files.write_file(path, content)
@@ -43,6 +47,10 @@ class FolderStore:
             raise RemoteError(f"{path} differs from what was written")
 
     def replace(self, key: str, content: bytes, version: str | None) -> str:
+        """Write an object if it still has `version` (None if new), and return its new version.
+
+        Raise Conflict if another writer has changed it.
+        """
         with self._request("write", key) as path:
             if version is None:
                 self._make_folder(os.path.dirname(path))
@@ -70,6 +78,7 @@ class FolderStore:
                     os.rmdir(os.path.dirname(folder))
 
     def _make_folder(self, path: str) -> None:
+        """Create a folder and its missing parents, and sync each new entry."""
         if not os.path.isdir(path):
             self._make_folder(parent := os.path.dirname(path))
             os.makedirs(path, exist_ok=True)
@@ -77,6 +86,7 @@ class FolderStore:
 
     @contextmanager
     def _request(self, verb: str, key: str) -> Iterator[str]:
+        """Provide an object's path, and turn an OSError in the block into a RemoteError."""
         path = f"{self._root}/{key}"
         try:
             yield path
@@ -85,7 +95,7 @@ class FolderStore:
 
 
 def _exists(path: str) -> bool:
-    """Raises OSError if that is unknown, where `os.path.exists` would deny it."""
+    """Return whether a path exists. Unlike `os.path.exists`, raise OSError if that cannot be determined."""
     try:
         os.stat(path)
     except FileNotFoundError:

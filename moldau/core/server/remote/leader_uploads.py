@@ -1,4 +1,4 @@
-"""The leader's part of a round: it writes the manifest, lets segments expire, and uploads new ones."""
+"""Does a partition leader's work for tiered storage: expires and uploads segments, and writes the manifest."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ _SWAPPED = "a local segment is being replaced or deleted, so the upload is repea
 
 
 def missing_offsets(log: PartitionLog, path: str, start: int, end: int) -> str:
-    """The message for records that are neither local nor listed."""
+    """Return the error message for offsets that are neither in the local log nor in a remote manifest."""
     return (
         f"no manifest in {path} lists offsets {start} to {end - 1}, which are not local any more. "
         f"Check {URL}, or restore the manifest. To accept the loss: "
@@ -49,7 +49,10 @@ def missing_offsets(log: PartitionLog, path: str, start: int, end: int) -> str:
 
 
 class LeaderUploads:
-    """For one leader epoch. `on_committed` gets each written manifest, and `retry` starts another round."""
+    """Uploads a partition's segments and maintains its remote manifest during one leader epoch.
+
+    `on_committed` is called with each manifest that was written. `retry` schedules another round of uploads.
+    """
 
     def __init__(
         self,
@@ -72,6 +75,7 @@ class LeaderUploads:
         self._warnings = LogLimiter(logger)
 
     def has_work(self, manifest: Manifest, now_ms: int) -> bool:
+        """Return whether there is anything to upload, expire, update in the manifest, or report."""
         log, wall_ms = self._log, self._context.clock.wall_ms()
         return (
             now_ms >= self.sweep_ms
@@ -86,7 +90,10 @@ class LeaderUploads:
         return hanging_problem(self._log, self._transaction, self._context.transaction_timeout_max_ms, now_ms)
 
     def write(self, stored: Manifest, version: str | None, claim: Claim) -> Generator[Job, Any, bool]:
-        """Expire and upload segments. Returns False if it waits for the local log, and should soon be repeated."""
+        """Expire and upload segments, and commit the manifest after each change. Yield the jobs to run.
+
+        Return False if the work has to wait for the local log, and should be repeated soon.
+        """
         log, clock = self._log, self._context.clock
         manifest, abandoned = self._continued(stored, claim)
         if version is None:
@@ -128,20 +135,27 @@ class LeaderUploads:
                 continue
             if offsets[0] < manifest.tiered_at and self._awaits_removal(manifest):
                 return False
-            if log.synced_offset < self._needed_offset(offsets[1]):  # or a power loss could contradict the manifest
+            if log.synced_offset < self._needed_offset(offsets[1]):  # a power loss must not undo uploaded records
                 log.writer.request_sync(log)
                 return False
             segment = yield from self._upload(offsets, version, claim)
             manifest = planning.with_segment(manifest, segment, log)
 
     def _needed_offset(self, end_offset: int) -> int:
-        """An offset after a segment and the markers of its transactions. It stays the same for that segment."""
+        """Return how far the log must be synced before the segment that ends at `end_offset` is uploaded.
+
+        The offset also covers the markers of the segment's transactions. It is fixed at the first call for a segment.
+        """
         if self._needed[0] != end_offset:
             self._needed = end_offset, self.replica.high_watermark if self._log.producers.transactions else end_offset
         return self._needed[1]
 
     def _awaits_removal(self, manifest: Manifest) -> bool:
-        """Whether an upload would keep the events of streams that were deleted before the topic was tiered."""
+        """Return whether uploads must wait for the stream index, to check for deleted streams.
+
+        The events of streams that were deleted before the topic was tiered must not be uploaded. Raise RemoteError if
+        the cleaner has yet to remove such events.
+        """
         log, index = self._log, self._log.stream_index
         if not log.config.conditional or max(self.remote.cleaned_offset, log.start_offset) >= manifest.tiered_at:
             return False
@@ -152,7 +166,11 @@ class LeaderUploads:
         return False
 
     def _continued(self, stored: Manifest, claim: Claim) -> tuple[Manifest, Manifest | None]:
-        """This leader's version of the manifest, and the stored one if that is abandoned. Raises RemoteError."""
+        """Check that the stored manifest matches the local log, and adopt it for this leader.
+
+        Return the adopted manifest, and the stored manifest if a takeover abandons it. Raise RemoteError if they
+        diverge without a takeover, or if offsets are missing between the manifest and the log.
+        """
         log, manifest, abandoned = self._log, stored, None
         is_takeover = stored.generation < claim.generation
         if (
@@ -179,6 +197,7 @@ class LeaderUploads:
         return replace(manifest, generation=claim.generation, leader_epoch=self._epoch), abandoned
 
     def _described(self, manifest: Manifest) -> Manifest:
+        """Return the manifest with the topic's current description and the id of the topic that uses it."""
         log, used_by = self._log, manifest.used_by
         if log.committed_offset:
             used_by = uuid_text(log.topic_id)
@@ -190,13 +209,14 @@ class LeaderUploads:
         )
 
     def _upload(self, offsets: tuple[int, int], version: str, claim: Claim) -> Generator[Job, Any, RemoteSegment]:
+        """Upload a range of offsets as one remote segment, and return its manifest entry."""
         log, context = self._log, self._context
         if log.damage is not None and log.damage.start < offsets[1] and log.damage.end > offsets[0]:
             raise CorruptData(f"the local log is damaged: {log.damage.reason}")
         name = segment_name(offsets[0], claim.generation, self._epoch, context.random(4))
         anchor = planning.anchor_before(log, offsets[1])
         source = planning.source_of(log, name, offsets, context.config.chunk_bytes)
-        # The job opens files by name. During the cleaner's swap, a name may still or already be another segment's.
+        # The job opens files by name. While the cleaner swaps segments, a name can refer to the wrong segment.
         sources = set(log.segments)
         if not all(local.path().endswith(LOG_SUFFIX) for local in sources):
             raise RemoteError(_SWAPPED)

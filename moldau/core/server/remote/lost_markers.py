@@ -1,8 +1,8 @@
-"""Ends the transactions whose markers a leader has lost with its disk, or in an unclean election.
+"""Rewrites transaction markers that a leader lost with its disk or in an unclean election.
 
-A segment is uploaded only after its transactions have ended, and its index has their outcome. Their coordinator has
-finished with them, so they would stay open for ever, and hold back all `read_committed` consumers and uploads.
-A transaction whose outcome the bucket lacks is only reported.
+The coordinator has already finished these transactions, so they would stay open forever and block `read_committed`
+consumers and uploads. A segment is uploaded only after its transactions have ended, so its remote index has their
+outcome. If remote storage lacks the outcome, the transaction is only reported.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ logger = logging.getLogger("moldau.server")
 
 
 def hanging_problem(log: PartitionLog, watch: TransactionWatch, timeout_max_ms: int, now_ms: int) -> str:
-    """Empty unless a late transaction holds back the upload of closed segments."""
+    """Return a message if an overdue transaction blocks the upload of closed segments, and "" otherwise."""
     first = log.producers.first_open()
     if not watch.is_late(first, timeout_max_ms, now_ms) or first is None or first >= log.segments[-1].base_offset:
         return ""
@@ -38,7 +38,10 @@ class LostMarker(NamedTuple):
 
 
 def find_lost_markers(log: PartitionLog, remote: RemoteLog, claim: Claim) -> Generator[Job, Any, list[LostMarker]]:
-    """A step of the leader's round, after it has compared the manifest with its log."""
+    """Find the transactions that are open in the local log, but whose outcome is in remote storage.
+
+    The leader calls this after it has compared the manifest with its log.
+    """
     manifest, lost = remote.manifest, []
     if manifest is None or not manifest.segments or log.producers.first_open() is None:
         return []
@@ -47,21 +50,21 @@ def find_lost_markers(log: PartitionLog, remote: RemoteLog, claim: Claim) -> Gen
         if not 0 <= offset < manifest.end_offset:
             continue
         segment = manifest.segments[manifest.position_of(offset)]
-        # After a takeover the log may be a backup's, whose coordinator has yet to end the transaction.
+        # After a takeover, the log may come from a backup in which the coordinator has yet to end the transaction.
         is_own = manifest.generation == claim.generation and segment.base_offset <= offset
         is_same_record = is_own and log.leader_epochs.epoch_at(offset) == manifest.epoch_at(offset) >= 0
         if is_same_record or segment.end_offset <= remote.uploaded_offset:
             index: SegmentIndex = yield LoadIndex(remote.path, segment)
-            is_aborted = any(each.producer_id == producer_id and each.last_offset >= offset for each in index.aborted)
+            is_aborted = any(txn.producer_id == producer_id and txn.last_offset >= offset for txn in index.aborted)
             lost.append(LostMarker(producer_id, state, commit=not is_aborted))
     return lost
 
 
 def write_marker(partition: Partition, lost: LostMarker, now_ms: int) -> None:
-    """Raises KafkaError."""
+    """Append a lost transaction marker, unless the producer has moved on. Raise KafkaError on failure."""
     log, (producer_id, state, commit) = partition.log, lost
     if log.producers.transactions.get(producer_id) != state or _has_written(partition, producer_id):
-        return  # its next marker ends both transactions
+        return  # the producer's next marker ends both transactions
     partition.append(build_marker((producer_id, state.epoch), state.coordinator_epoch, now_ms, commit=commit))
     logger.warning(
         "%s-%d had lost the end of the transaction at offset %d, which was %s",
@@ -70,6 +73,6 @@ def write_marker(partition: Partition, lost: LostMarker, now_ms: int) -> None:
 
 
 def _has_written(partition: Partition, producer_id: int) -> bool:
-    """Whether the producer's last batch is from this leader."""
+    """Return whether the producer's last batch was written in the current leader epoch."""
     state, log = partition.log.producers.state(producer_id), partition.log
     return state is not None and log.leader_epochs.epoch_at(state[1][-1][2]) == partition.leader_epoch

@@ -1,4 +1,4 @@
-"""Runs a task for each tiered replica of this broker, and the deletion of topics on the active controller."""
+"""Runs a task for each tiered replica, and purges deleted topics if this is the active controller."""
 
 from __future__ import annotations
 
@@ -31,12 +31,14 @@ if TYPE_CHECKING:
 
 SCAN_MS = 1000
 SCAN_SLICE = 500  # tasks per tick
-LOADS_MAX = 4  # manifests at once, so that readers do not wait behind thousands of them after a start
+LOADS_MAX = 4  # concurrent manifest loads, so that readers do not queue behind thousands after a start
 
 
 class RemoteLogManager:
+    """Runs tiered storage in a node: the replicas' tasks, the download cache and the purge of topics."""
+
     def __init__(self, env: NodeEnvironment, controller: QuorumController, replicas: ReplicaManager) -> None:
-        """Raises ConfigError, OSError."""
+        """Set up tiered storage. Raise ConfigError for invalid settings, and OSError for a local disk error."""
         config, directories = env.configs.remote, replicas.directories
         if config.takeover:
             raise ConfigError(f"{TAKEOVER} can only be set with `moldau cluster alter --default`")
@@ -95,7 +97,10 @@ class RemoteLogManager:
         self.cache.close()
 
     def image_changed(self, image: MetadataImage) -> None:
-        """Call it after the replicas have been updated, and before a request is handled."""
+        """Update the tasks of the tiered topics that changed in a new metadata image.
+
+        Call this after the replicas have been updated, and before the next request is handled.
+        """
         before, self._image = self._image, image
         known = set(self._topics)
         if image.configs is not before.configs:
@@ -112,6 +117,10 @@ class RemoteLogManager:
             self._update(topic, index)
 
     def _update(self, topic: TopicImage, index: int, *, is_new: bool = False) -> None:
+        """Create, replace or close a partition's task to match its local replica.
+
+        `is_new` means that tiering was just enabled for an existing topic.
+        """
         task = self.tasks.get((topic.id, index))
         if task is not None and task.is_current:
             return
@@ -131,12 +140,14 @@ class RemoteLogManager:
                 self._queue(task)
 
     def _describe(self, name: str) -> Manifest:
+        """Return a manifest without segments that has a topic's partition count, settings and tenant."""
         configs = self._image.config(ResourceType.TOPIC, name)
         kept = {key: value for key, value in sorted(configs.items()) if key not in (RESTORE_ID, RESTORE_EPOCH)}
         partitions, tenant = self._image.topics_by_name[name].partitions, owner_of(self._image.tenants, name)
         return Manifest(name, len(partitions), kept, tenant="" if tenant is None else tenant.name)
 
     def tick(self, now_ms: int) -> None:
+        """Check one slice of the tasks and start the rounds that are due. Also renew the claim on the store."""
         if not self._is_running:
             return
         config = self.context.config
@@ -157,18 +168,23 @@ class RemoteLogManager:
         self._start_rounds()
 
     def _assigned(self) -> Iterator[tuple[bytes, int]]:
-        """The tiered replicas of this broker. One may appear between two images, when its outdated log is deleted."""
+        """Yield the topic id and index of each tiered partition that is assigned to this broker.
+
+        A replica can appear without a metadata change, once its outdated log has been deleted.
+        """
         for topic in filter(None, map(self._image.topics_by_name.get, self._topics)):
             for index, state in enumerate(topic.partitions):
                 if self._replicas.node_id in state.replicas:
                     yield topic.id, index
 
     def _queue(self, task: PartitionTask) -> None:
+        """Queue a task for its next round. A task that blocks appends goes first."""
         if task not in self._queued:
             self._queued.add(task)
             (self._due.appendleft if task.holds_appends else self._due.append)(task)
 
     def _start_rounds(self) -> None:
+        """Start queued tasks while fewer than `LOADS_MAX` are loading their manifests."""
         self._loading = {task for task in self._loading if task.is_loading}
         while self._is_running and self._due and len(self._loading) < LOADS_MAX:
             task = self._due.popleft()

@@ -1,4 +1,7 @@
-"""Builds the `Bucket` that a configuration names. The broker only checks the settings; its children open it."""
+"""Opens the configured store of tiered storage, and reads its encryption keys.
+
+The broker only checks the settings. Its child processes open the store.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,7 @@ _KEY = re.compile(r"([\w.-]{1,64})\s*:\s*(\S+)", re.ASCII)
 
 
 def check_remote_storage(config: RemoteConfig) -> None:
-    """Raise ConfigError if a package is missing, or the keys are unusable. Sends no request."""
+    """Raise ConfigError if a package is missing or the keys are unusable. The store is not contacted."""
     has_keys = bool(config.keys or config.key_file)
     for package, is_needed in {"obstore": urlsplit(config.url).scheme == "s3", "cryptography": has_keys}.items():
         if is_needed and find_spec(package) is None:
@@ -39,7 +42,7 @@ def check_remote_storage(config: RemoteConfig) -> None:
 
 
 def open_bucket(config: RemoteConfig, transferred: Callable[[int], None] = do_nothing) -> Bucket:
-    """Sends no request. Raises ConfigError."""
+    """Create the configured `Bucket` without contacting the store. Raise ConfigError for bad settings."""
     check_remote_storage(config)
     store: ObjectStore
     if (url := urlsplit(config.url)).scheme == "file":
@@ -54,7 +57,10 @@ def open_bucket(config: RemoteConfig, transferred: Callable[[int], None] = do_no
 
 
 def master_keys(config: RemoteConfig) -> dict[str, bytes]:
-    """The keys by name, in the given order. Raises ConfigError, whose message has no part of a key."""
+    """Return the encryption keys by name, in the configured order.
+
+    Raise ConfigError if they are unreadable or malformed. The message contains no part of a key.
+    """
     source, text = KEYS, config.keys
     if config.key_file:
         source = config.key_file

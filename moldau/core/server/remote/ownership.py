@@ -1,15 +1,18 @@
-"""Keeps a cluster that was restored from a backup from writing to the bucket, where the original may still write.
+"""Keeps a restored cluster from writing to a remote store that the original cluster may still use.
 
-A restored node stores the value that the takeover setting had at its first start: in a file, and through the active
-controller in the metadata, for nodes that are added later. The cluster writes again once the setting has another value.
+Restored backups: at its first start, a restored node records the value of the takeover setting in a file. The active
+controller copies that value into the metadata, for nodes that are added later. The cluster writes to the store again
+only once the setting has a different value.
 
-The active controller also claims the prefix, and stores that it has seen the claim. From then on a store without one
-is a wrong store, such as an empty mount point, and not a new one. A copy of the store has the claim too, so the
-controller also stores its URL, and nodes with another one change nothing.
+Wrong stores: the active controller writes a claim into the store, and records in the metadata that it has seen the
+claim. From then on, a store without a claim counts as wrong (for example, an empty mount point) instead of new. A copy
+of the store contains the claim too, so the controller also records the store's URL. Nodes with a different URL change
+nothing.
 
-Nothing marks a disk snapshot. So the controller keeps stamping the claim, each time with a value that the metadata has
-committed before. A cluster that finds a later stamp, which it has not issued, notes that it was restored.
-That takes some minutes, so a node deletes no records from the store until a stamp is later than its own start.
+Disk snapshots: a node cannot tell that it was started from a snapshot. The controller therefore keeps writing a
+timestamp (a "stamp") into the claim, after first committing that stamp to the metadata. A cluster that finds a later
+stamp than it has issued knows that it was restored. This takes some minutes, so a node deletes no remote records until
+there is a stamp later than its own start.
 """
 
 from __future__ import annotations
@@ -34,15 +37,17 @@ if TYPE_CHECKING:
 log = logging.getLogger("moldau.server")
 
 STAMPS = "stamps"
-FIRST_STAMP_INTERVALS = 3  # after a start, so that a running original stamps before a fresh copy of it does
+FIRST_STAMP_INTERVALS = 3  # a delay after a start, so that a running original stamps before its copy does
 STAMP_WAIT = "the cluster has made sure that it does not run on a disk snapshot, a few minutes after a start"
 
 
 class Ownership:
+    """Tracks whether this cluster owns the remote store, and renews its claim on the active controller."""
+
     def __init__(
         self, controller: QuorumController, run: JobRunner, files: Files, clock: Clock, directory: str, url: str
     ) -> None:
-        """Raises OSError."""
+        """Read this node's restore marker from `directory`. Raise OSError if it exists but is unreadable."""
         self._clock = clock
         self._started_ms = clock.monotonic_ms()  # the wall clock may be corrected after a start
         self._url = url
@@ -58,12 +63,16 @@ class Ownership:
         self._restored_at = files.read_file(self._path).decode(errors="replace") if files.exists(self._path) else None
 
     def note_restored(self, image: MetadataImage) -> None:
-        """Raises OSError."""
+        """Record on disk that this node was restored, which blocks remote writes until the next takeover.
+
+        Raise OSError if the file cannot be written.
+        """
         self._restored_at = _takeover(image)
         self._files.write_file(self._path, self._restored_at.encode())
 
     @property
     def writer(self) -> Writer:
+        """This cluster's identity and restore state, which jobs compare with the store's claim before writing."""
         image = self._controller.image
         takeover = _takeover(image)
         is_restored = takeover in (self._restored_at, image.config(*RESTORED).get(TAKEOVER))
@@ -77,14 +86,14 @@ class Ownership:
 
     @property
     def url_problem(self) -> str:
-        """Why this node must not upload or delete; empty if the active controller uses the same store."""
+        """The reason why this node must not upload or delete, or "" if it uses the active controller's store."""
         named = self._controller.image.config(*CLAIMED).get(URL)
         if named is None:
             return f"the active controller has not named a store. Give every controller {ENABLE} and {URL}"
         return "" if named == self._url else f"the active controller has {URL}={named}. Set it alike on all nodes"
 
     def publish(self) -> None:
-        """Store the node's knowledge in the metadata, if it is the active controller."""
+        """Record the store's URL and any restore in the metadata, if this node is the active controller."""
         controller = self._controller
         is_named = controller.latest.config(*CLAIMED).get(URL) == self._url
         if controller.writer.active and not is_named and cluster_problem(controller.latest) is None:
@@ -95,7 +104,7 @@ class Ownership:
                 controller.writer.append([remote_record(RESTORED, TAKEOVER, self._restored_at)])
 
     def claim(self, now_ms: int, wall_ms: int, config: RemoteConfig) -> None:
-        """Claim and stamp the prefix when it is due, if this node is the active controller."""
+        """Renew the cluster's claim on the remote store when it is due, if this is the active controller."""
         controller = self._controller
         if not controller.writer.active:
             self._claimed_for, self.problem = None, ""
@@ -119,7 +128,10 @@ class Ownership:
         _: None,
         failure: BaseException | None,
     ) -> None:
-        """`stamp` is the one to write next time."""
+        """Record the result of claiming the remote store in the metadata, and schedule the next attempt.
+
+        After a success, `stamp` is committed as the timestamp that the next attempt writes into the claim.
+        """
         self._is_claiming = False
         self._claim_ms = now_ms + config.task_interval_ms
         problem = "" if failure is None or isinstance(failure, Conflict | NotOwner | Superseded) else str(failure)
@@ -145,13 +157,16 @@ class Ownership:
 
 
 def _stamps(image: MetadataImage) -> tuple[int, int]:
+    """Return the timestamp last written into the store's claim, and the timestamp to write next."""
     written, following = image.config(*CLAIMED).get(STAMPS, "0,0").split(",")
     return int(written), int(following)
 
 
 def _has_seen_claim(image: MetadataImage) -> bool:
+    """Return whether the cluster has seen a claim in the remote store since the last takeover."""
     return image.config(*CLAIMED).get(TAKEOVER) == _takeover(image)
 
 
 def _takeover(image: MetadataImage) -> str:
+    """Return the cluster-wide value of the takeover setting."""
     return image.config(ResourceType.BROKER, CLUSTER_DEFAULT).get(TAKEOVER, "").strip()
