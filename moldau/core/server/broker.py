@@ -237,7 +237,9 @@ class BrokerServer:
             files.write_file(self._restored_file, notice.encode())
         elif not (notice := files.read_file(self._restored_file).decode(errors="replace")):
             return
-        raise StorageError(f"{notice}. Then, or to accept the loss, delete {self._restored_file} and start again")
+        raise StorageError(
+            f"{notice}. Then delete {self._restored_file} and start again. To accept the loss, only delete that file"
+        )
 
     def _require_authorizer(self, image: MetadataImage) -> None:
         if problem := missing_authorizer(self.configs.broker, image):

@@ -39,6 +39,7 @@ class Ticker:
         self._handle: asyncio.Handle | None = None
 
     def start(self) -> None:
+        """Schedule the next tick: after the usual interval, or earlier if a deadline requires it."""
         now_ms, wanted_ms = self._clock.monotonic_ms(), self._next_due_ms()
         wait_ms = INTERVAL_MS if wanted_ms is None else min(INTERVAL_MS, max(wanted_ms - now_ms, SHORTEST_MS))
         self._due_ms = now_ms + wait_ms
@@ -56,6 +57,7 @@ class Ticker:
             self._tick()
 
     def _due(self) -> None:
+        """Run the tick. If it is very late, first let the loop read the requests that are waiting."""
         late_ms = self._clock.monotonic_ms() - self._due_ms
         if late_ms > LATE_MS:
             log.warning("the event loop was %d ms late", late_ms)

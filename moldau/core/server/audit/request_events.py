@@ -87,10 +87,10 @@ def _audit_denials(api: ApiSpec, handler: Handler, trail: AuditEventQueue) -> Ha
         if not denials:
             return answer
 
-        def look(given: Any) -> Any:
-            if not DENIED.isdisjoint(codes(given)):
+        def look(response: Any) -> Any:
+            if not DENIED.isdisjoint(codes(response)):
                 tell(ctx, denials)
-            return given
+            return response
 
         result = map_pending(answer, look)
         if isinstance(result, Pending):
@@ -125,9 +125,8 @@ def _audit_administration(api: ApiSpec, handler: Handler, trail: AuditEventQueue
 
     def watched(ctx: RequestContext, request: Any, version: int) -> Any:
         if trail.full:
-            return (
-                error_response(api, request, version, ErrorCode.KAFKA_STORAGE_ERROR) or api.response()
-            )  # an empty request has no entry that could carry the error
+            # An empty request has no entry that could carry the error, so it gets an empty response.
+            return error_response(api, request, version, ErrorCode.KAFKA_STORAGE_ERROR) or api.response()
         asked = summarize_request(request)  # before the guards remove the denied parts
         about = _about(tenants_named(request, ctx.services.controller.image) if ctx.tenant is None else [])
 

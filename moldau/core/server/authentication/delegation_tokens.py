@@ -118,12 +118,12 @@ class DelegationTokenManager:
             return ScramLookupResult(self._credentials[place], user, expires_ms)
         answer: Pending[ScramLookupResult] = Pending()
 
-        def done(made: ScramCredential | None, _error: BaseException | None) -> None:
-            if made is not None:
+        def done(derived: ScramCredential | None, _error: BaseException | None) -> None:
+            if derived is not None:
                 while len(self._credentials) >= CACHED_MAX:
                     del self._credentials[next(iter(self._credentials))]
-                self._credentials[place] = made
-            answer.complete(ScramLookupResult(made, user, expires_ms))
+                self._credentials[place] = derived
+            answer.complete(ScramLookupResult(derived, user, expires_ms))
 
         self._worker.submit(partial(_credential, self.terms.secret, token_id, mechanism), done)
         return answer

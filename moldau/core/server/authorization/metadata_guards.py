@@ -76,13 +76,13 @@ def _all_visible_topics(
         ctx.listener_name,
         ctx.advertised_host(),
     )
-    keeps = not _wants_authorized_operations(request)
-    known = cache.get(image, ctx.services.authorizer, cache_key) if keeps else None
-    if known is not None:
-        return RedactedResponse(known)
+    is_cacheable = not _wants_authorized_operations(request)
+    cached = cache.get(image, ctx.services.authorizer, cache_key) if is_cacheable else None
+    if cached is not None:
+        return RedactedResponse(cached)
     names = [name for name in sorted(image.topics_by_name) if ask.topic(AclOperation.DESCRIBE, name)]
     request.topics = [MetadataRequestTopic(ZERO_UUID, name) for name in names]
-    if not keeps or not names:  # in v0, an empty list would mean all topics
+    if not is_cacheable or not names:  # in v0, an empty list would mean all topics
         return _visible_metadata(ctx, ask, request, [])
     encoded = metadata_handler.answer(ctx, request, version, popular=True, look=redact)
     cache.share(cache_key, encoded)

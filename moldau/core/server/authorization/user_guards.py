@@ -35,7 +35,7 @@ def alter_scram_credentials(
     handler: Handler, ctx: RequestContext, request: AlterUserScramCredentialsRequest, version: int
 ) -> Any:
     """Require ALTER on the cluster. A tenant may change only its own users."""
-    names = dict.fromkeys([*(user.name for user in request.deletions), *(each.name for each in request.upsertions)])
+    names = dict.fromkeys([*(user.name for user in request.deletions), *(user.name for user in request.upsertions)])
     if may_alter_users(ctx, names):
         return handler(ctx, request, version)
     return AlterUserScramCredentialsResponse(

@@ -45,7 +45,7 @@ def balancer_status(balancer: Balancer) -> BalancerStatus:
     leaders: Counter[int] = Counter()
     incoming, outgoing = Counter(findings.result.omitted_bytes), Counter[int]()
     balancer_moves: list[MoveStatus] = []
-    of_operators: list[MoveStatus] = []
+    operator_moves: list[MoveStatus] = []
     past = []
     displaced = 0
     for topic in image.topics_by_id.values():
@@ -58,7 +58,7 @@ def balancer_status(balancer: Balancer) -> BalancerStatus:
                 reported = sizes.get((topic.id, index), {})
                 left = bytes_left(state, reported)
                 size = max((size for id, size in reported.items() if id in state.isr), default=move.size)
-                (balancer_moves if state.is_balancing else of_operators).append(
+                (balancer_moves if state.is_balancing else operator_moves).append(
                     _started((topic.name, index), move, size, sum(left.values()))
                 )
                 if state.is_balancing:
@@ -75,7 +75,7 @@ def balancer_status(balancer: Balancer) -> BalancerStatus:
         balancer.config.enabled,
         *_state(balancer, count, total, displaced),
         [_broker(balancer, image.brokers[id], replicas[id], leaders[id]) for id in sorted(image.brokers)],
-        balancer_moves + of_operators[:LISTED_MAX],
+        balancer_moves + operator_moves[:LISTED_MAX],
         [_planned(move) for move in islice(balancer.moves.planned, LISTED_MAX)],
         count,
         total,

@@ -32,5 +32,5 @@ def loss_notice(current: MetadataImage, incomplete: set[tuple[bytes, int]]) -> s
         return ""
     return (
         f"This node's backup lacks records of {', '.join(names)}: a reassignment ended between the backups of the "
-        "nodes. Replace each of these directories with that of the other broker, which keeps it with the suffix -stray"
+        "nodes. Replace each of these directories with the other broker's copy, which has the suffix -stray"
     )

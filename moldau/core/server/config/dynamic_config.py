@@ -152,7 +152,10 @@ def _settings_problem(settings: Mapping[str, str], options: Mapping[str, Option]
                 return str(error)
     per_broker = [key for key in settings if key in options and options[key].update == PER_BROKER]
     if at_cluster and per_broker:
-        return f"Cannot update these configs at default cluster level, broker id must be specified: [{', '.join(per_broker)}]"
+        return (
+            "Cannot update these configs at default cluster level, broker id must be specified: "
+            f"[{', '.join(per_broker)}]"
+        )
     return None
 
 

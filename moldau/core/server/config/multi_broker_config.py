@@ -196,8 +196,9 @@ def check_no_broker_omitted(config: BrokerConfig, count: int) -> None:
     omitted = find_omitted_broker(config, count)
     if omitted is not None:
         raise ConfigError(
-            f"--brokers {count} leaves out broker {omitted.broker_id}, and {omitted.path} holds {omitted.partition}: move "
-            f"its partitions to the other brokers first, or start with --brokers {omitted.broker_id - config.node_id + 1}"
+            f"--brokers {count} leaves out broker {omitted.broker_id}, and {omitted.path} holds {omitted.partition}: "
+            "move its partitions to the other brokers first, or start with "
+            f"--brokers {omitted.broker_id - config.node_id + 1}"
         )
 
 
@@ -221,8 +222,8 @@ def _check_ports(brokers: list[dict[str, str]], shared: list[ListenerAddress]) -
     twice = sorted({port for port in ports if ports.count(port) > 1})
     if twice:
         raise ConfigError(
-            f"--brokers {len(brokers)}: port {twice[0]} would be needed twice. Each listener needs the {len(brokers) + 1} "
-            "ports after its own"
+            f"--brokers {len(brokers)}: port {twice[0]} would be needed twice. Each listener needs the "
+            f"{len(brokers) + 1} ports after its own"
         )
 
 

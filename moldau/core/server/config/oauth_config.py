@@ -89,7 +89,7 @@ class OAuthConfig:
         "",
         nullable=True,
         check=_prefix_problem,
-        doc="A prefix for the user name of every token, such as oidc-, so that no token can pose as a local user.",
+        doc="Put before the user name of every token, such as oidc-, so that no token can pose as a local user.",
     )
     tenant_claim: str = option(
         "moldau.oauthbearer.tenant.claim.name",

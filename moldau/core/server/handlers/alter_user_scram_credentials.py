@@ -26,7 +26,7 @@ def alter_user_scram_credentials(
         ScramUpsertion(user.name, user.mechanism, user.iterations, bytes(user.salt), bytes(user.salted_password))
         for user in request.upsertions
     ]
-    names = [user.name for user in deletions] + [each.name for each in upsertions]
+    names = [user.name for user in deletions] + [user.name for user in upsertions]
 
     def answer(outcome: ScramResults | Refusal) -> AlterUserScramCredentialsResponse:
         if isinstance(outcome, Refusal):

@@ -31,6 +31,7 @@ from moldau.core.server.handlers.common.share_requests import group_problem
 def share_group_describe(
     ctx: RequestContext, request: ShareGroupDescribeRequest, version: int
 ) -> ShareGroupDescribeResponse | Pending[ShareGroupDescribeResponse]:
+    """Return the state and members of each requested share group."""
     limit_duplicates(request.group_ids)
 
     def describe(group_id: str, group: ShareGroup | Refusal) -> DescribedGroup:

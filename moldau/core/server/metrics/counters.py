@@ -134,6 +134,7 @@ class FetchCounters(ResponseCounters):
         topics = self.topics
 
         def encode_and_count(answer: Any) -> list[Any]:
+            """Count a Fetch response's errors and bytes by topic, and encode it."""
             if type(answer) is SinglePartitionFetchResponse:
                 counts = topics.get(answer.topic_id)
                 if counts is None:

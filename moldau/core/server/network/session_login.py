@@ -56,7 +56,7 @@ class SessionLogin:
             self._tenant_id = None
             return None
         if table_of is None or ctx.on_controller_listener:
-            raise PermissionError(f"{ctx.principal} belongs to a tenant, and this listener serves none")
+            raise PermissionError(f"{ctx.principal} belongs to a tenant, and tenants cannot use this listener")
         if authorizer is None:
             raise PermissionError(f"{ctx.principal} belongs to a tenant, and tenants need authorizer.class.name")
         self._join_account(mute)

@@ -117,7 +117,7 @@ def _choose_suites(context: ssl.SSLContext, names: Sequence[str]) -> None:
     if not older:
         context.minimum_version = max(context.minimum_version, ssl.TLSVersion.TLSv1_3)
     if context.minimum_version > context.maximum_version:
-        raise ConfigError("ssl.cipher.suites has none for the versions in ssl.enabled.protocols")
+        raise ConfigError("ssl.cipher.suites has no suite for the versions in ssl.enabled.protocols")
     for name in older:
         try:
             context.set_ciphers(name)

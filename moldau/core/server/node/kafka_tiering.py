@@ -39,7 +39,7 @@ def warn_about_kafka_segments(image: MetadataImage) -> None:
     """
     if KAFKA_SEGMENTS_TOPIC in image.topics_by_name and (topics := sorted(tiered_topics(image))):
         log.warning(
-            "this cluster has used Apache Kafka's tiered storage. Records of %s that are only there cannot be read by "
-            "Moldau. If none are needed, delete the topic %s",
+            "this cluster has used Apache Kafka's tiered storage. Records of %s that exist only in that storage "
+            "cannot be read by Moldau. If none are needed, delete the topic %s",
             *(some_of(topics), KAFKA_SEGMENTS_TOPIC),
         )

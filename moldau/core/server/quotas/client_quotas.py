@@ -1,4 +1,4 @@
-"""Finds the quotas that apply to a client, measures its usage, and computes its throttle times.
+"""Finds the quotas that apply to a client, measures its usage, and computes its throttle times (KIP-219).
 
 A quota applies to a user, a client id, both, or an address. A `<default>` quota covers every client that has no quota
 of its own.

@@ -90,7 +90,7 @@ class Ownership:
         named = self._controller.image.config(*CLAIMED).get(URL)
         if named is None:
             return f"the active controller has not named a store. Give every controller {ENABLE} and {URL}"
-        return "" if named == self._url else f"the active controller has {URL}={named}. Set it alike on all nodes"
+        return "" if named == self._url else f"the active controller has {URL}={named}. Use one URL on all nodes"
 
     def publish(self) -> None:
         """Record the store's URL and any restore in the metadata, if this node is the active controller."""

@@ -1,8 +1,9 @@
-"""Keeps one tiered replica and its manifest in step. It lasts for one role and leader epoch.
+"""Keeps one tiered replica consistent with its manifest, the list of its segments in remote storage.
 
-A round reads the manifest and compares it with the local log. The leader then lets segments expire and uploads new
-ones, and every replica deletes the local copies that it has just found in the manifest. A round is a generator that
-yields jobs. It may end at any of them, so the next one assumes nothing.
+The work happens in rounds. A round reads the manifest and compares it with the local log. The leader then expires old
+segments and uploads new segments. Every replica deletes expired local segments that the manifest has just confirmed.
+
+A round is a generator that yields jobs. It can be cut off at any job, so a round assumes nothing about earlier rounds.
 """
 
 from __future__ import annotations
@@ -48,10 +49,16 @@ _HELD = Refusal(ErrorCode.NOT_LEADER_OR_FOLLOWER, "The leader is looking for thi
 
 
 class PartitionTask:
+    """Runs the tiered storage work of one replica, for one role and one leader epoch."""
+
     def __init__(
         self, context: TaskContext, replica: LocalReplica, path: str, *, is_new: bool, is_unclean: bool
     ) -> None:
-        """`is_new`: tiering has just been enabled. `is_unclean`: the leader may lack committed records."""
+        """Attach remote storage to the replica's log, and block appends if the store must be checked first.
+
+        `is_new` means that tiering has just been enabled. `is_unclean` means that the leader may lack committed
+        records.
+        """
         self._is_unclean = is_unclean
         self._context = context
         self.replica = replica
@@ -71,8 +78,8 @@ class PartitionTask:
         self._job_deadline_ms = 0
         self._is_problem_of_job = False
         self._is_unsettled = True  # a round is needed whatever the log looks like
-        self._leader_start = -1  # for a follower that must continue in the bucket
-        # After a lost disk or in a restored topic, new records must not take the offsets of remote ones.
+        self._leader_start = -1  # the leader's local start offset, if this follower must skip ahead to it
+        # After a lost disk or in a restored topic, new records must not reuse the offsets of remote records.
         is_new = not log.config.remote_restore_id and (is_new or not self._epoch)
         may_continue = self._epoch and not is_new and not log.end_offset and log.damage is None
         self.holds_appends = bool(self._is_leader and may_continue)
@@ -84,24 +91,30 @@ class PartitionTask:
             self.holds_appends = True
             log.hold_appends(_HELD)
         elif is_new or (context.writer().is_restored and not log.config.remote_restore_id):
-            self._note_if_unused()  # the second case is a follower, which is elected only if its leader is empty too
+            self._note_if_unused()  # a restored empty follower is elected only if its leader is empty too
 
     def _hold_clients(self) -> None:
+        """Block clients until remote storage has shown where this empty log continues."""
         self.holds_appends = self.remote.is_searching = True
         self._log.hold_appends(_HELD)
 
     def _may_lack_marker(self) -> bool:
+        """Return whether an open transaction may really have ended, with its marker lost from this log."""
         log, first = self._log, self._log.producers.first_open()
         return first is not None and (self._is_unclean or log.earliest_offset <= first < log.start_offset)
 
     @property
     def is_current(self) -> bool:
+        """Whether the replica is still open, with the same log and leader epoch as when this task began."""
         replica, log = self.replica, self._log
         is_same = replica.log is log and replica.leader_epoch == self._epoch and not replica.closed
         return is_same and not log.offline and log.remote is self.remote
 
     def close(self, *, is_stopping: bool = False) -> None:
-        """A broker that `is_stopping` still serves clients for a while, so its log stays held."""
+        """End the task and unblock appends.
+
+        If the broker `is_stopping`, appends stay blocked, because it still serves clients for a while.
+        """
         if not is_stopping:
             self._release_appends()
         self._round, self.is_loading = None, False
@@ -110,7 +123,7 @@ class PartitionTask:
     # -- when a round starts
 
     def check(self, now_ms: int) -> bool:
-        """Whether a round is due. Call it at least every second."""
+        """Check the task's timeouts, and return whether a round is due. Call this at least every second."""
         if self.remote.waiters:
             self.remote.wake()
         if self.remote.read_problem and now_ms >= self._reread_ms:
@@ -130,12 +143,16 @@ class PartitionTask:
         return self._has_work(now_ms)
 
     def _hides_first_record(self) -> bool:
-        """Whether the manifest says that this leader's log is unused, so that its loss would go unnoticed."""
+        """Return whether this leader has records although the manifest still says that it has none.
+
+        Until the manifest is updated, the loss of this log would go unnoticed.
+        """
         manifest = self.remote.manifest
         is_used = self._is_leader and self._log.committed_offset > 0
         return is_used and not self._failures and manifest is not None and not self._shows_records(manifest)
 
     def _shows_records(self, manifest: Manifest) -> bool:
+        """Return whether the manifest shows that this partition has ever had records."""
         return manifest.end_offset > 0 or manifest.used_by == uuid_text(self._log.topic_id)
 
     def _has_work(self, now_ms: int) -> bool:
@@ -145,22 +162,25 @@ class PartitionTask:
         return self._leader is not None and self._leader.has_work(manifest, now_ms)
 
     def _hurry(self) -> None:
-        """A reader or the follower waits for the manifest."""
+        """Start a round now because something waits for it, unless the retry delay is still running."""
         self._is_unsettled = True
         if self._context.clock.monotonic_ms() >= self._retry_ms:
             self.start()
 
     def _offset_moved(self, leader_start: int) -> None:
+        """Start a round because this follower's next offset is only in remote storage on its leader."""
         self._leader_start = leader_start
         self._hurry()
 
     def start(self) -> None:
+        """Start a round, unless one is running or the task is outdated."""
         if self._round is None and self.is_current:
             self._round, self.is_loading, self._is_unsettled = self._run_round(), True, False
             self._retry_ms = self._context.clock.monotonic_ms() + FIRST_RETRY_MS
             self._continue(self._round, None, None)
 
     def _continue(self, running: Round, result: Any, failure: BaseException | None) -> None:
+        """Resume a round with the outcome of its last job, and run the next job that it yields."""
         if running is not self._round:
             return
         context, job = self._context, None
@@ -183,10 +203,14 @@ class PartitionTask:
             context.on_loaded()
 
     def _patience_ms(self, job: Job) -> int:
-        """Requests to S3 time out by themselves, but a folder can hang. A write may also wait behind others."""
+        """Return how long a job may take before the store is reported as unresponsive.
+
+        Requests to S3 time out by themselves, but a folder can hang. Writes get more time, because they can be queued.
+        """
         return self._context.config.timeout_ms * (120 if job.writes else 4)
 
     def _fail(self, error: BaseException, *, is_of_job: bool) -> None:
+        """Record a failed round, and schedule a retry with exponential backoff."""
         context = self._context
         context.failures += 1
         self._failures += 1
@@ -205,6 +229,7 @@ class PartitionTask:
         self.remote.wake()
 
     def _report(self, error: BaseException | None) -> None:
+        """Set the partition's remote storage problem, and log when a problem begins or ends."""
         problem, log = "" if error is None else str(error), self._log
         if problem and self.holds_appends and not self._has_lost_records:
             problem += (
@@ -219,19 +244,26 @@ class PartitionTask:
         self.remote.problem = problem
 
     def _release_if_never_used(self) -> None:
-        """During an outage, only the file of `_note_if_unused` tells an unused log from a lost one."""
+        """Unblock appends without hearing from the store, if a local marker proves that the log was unused.
+
+        While the store is down, only this marker distinguishes an unused log from a lost log.
+        """
         self._hold_until_ms = LONG_MAX
         is_doubtful = self._log.config.remote_restore_id or self._is_unclean or not self.remote.is_searching
         if not is_doubtful and not self._has_lost_records and self._is_noted_unused():
             self._release_appends()
 
     def _is_noted_unused(self) -> bool:
+        """Return whether a local marker says that this partition has never had records."""
         with suppress(OSError):
             return self.remote.is_noted_unused or read_remote_start(self._log.files, self._log.directory) == (0, 0)
         return False
 
     def _note_if_unused(self) -> None:
-        """Call it when the bucket has no records of the partition that are this cluster's."""
+        """Write a local marker that this partition has never had records, if its log is empty.
+
+        Call this only when remote storage has no records that this cluster wrote to the partition.
+        """
         log = self._log
         if log.end_offset or log.has_remote_start or self.remote.is_noted_unused:
             return
@@ -242,7 +274,7 @@ class PartitionTask:
             files.make_directory(log.directory)
             files.write_file(*start)
 
-        # After a failure the log merely waits out an outage.
+        # A failed write is harmless: without the marker, appends just stay blocked while the store is down.
         self._context.replicas.in_background(log.topic, log.partition, write, do_nothing)
 
     def _release_appends(self) -> None:
@@ -254,6 +286,7 @@ class PartitionTask:
     # -- a round
 
     def _run_round(self) -> Round:
+        """Load the manifest and reconcile the log with it. A leader then uploads and expires segments."""
         log, path = self._log, self.remote.path
         loaded: LoadedManifest = yield LoadManifest(path, self._context.writer(), self._is_leader)
         if loaded.stored is None:
@@ -289,9 +322,10 @@ class PartitionTask:
                 self._due_ms = 0
 
     def _require_accepted_loss(self, offset: int) -> None:
-        """For an empty leader that is about to continue at `offset`. Raises RemoteError.
+        """Raise RemoteError unless a leader that lost its local records may continue at `offset`.
 
-        Nobody knows how far its records went, and a reader that was further would not notice that it skips new ones.
+        The operator must accept the loss, because offsets are reused. A consumer that had read further would skip the
+        new records without noticing.
         """
         log, config = self._log, self._log.config
         if config.remote_restore_id and self._epoch == config.remote_restore_epoch:
@@ -299,13 +333,13 @@ class PartitionTask:
         loss = f"{log.topic}-{log.partition} has lost its local records, and the store ends before offset {offset}"
         if config.unclean_leader_election_enable:
             logger.warning(
-                "%s. As %s=true, new records reuse the offsets from there on: set groups and sinks that were further "
-                "back to it, and rebuild stream programs",
+                "%s. As %s=true, new records reuse the offsets from there on. If groups or sinks had read past that "
+                "offset, reset them to it. Also rebuild stream programs",
                 *(loss, UNCLEAN),
             )
             return
         if not self._has_lost_records:
-            self._has_lost_records, self.remote.problem = True, ""  # so that it is logged after an outage too
+            self._has_lost_records, self.remote.problem = True, ""  # log this even if an outage was logged
         self._hold_clients()
         raise RemoteError(
             f"{loss}. It serves no clients, because readers that were further would skip new records. Bring its disk "
@@ -315,18 +349,22 @@ class PartitionTask:
         )
 
     def _committed(self, manifest: Manifest) -> None:
-        if self._is_problem_of_job:  # any other may come again later in this round
+        """Adopt a manifest that the leader has just written."""
+        if self._is_problem_of_job:  # the store works again; other problems may recur in this round
             self._report(None)
         self._use(manifest)
 
     def _was_backed_up_empty(self, loaded: LoadedManifest) -> bool:
-        """Then the bucket's records are later than the backup, to which the other partitions have gone back."""
+        """Return whether this log is empty because it was restored from a backup in which it was unused.
+
+        Its remote records are then newer than the backup, to which the other partitions have been reset.
+        """
         stored, claim = loaded.stored, loaded.claim
         is_takeover = stored is not None and claim is not None and stored.manifest.generation < claim.generation
         return (is_takeover or self._context.writer().is_restored) and self._is_noted_unused()
 
     def _use(self, manifest: Manifest) -> None:
-        """Read with a manifest that the store has just confirmed, and delete the local copies that it covers."""
+        """Serve reads from a manifest that the store has just confirmed, and delete expired local copies."""
         log, remote = self._log, self.remote
         if log.earliest_offset < log.start_offset <= manifest.end_offset and not planning.epochs_agree(
             log, manifest, log.start_offset
@@ -352,13 +390,16 @@ class PartitionTask:
         remote.wake()
 
     def _continue_remote(self, manifest: Manifest, offset: int) -> Round:
-        """Replace the log by an empty one at the first end of a remote segment from `offset` on."""
+        """Replace the local log by an empty log that continues after the remote records.
+
+        The new log starts at the first remote segment boundary at or after `offset`.
+        """
         log, producers = self._log, None
         if offset > manifest.end_offset:
             raise DamagedObject(missing_offsets(log, self.remote.path, manifest.end_offset, offset))
         segments = manifest.segments[manifest.position_of(offset - 1) :]
         end = segments[0].end_offset if segments else manifest.start_offset
-        # The producer ids of another cluster would be taken for this one's.
+        # Load producer state only if this topic wrote it. Another cluster's producer ids would be mistaken for ours.
         if segments and segments[0].producers_of == uuid_text(log.topic_id):
             producers = yield LoadProducers(self.remote.path, segments[0])
         if log.end_offset >= offset or (self._is_leader and log.end_offset) or log.writes.in_flight is not None:

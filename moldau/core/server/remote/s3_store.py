@@ -1,8 +1,10 @@
-"""An object store in an S3 bucket, on obstore.
+"""Implements the object store of tiered storage on an S3 bucket, using obstore.
 
-Each object is one PUT, which takes 5 GB; no chunk or batch is that large. So a crash leaves no parts behind.
-Requests are retried here, because obstore does not retry all that S3 asks for, such as a 409 for a new object.
-A listing of folders is the exception: only obstore can retry one of its pages.
+Each object is uploaded with a single PUT, so a crash leaves no multipart uploads behind. A PUT can hold 5 GB, which is
+more than any chunk or batch.
+
+This module retries requests itself, because obstore does not retry everything that S3 expects, such as a 409 for a new
+object. Folder listings are the exception, because only obstore can retry a single page.
 """
 
 from __future__ import annotations
@@ -34,7 +36,7 @@ T = TypeVar("T")
 
 FIRST_PAUSE_S, PAUSE_MAX_S = 0.1, 5.0
 DELETE_KEYS_MAX = 1000  # S3's limit for one request
-WRITE_ID = "moldau-write"  # metadata that tells a conditional write from every other, even one with the same content
+WRITE_ID = "moldau-write"  # object metadata that identifies one conditional write, even among equal contents
 _WRONG_CHECKSUM = {"x-amz-checksum-sha256": "A" * 43 + "="}
 _CHECKSUM_MISMATCHES = ("BadDigest", "XAmzContentChecksumMismatch")
 
@@ -59,6 +61,8 @@ _STEPS_BY_CODE = {
 
 
 class _RequestFailed(RemoteError):
+    """An S3 request failed. The message includes advice for the operator."""
+
     def __init__(self, what: str, failure: Failure) -> None:
         step = _STEPS_BY_CODE.get(failure.code) or _NEXT_STEPS.get(failure.kind, _OTHER_STEP)
         super().__init__(f"cannot {what}: {failure.reason.rstrip('.: ')}; {step}")
@@ -66,8 +70,10 @@ class _RequestFailed(RemoteError):
 
 
 class BucketStore:
+    """Stores objects in an S3 bucket, with verified uploads and conditional writes."""
+
     def __init__(self, config: RemoteConfig, sleep: Callable[[float], None] = time.sleep) -> None:
-        """Sends no request. Raises ConfigError."""
+        """Create the S3 client without sending a request. Raise ConfigError for invalid settings."""
         self._config = config
         self._sleep = sleep
         self._url = config.url.rstrip("/")
@@ -81,6 +87,7 @@ class BucketStore:
         return self._read(key, lambda result: StoredObject(version=_etag(result), content=result.bytes().to_bytes()))
 
     def put(self, key: str, content: bytes) -> None:
+        """Upload an object, and verify it by checksum, by ETag, or else by reading it back."""
         sends_checksum = self._digest is Digest.SHA256
         etag = self._upload(key, content).strip('"')
         if etag and sends_checksum and self._digest is Digest.SHA256 and self._verifies_checksums:
@@ -94,7 +101,10 @@ class BucketStore:
                 raise RemoteError(f"{self._url}/{key} differs from what was uploaded; check the store and any proxy")
 
     def _test_checksums(self, key: str, content: bytes) -> None:
-        """Repeat an upload with a wrong checksum. If the store notices, checksums replace reading uploads back."""
+        """Find out whether the store verifies checksums, by repeating an upload with a wrong checksum.
+
+        If it does, later uploads send a checksum and need not be read back.
+        """
         try:
             _client(self._config, _WRONG_CHECKSUM).put(key, content, use_multipart=False)
         except s3.ERRORS as error:
@@ -107,6 +117,10 @@ class BucketStore:
         self._verifies_checksums = False
 
     def replace(self, key: str, content: bytes, version: str | None) -> str:
+        """Write an object if its ETag is still `version` (None if new), and return the new ETag.
+
+        Raise Conflict if another writer has changed it.
+        """
         if version is not None and self._read(key, _etag) is None:  # some releases of MinIO would create it
             raise Conflict(f"{self._url}/{key} was deleted")
         if version is not None and not self._config.etag_quotes:
@@ -117,7 +131,7 @@ class BucketStore:
         except _RequestFailed as error:
             if error.failure.kind is not Kind.CONFLICT or error.failure.status == 409:
                 raise
-            # If a response was lost, the retry has met the result of the first attempt.
+            # If a response was lost, the retry conflicts with its own first attempt.
             stored_id, etag = self._read(key, _last_write) or (None, "")
             if stored_id != write_id:
                 raise Conflict(f"{self._url}/{key} was changed at the same time") from None
@@ -126,7 +140,10 @@ class BucketStore:
         return etag
 
     def folders(self, path: str) -> list[str]:
-        """In a versioned bucket, MinIO lists a deleted folder until its old versions have expired."""
+        """Return the names of the folders below `path`.
+
+        In a versioned bucket, MinIO lists a deleted folder until its old versions have expired.
+        """
         listing = self._request("list", path, partial(self._retrying.list_with_delimiter, path), retry=False)
         if not listing["common_prefixes"] and not listing["objects"]:
             self._confirm_empty_listing()
@@ -138,21 +155,27 @@ class BucketStore:
             return [entry["path"] for entry in page]
 
         keys = self._request("list", path, partial(page_after, None))
-        if not keys and not self._has_confirmed_listing:  # once, because each sweep meets all deleted folders again
+        if not keys and not self._has_confirmed_listing:  # only once, because each sweep revisits deleted folders
             self._confirm_empty_listing()
         while keys:
             self._delete(path, keys)
             keys = self._request("list", path, partial(page_after, keys[-1])) if len(keys) == DELETE_KEYS_MAX else []
 
     def _confirm_empty_listing(self) -> None:
-        """obstore takes any web page for an empty listing. A real listing of the prefix has the claim."""
+        """Raise RemoteError if the store's listings are empty although the claim object exists.
+
+        obstore mistakes any web page, such as a proxy's, for an empty listing.
+        """
         has_claim = self._read(CLAIM, _etag) is not None
         if has_claim and not self._request("list", "", self._store.list_with_delimiter)["objects"]:
             raise RemoteError(f"the store does not list {self._url}/{CLAIM}, which exists; check any proxy")
         self._has_confirmed_listing = has_claim
 
     def _read(self, key: str, take: Callable[[GetResult], T]) -> T | None:
-        """None if there is no such object. A response to HEAD could not tell that from a missing bucket."""
+        """GET an object and return `take(result)`, or None if the object does not exist.
+
+        HEAD is not used, because its response does not distinguish a missing object from a missing bucket.
+        """
         try:
             return self._request("read", key, lambda: take(self._store.get(key)))
         except _RequestFailed as error:
@@ -161,7 +184,7 @@ class BucketStore:
             raise
 
     def _upload(self, key: str, content: bytes, **options: Any) -> str:
-        """Returns the ETag. A checksum is sent once the store has asked for one, as it does with Object Lock."""
+        """Upload an object and return its ETag. Add a checksum if the store demands one, as with Object Lock."""
         digest = self._digest
         while True:
             put = partial(self._uploader(digest, content).put, key, content, use_multipart=False, **options)
@@ -177,6 +200,7 @@ class BucketStore:
                 return etag or ""
 
     def _uploader(self, digest: Digest, content: bytes) -> S3Store:
+        """Return an S3 client that sends the given kind of checksum with an upload."""
         if digest is Digest.MD5:
             return _client(self._config, s3.md5_header(content))
         return self._with_sha256 if digest is Digest.SHA256 else self._store
@@ -194,11 +218,12 @@ class BucketStore:
         return _client(self._config, s3.NO_BODY, disable_bulk_delete=True)
 
     def _delete(self, path: str, keys: list[str]) -> None:
+        """Delete objects in bulk, or one by one if the store does not support bulk deletion."""
         if self._has_bulk_delete:
             try:
                 self._request("delete", path, partial(self._store.delete, keys))
             except _RequestFailed as error:
-                if error.failure.status not in (400, 404, 405, 501):  # how stores reject a request that they lack
+                if error.failure.status not in (400, 404, 405, 501):  # these can mean "not supported"
                     raise
             else:
                 return
@@ -211,7 +236,7 @@ class BucketStore:
             self._has_bulk_delete = False
 
     def _request(self, verb: str, key: str, send: Callable[[], T], *, retry: bool = True) -> T:
-        """Retry what passes by itself. No retry begins after the timeout."""
+        """Send an S3 request, retrying transient failures with backoff. No retry begins after the timeout."""
         deadline_s = time.monotonic() + self._config.timeout_ms / 1000
         retries, pause_s = self._config.retries if retry else 0, FIRST_PAUSE_S
         while True:
@@ -235,12 +260,15 @@ def _etag(result: GetResult) -> str:
 
 
 def _last_write(result: GetResult) -> tuple[str | None, str]:
-    """The id of the write that has stored an object, and its ETag."""
+    """Return the id of the write that stored an object, and the object's ETag."""
     return result.attributes.get(WRITE_ID), _etag(result)
 
 
 def _client(config: RemoteConfig, headers: dict[str, str] | None = None, retries: int = 0, **more: object) -> S3Store:
-    """obstore takes headers only for a whole client. Raises ConfigError."""
+    """Create an S3 client from the settings. Raise ConfigError if they are invalid.
+
+    `headers` are sent with every request, because obstore has no per-request headers.
+    """
     url = urlsplit(config.url)
     endpoint = config.s3_endpoint
     if problem := endpoint_problem(endpoint):

@@ -1,4 +1,4 @@
-"""Tests that a store does what tiered storage relies on, with two small objects in a folder of their own."""
+"""Tests that a store behaves as tiered storage requires, using two small objects in a temporary folder."""
 
 from __future__ import annotations
 
@@ -14,9 +14,11 @@ log = logging.getLogger("moldau.server")
 
 
 class StoreCheck:
+    """Tests a store's conditional writes, listings and deletions until it has passed once."""
+
     def __init__(self, store: ObjectStore) -> None:
         self._store = store
-        self._folder = f"check-{os.urandom(8).hex()}"  # for all attempts, so that failed ones do not fill the store
+        self._folder = f"check-{os.urandom(8).hex()}"  # reused, so that failed attempts do not fill the store
         self._lock = threading.Lock()
         self._has_passed = False
 
@@ -42,6 +44,7 @@ class StoreCheck:
             self._has_passed = True
 
     def _test_creation(self, key: str) -> str:
+        """Test that a conditional write creates an object but does not overwrite it. Return its version."""
         self._replace(key, None)  # a failed attempt may have left the object
         if (first := self._store.get(key)) is None:
             raise _unsuitable("does not create an object by a conditional write (If-None-Match)")
@@ -50,6 +53,7 @@ class StoreCheck:
         return first.version
 
     def _test_replacement(self, key: str, version: str) -> None:
+        """Test that a conditional write accepts the current version and rejects an outdated version."""
         if not (second := self._replace(key, version)):
             raise RemoteError(
                 "the store rejects a conditional write (If-Match) with the object's current ETag. If it expects ETags "
@@ -68,6 +72,7 @@ class StoreCheck:
         return None
 
     def _test_objects(self, key: str) -> None:
+        """Test that a new object is listed and that a deleted object is gone."""
         self._store.put(key, os.urandom(16))
         if self._store.folders(self._folder) != ["segment"]:
             raise _unsuitable("does not list a new object")

@@ -1,4 +1,4 @@
-"""What the tasks of a broker's tiered replicas share."""
+"""Defines the context that the tasks of a broker's tiered replicas share."""
 
 from __future__ import annotations
 
@@ -22,7 +22,10 @@ Round = Generator[Job, Any, None]
 
 @dataclass(slots=True)
 class TaskContext:
-    """`describe` returns an empty manifest of a topic."""
+    """The services and counters that all tiered storage tasks of a broker share.
+
+    `describe(topic)` returns a manifest with the topic's description and no segments.
+    """
 
     config: RemoteConfig
     clock: Clock

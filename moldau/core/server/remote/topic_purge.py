@@ -1,4 +1,4 @@
-"""Deletes the objects of deleted topics. It runs on the active controller, one topic at a time."""
+"""Deletes the remote objects of deleted topics, one topic at a time, on the active controller."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ OVERDUE_MS = 5000
 
 
 class TopicPurge:
-    """A folder is deleted at once, and again after `purge_ms`, when no former leader can still be uploading."""
+    """Deletes the folders of deleted topics from remote storage.
+
+    Each folder is deleted at once, and again after `purge_ms`, when no former leader can still be uploading.
+    """
 
     def __init__(self, controller: QuorumController, run: JobRunner, ownership: Ownership) -> None:
         self._controller = controller
@@ -36,6 +39,7 @@ class TopicPurge:
         self.problem = ""
 
     def tick(self, now_ms: int, config: RemoteConfig) -> None:
+        """Start deleting the next folder that is due. On other nodes than the active controller, only warn."""
         controller = self._controller
         # Only committed deletions count.
         folders = controller.image.config(*DELETIONS) if controller.writer.active else {}
@@ -52,6 +56,7 @@ class TopicPurge:
                 return
 
     def _warn_of_other_store(self) -> None:
+        """Warn once per deleted topic that its objects may remain, if the controller uses another store."""
         folders = set(self._controller.image.config(*DELETIONS)) if self._ownership.has_other_url else set()
         for folder in sorted(folders - self._strays):
             log.warning(
@@ -62,7 +67,10 @@ class TopicPurge:
         self._strays = folders
 
     def _overdue(self, now_ms: int, config: RemoteConfig) -> str:
-        """Health checks ask only brokers, and the active controller may even lack tiered storage."""
+        """Return a message if the active controller is late in purging a deleted topic, and "" otherwise.
+
+        Brokers report this because health checks ask only brokers, and the controller may lack tiered storage.
+        """
         seen = self._seen_ms
         self._seen_ms = {folder: seen.get(folder, now_ms) for folder in self._controller.image.config(*DELETIONS)}
         patience_ms = 2 * (config.purge_ms + config.task_interval_ms) + OVERDUE_MS
@@ -78,6 +86,7 @@ class TopicPurge:
     def _done(
         self, folder: str, now_ms: int, config: RemoteConfig, is_deleted: bool | None, failure: BaseException | None
     ) -> None:
+        """Handle the result of deleting a folder: retry, schedule the second pass, or record it as done."""
         self._is_running = False
         if failure is not None and not isinstance(failure, NotOwner):
             self._report(f"the objects of the deleted topic {folder} cannot be deleted: {failure}")

@@ -1,4 +1,4 @@
-"""When the backups of this broker and of the others took the state of share groups.
+"""Compares the times at which the brokers' backups copied the state of share groups.
 
 Brokers exchange ages instead of times, so their clocks need not agree.
 """
@@ -24,6 +24,8 @@ HeadStarts: TypeAlias = dict[int, int | None]  # by broker
 
 
 class BackupTimes:
+    """Remembers when a backup last copied this broker's share group state, and asks other brokers."""
+
     def __init__(self, controller: QuorumController, replicas: ReplicaManager, clock: Clock) -> None:
         self._controller = controller
         self._replicas = replicas
@@ -37,7 +39,10 @@ class BackupTimes:
         return NEVER if self._taken_ms is None else self._clock.monotonic_ms() - self._taken_ms
 
     def head_starts_ms(self) -> HeadStarts | Pending[HeadStarts]:
-        """How much earlier than this broker each other live one took its state; None if it has not or does not say."""
+        """Return how much earlier than this broker each other live broker backed up its share group state.
+
+        A broker's value is None if it has no backup or does not respond.
+        """
         peers, own_id = self._replicas.peers, self._replicas.node_id
         brokers = self._controller.image.brokers.values()
         results: dict[int, Pending[int | None]] = {

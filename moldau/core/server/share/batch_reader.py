@@ -1,4 +1,4 @@
-"""Reads whole batches of a partition into memory, with their offsets: acquiring needs the boundaries."""
+"""Reads whole batches into memory for share groups, which need batch boundaries to acquire records."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ from moldau.core.replication.partition import Partition
 log = logging.getLogger("moldau.server")
 
 FIRST_CHUNK = 16 * KIB
-# A lookup in the log costs as much as the rest of a fetch, so a steady reader gets several fetches' worth at once.
-# That doubles whenever it is used up, and is freed after two ticks. So its memory is in proportion to what is sent.
+# A log lookup costs as much as the rest of a fetch, so a steady reader reads ahead for several fetches. The read-ahead
+# doubles whenever it is used up, and is freed after two ticks. Its memory is therefore proportional to the traffic.
 READ_AHEAD_BYTES, READ_AHEAD_BATCHES, READ_AHEAD_TICKS = 512 * KIB, 256, 2
 
 
@@ -34,7 +34,7 @@ class Batches(NamedTuple):
     batches: list[LogBatch]
 
     def covering(self, first: int, last: int) -> bytes:
-        """The batches that hold a range of offsets."""
+        """Return the bytes of the batches that contain the offsets from `first` to `last`."""
         batches = self.batches
         low, high = 0, len(batches) - 1
         while low <= high and batches[low].last < first:
@@ -45,12 +45,12 @@ class Batches(NamedTuple):
 
 
 class _ReadAhead:
-    """Committed batches that were read with earlier ones. They never change, except that compaction may remove some."""
+    """Committed batches that were read in advance. They stay valid, though compaction may remove some."""
 
     __slots__ = ("batches", "committed", "data", "ends", "first", "last_offsets", "ticks")
 
-    def __init__(self, found: Batches, first: int, *, committed: bool) -> None:
-        self.data, self.batches = found
+    def __init__(self, parsed: Batches, first: int, *, committed: bool) -> None:
+        self.data, self.batches = parsed
         self.first = first
         self.committed = committed
         self.ticks = 0
@@ -58,7 +58,10 @@ class _ReadAhead:
         self.ends = [batch.end_position for batch in self.batches]
 
     def take(self, first: int, last: int, max_bytes: int, *, partly: bool) -> Batches | None:
-        """None unless it has all that is wanted, or `partly` is enough."""
+        """Return the buffered batches for offsets `first` to `last`, up to `max_bytes`.
+
+        Return None if some are not buffered. With `partly`, only the first batch must be buffered.
+        """
         low, high = bisect_left(self.last_offsets, first), bisect_left(self.last_offsets, last) + 1
         if first < self.first or low == len(self.batches):
             return None
@@ -71,9 +74,10 @@ class _ReadAhead:
 
 
 class BatchReader:
-    """Bytes that are not cached or not verified yet are read on the pool first, and `on_warm` is called.
+    """Reads a partition's batches without blocking the event loop.
 
-    It is also called after a download from remote storage.
+    Bytes that are not cached or not verified are first loaded in the thread pool, which is called warming. `on_warm` is
+    called when warming, or a download from remote storage, has finished.
     """
 
     def __init__(self, partition: Partition, pool: Executor, on_warm: Callable[[], None]) -> None:
@@ -82,7 +86,7 @@ class BatchReader:
         self._on_warm = on_warm
         self._chunk = FIRST_CHUNK  # follows the size of the last read
         self.is_warming = False
-        self._is_warm = False  # the next read does not probe the page cache, so it cannot be put off for ever
+        self._is_warm = False  # the next read skips the page cache check, so it cannot be postponed forever
         self._failure: BaseException | None = None
         self._ahead: _ReadAhead | None = None
 
@@ -94,9 +98,10 @@ class BatchReader:
                 self._ahead = None
 
     def read(self, first: int, last: int, max_bytes: int, *, committed: bool) -> Batches | None:
-        """Consecutive batches from the one with `first` towards the one with `last`; None while they are being warmed.
+        """Return consecutive batches from offset `first` towards `last`, or None while they are being loaded.
 
-        There is at least one, unless compaction has removed everything that is readable. Raises KafkaError.
+        There is at least one batch, unless compaction has removed everything readable. Raise KafkaError if reading
+        fails.
         """
         if self.is_warming:
             return None
@@ -104,9 +109,9 @@ class BatchReader:
         if (
             ahead is not None
             and ahead.committed == committed
-            and (found := ahead.take(first, last, max_bytes, partly=False))
+            and (buffered := ahead.take(first, last, max_bytes, partly=False))
         ):
-            return found
+            return buffered
         failure, self._failure = self._failure, None
         try:
             if failure is not None:
@@ -123,7 +128,10 @@ class BatchReader:
             raise KafkaError(ErrorCode.CORRUPT_MESSAGE, str(error)) from error
 
     def size_from(self, first: int, max_bytes: int, upto: int) -> int:
-        """The readable bytes in one segment. `max_bytes` if a read would fail, since that ends a wait too."""
+        """Return how many bytes can be read from offset `first` within one segment.
+
+        Return `max_bytes` if the read would fail, so that a waiting fetch ends.
+        """
         try:
             piece, _ = self._slice(first, max_bytes, upto, committed=False)
         except (CorruptData, OSError, KafkaError, NotCached):
@@ -136,7 +144,10 @@ class BatchReader:
     def _slice(
         self, first: int, max_bytes: int, upto: int, *, committed: bool
     ) -> tuple[FileSlice | None, list[AbortedTransaction]]:
-        """Remote or local bytes, and with `committed` their aborted transactions. The caller releases the slice."""
+        """Return a slice of the local or remote log, which the caller must release.
+
+        With `committed`, also return the aborted transactions in that slice.
+        """
         partition_log = self._partition.log
         if partition_log.earliest_offset <= first < partition_log.start_offset:
             if (remote := self._remote_slice(first, max_bytes)) is not None:
@@ -150,7 +161,10 @@ class BatchReader:
         return piece, collect_aborted_transactions(partition_log, first, piece, upto)
 
     def _remote_slice(self, first: int, max_bytes: int) -> RemoteSlice | None:
-        """None if the next record is local. Raises NotCached, KafkaError."""
+        """Read from remote storage, or return None if the next record is local.
+
+        Raise NotCached while the download is pending, and KafkaError if it has failed.
+        """
         remote = self._partition.log.remote
         if remote is None:  # the replica's task is about to start
             raise NotCached
@@ -161,6 +175,7 @@ class BatchReader:
             raise
 
     def _read(self, first: int, last: int, max_bytes: int, committed: bool) -> Batches | None:
+        """Read batches from the log and refill the read-ahead. Return None if they must be loaded first."""
         partition = self._partition
         upto = partition.last_stable_offset if committed else partition.high_watermark
         before, ahead_bytes = self._ahead, 0
@@ -170,11 +185,11 @@ class BatchReader:
         if piece is None:
             return Batches(b"", [])
         try:
-            found = self._parse(piece, last, aborted, ahead_bytes) if piece.unverified is None else None
-            if found is None:
+            parsed = self._parse(piece, last, aborted, ahead_bytes) if piece.unverified is None else None
+            if parsed is None:
                 self._warm(piece)
                 return None
-            self._ahead = _ReadAhead(found, first, committed=committed)
+            self._ahead = _ReadAhead(parsed, first, committed=committed)
             return self._ahead.take(first, last, max_bytes, partly=True)
         finally:
             piece.release()
@@ -182,6 +197,10 @@ class BatchReader:
     def _parse(
         self, piece: FileSlice, last: int, aborted: list[AbortedTransaction], ahead_bytes: int
     ) -> Batches | None:
+        """Read and split a file slice into batches, through offset `last` and about `ahead_bytes` in all.
+
+        Return None if reading would block.
+        """
         may_block, self._is_warm = self._is_warm, False
         by_producer: dict[int, list[AbortedTransaction]] = {}
         for transaction in aborted:
@@ -218,6 +237,8 @@ class BatchReader:
         return Batches(data, batches)
 
     def _warm(self, piece: FileSlice) -> None:
+        """Verify a slice and load it into the page cache in a worker thread, and then call `on_warm`."""
+
         def work() -> None:
             piece.verify()
             piece.read()
@@ -233,6 +254,7 @@ class BatchReader:
 
 
 def _read_part(piece: FileSlice, start: int, size: int, may_block: bool) -> bytes | None:
+    """Read a range of a file slice. Return None if it is not cached and `may_block` is false."""
     part = FileSlice(piece.file, piece.position + start, size)
     try:
         data = part.read() if may_block or is_cached(part, part.position) else None

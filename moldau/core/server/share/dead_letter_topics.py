@@ -36,7 +36,10 @@ NEW_TOPIC_CONFIGS = ((ENABLE, "true"), ("cleanup.policy", "delete"))
 
 
 class Destination(NamedTuple):
-    """`group_id` and `source_topic` are for the headers: a tenant gets its own names."""
+    """The partition that receives a share-partition's dead letters, with its size limits.
+
+    `group_id` and `source_topic` go into the headers, in the form in which the group's tenant sees them.
+    """
 
     topic: TopicImage
     partition: int
@@ -47,6 +50,8 @@ class Destination(NamedTuple):
 
 
 class DeadLetterTopics:
+    """Finds, creates and appends to the dead-letter topics of share groups."""
+
     def __init__(
         self,
         controller: QuorumController,
@@ -61,10 +66,13 @@ class DeadLetterTopics:
         self._controller = controller
         self._replicas = replicas
         self._view = view
-        self._creations: dict[str, Pending[TopicCreationResults | Refusal]] = {}  # the last one of each missing topic
+        self._creations: dict[str, Pending[TopicCreationResults | Refusal]] = {}  # the latest attempt, by topic
 
     def destination(self, key: SharePartitionKey, name: str) -> Destination:
-        """`name` is the group's setting, which names a topic of the group's tenant. Raises KafkaError."""
+        """Return the partition for a share-partition's dead letters. Raise KafkaError if it is not usable.
+
+        `name` is the topic from the group's settings, without the tenant's prefix.
+        """
         image = self._controller.image
         source, tenant = image.topics_by_id.get(key.topic_id), owner_of(image.tenants, key.group_id)
         prefix = "" if tenant is None else tenant.prefix
@@ -93,7 +101,7 @@ class DeadLetterTopics:
         )
 
     def _create(self, name: str) -> KafkaError:
-        """Start to create a topic unless that is under way, and return why it cannot be written yet."""
+        """Start creating a dead-letter topic if necessary, and return the error to report meanwhile."""
         last = self._creations.get(name)
         if last is None or last.done:
             self._creations[name] = self._controller.create_for_broker([NewTopic(name, configs=NEW_TOPIC_CONFIGS)])
@@ -104,7 +112,7 @@ class DeadLetterTopics:
         return KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, "the topic is being created")
 
     def append(self, to: Destination, batch: bytes, then: Callable[[KafkaError | None], None]) -> None:
-        """Call `then` once the batch is committed, or with the error."""
+        """Append a batch of dead letters at the leader. Call `then` with None once committed, or the error."""
 
         def finish(code: int, message: str | None = None) -> None:
             then(KafkaError(ErrorCode(code), message) if code else None)
@@ -129,7 +137,7 @@ class DeadLetterTopics:
             peers.send(to.topic.partitions[to.partition].leader, PURPOSE, request, responded, 2 * TIMEOUT_MS)
 
     def _append_here(self, partition: Partition, batch: bytes, finish: Callable[..., None]) -> None:
-        """The batch passes the topic's validation, as a producer's does, which applies its compression.type."""
+        """Validate a batch and append it to a local partition. Validation applies the compression.type."""
         deadline_ms = self.clock.monotonic_ms() + TIMEOUT_MS
 
         def validated(outcome: bytes | Refusal) -> None:

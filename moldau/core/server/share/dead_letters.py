@@ -4,8 +4,8 @@ A record is archived only after its dead letter is committed. So a crash can wri
 one. While the topic cannot be written, the records stay in flight, and the partition stops at its limit of locks.
 
 `moldau group retry` needs three headers that the KIP does not have: `topic.id`, the record's `checksum`, and
-`transaction` if that was aborted or is still open. A record may be a dead letter itself: in its copy, its own
-`__dlq.errors.NAME` headers become `__dlq.errors.original.NAME`.
+`transaction` if the record's transaction was aborted or is still open. If the failed record is itself a dead letter,
+its `__dlq.errors.NAME` headers are renamed to `__dlq.errors.original.NAME` in the copy.
 """
 
 from __future__ import annotations
@@ -49,7 +49,10 @@ PATIENCE_MS = 10_000  # long enough for a change of leader; after it, acknowledg
 
 
 class _Original(NamedTuple):
-    """`record` is a text if the record cannot be copied, and says why. The other fields are headers, unless empty."""
+    """A failed record as read from the log.
+
+    `record` is the record, or a text that says why it cannot be copied. The other fields become headers if not empty.
+    """
 
     record: Record | str
     checksum: str = ""
@@ -57,14 +60,14 @@ class _Original(NamedTuple):
 
 
 class _Originals(NamedTuple):
-    """The log up to offset `last`. A marker's offset has None."""
+    """The failed records that were read, up to offset `last`. Transaction markers map to None."""
 
     by_offset: dict[int, _Original | None]
     last: int
 
 
 class DeadLetterQueue:
-    """The dead letters of one share-partition. `on_progress` asks for the next call of `write`."""
+    """Writes the dead letters of one share-partition. It calls `on_progress` when `write` can continue."""
 
     def __init__(
         self,
@@ -119,30 +122,30 @@ class DeadLetterQueue:
             self._written(records, covered, 0, None)
 
     def _read(self, failed: list[FailedRecords], max_bytes: int) -> _Originals | None:
-        """Look up the first failed records. Returns None while the log is cold, or they are being downloaded."""
+        """Read the first failed records from the log. Return None if they cannot be read yet."""
         first, earliest_offset = failed[0].first, self._partition.log.earliest_offset
         if self._partition.would_skip_damage(first):
             raise KafkaError(ErrorCode.NOT_LEADER_OR_FOLLOWER)
         if first < earliest_offset:
             return _Originals({}, earliest_offset - 1)
-        if first >= self._partition.high_watermark:  # a new leader has yet to learn it
+        if first >= self._partition.high_watermark:  # a new leader does not know its high watermark yet
             return None
         stable_offset = self._partition.last_stable_offset
         is_stable = first < stable_offset  # only then is it known which transactions were aborted
-        found = self.reader.read(first, failed[-1].last, READ_BYTES, committed=is_stable)
-        if found is None:
+        read = self.reader.read(first, failed[-1].last, READ_BYTES, committed=is_stable)
+        if read is None:
             return None
         offsets = [offset for run in failed for offset in range(run.first, run.last + 1)]
         originals: dict[int, _Original | None] = {}
         decoded_bytes, last = 0, (stable_offset if is_stable else self._partition.high_watermark) - 1
-        for place in found.batches:
-            batch, last = RecordBatch(found.data, place.position), place.last
+        for place in read.batches:
+            batch, last = RecordBatch(read.data, place.position), place.last
             wanted = offsets[bisect_left(offsets, place.first) : bisect_left(offsets, last + 1)]
             is_whole = batch.count == last - place.first + 1  # compaction has removed none of its records
             if batch.is_control or not wanted:
                 originals.update(dict.fromkeys(wanted))
             else:
-                records, size = _decode(found.data[place.position : place.end_position], max_bytes)
+                records, size = _decode(read.data[place.position : place.end_position], max_bytes)
                 is_open = batch.is_transactional and not is_stable
                 transaction = "aborted" if place.is_aborted else "open" if is_open else ""
                 for offset in wanted:
@@ -163,7 +166,7 @@ class DeadLetterQueue:
         for offsets in failed:
             reason = REJECTED if offsets.is_rejected else EXHAUSTED
             for offset in range(offsets.first, min(offsets.last, originals.last) + 1):
-                # Locks also cover the gaps that compaction leaves, but a member rejects only what it has seen.
+                # Locks also cover compaction gaps, which need no dead letter. But a rejected offset had a record.
                 had_record = offsets.is_rejected or offset < self._partition.log.earliest_offset
                 original = originals.by_offset.get(offset, _Original(DELETED) if had_record else None)
                 if original is None:
@@ -188,6 +191,7 @@ class DeadLetterQueue:
     def _letter(
         self, to: Destination, offset: int, deliveries: int, original: _Original, reason: str, copy: Record | None
     ) -> Record:
+        """Build one dead letter, with headers that describe the failure and optionally a copy of the record."""
         context = {
             "topic": to.source_topic,
             "partition": self._key.partition,
@@ -209,6 +213,7 @@ class DeadLetterQueue:
     def _written(
         self, records: InFlightRecords, covered: list[FailedRecords], count: int, error: Exception | None
     ) -> None:
+        """Archive the records whose dead letters were written, or schedule a retry after an error."""
         self._is_writing = False
         if error is None:
             records.archive(covered)
@@ -230,11 +235,12 @@ class DeadLetterQueue:
 
 
 def _name_in_copy(header: str) -> str:
+    """Rename a copied record's dead-letter header, so that it does not clash with the new headers."""
     return ORIGINAL_PREFIX + header.removeprefix(HEADER_PREFIX) if header.startswith(HEADER_PREFIX) else header
 
 
 def _first(failed: list[FailedRecords]) -> list[FailedRecords]:
-    """The offsets of one write."""
+    """Return the first `LETTERS_AT_ONCE` failed offsets, which form the next write."""
     chosen, room = [], LETTERS_AT_ONCE
     for run in failed:
         chosen.append(run._replace(last=min(run.last, run.first + room - 1)))
@@ -246,9 +252,10 @@ def _first(failed: list[FailedRecords]) -> list[FailedRecords]:
 
 @lru_cache(maxsize=1)  # the records of a batch often fail one after another
 def _decode(data: bytes, max_bytes: int) -> tuple[Mapping[int, Record] | str, int]:
-    """A batch's records by offset, or why they cannot be copied; and the work that this took, in bytes.
+    """Decode a batch, and return its records by offset together with the decoding cost in bytes.
 
-    A producer can store a batch that nobody can decode. That is a typical dead letter, and must not block the others.
+    If the batch is malformed or too large, a reason takes the place of the records. Producers can store such batches,
+    and they must not block other dead letters.
     """
     batch = RecordBatch(data, 0)
     if batch.count * RECORD_OVERHEAD > max_bytes:
@@ -261,6 +268,6 @@ def _decode(data: bytes, max_bytes: int) -> tuple[Mapping[int, Record] | str, in
 
 
 def _size(letter: Record) -> int:
-    """At least its size in a batch, with the batch's header."""
+    """Return an upper bound of a record's size in a batch, including the batch header."""
     headers = sum(len(name.encode()) + len(value or b"") + 10 for name, value in letter.headers)
     return RECORD_OVERHEAD + len(letter.key or b"") + len(letter.value or b"") + headers

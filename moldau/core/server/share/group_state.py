@@ -1,7 +1,7 @@
 """Creates, resets and deletes a share group's state, on the broker that coordinates the group.
 
-Each takes three steps: the group stores its intent, the share coordinators act, and the group stores the outcome. Only
-one such change runs per group, so that a joining member cannot overwrite offsets that are being reset.
+Each change has three steps: the group stores its intent, the share coordinators act, and the group stores the outcome.
+Only one change runs per group at a time, so that a joining member cannot overwrite offsets that are being reset.
 """
 
 from __future__ import annotations
@@ -36,6 +36,8 @@ _BUSY = Refusal(ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, "The group's offsets are
 
 
 class ShareGroupStates:
+    """Creates, resets and deletes the state that share coordinators keep for this broker's groups."""
+
     def __init__(self, groups: GroupCoordinator, persister: StatePersister, notices: LeaderNotices) -> None:
         self._groups = groups
         self._persister = persister
@@ -51,7 +53,7 @@ class ShareGroupStates:
         def end(draft: ShareGroup, image: MetadataImage, results: Results) -> None:
             if error := first_error(results):
                 log.warning("share group %r cannot be initialized: %s %s", group_id, error.code.name, error.message)
-                if error.code is ErrorCode.FENCED_STATE_EPOCH:  # by what a deleted group of this name has left
+                if error.code is ErrorCode.FENCED_STATE_EPOCH:  # by leftovers of a deleted group of this name
                     heartbeats.bump_epoch(draft, image)
                     _start_at_oldest(draft, image, results)
             _end_initializing(draft, image, results)
@@ -73,7 +75,7 @@ class ShareGroupStates:
         return self._change(group_id, INITIALIZE, begin, _end_initializing, create=True)
 
     def delete_topics(self, group_id: str, topics: Collection[bytes]) -> Pending[Results | Refusal]:
-        """Delete an empty group's state of some topics. Those without state get no results."""
+        """Delete an empty group's state for the given topics. Topics without state get no results."""
 
         def begin(draft: ShareGroup, image: MetadataImage) -> Requests | Refusal:
             known = topic_state.known_topics(draft).intersection(topics)
@@ -88,7 +90,7 @@ class ShareGroupStates:
         return self._change(group_id, DELETE, begin, end)
 
     def delete_group(self, group_id: str, *, remove_members: bool = False) -> Pending[ErrorCode]:
-        """Delete a group with its state. It must be empty, unless `remove_members`."""
+        """Delete a group and its state. The group must be empty, unless `remove_members` is set."""
 
         def begin(draft: ShareGroup, image: MetadataImage) -> Requests | Refusal:
             for member_id in list(draft.members) if remove_members else ():
@@ -114,6 +116,11 @@ class ShareGroupStates:
         create: bool = False,
         notice: int = STATE_CHANGED,
     ) -> Pending[Results | Refusal]:
+        """Change a group's state at the share coordinators, and return the result for each partition.
+
+        `begin` records the intent in the group and returns the requests. After these have run, the partitions' leaders
+        get `notice`, and `end` records the outcome in the group.
+        """
         if group_id in self._busy:
             return completed(_BUSY)
         self._busy.add(group_id)
@@ -161,12 +168,13 @@ def first_error(results: Results) -> Refusal | None:
 
 
 def by_topic(results: Results) -> dict[bytes, Refusal]:
-    """One result for each topic: an error if any of its partitions has one."""
+    """Reduce partition results to one result per topic, which is an error if any partition failed."""
     ordered = sorted(results.items(), key=lambda item: bool(item[1].code))
     return {topic_id: result for (topic_id, _), result in ordered}
 
 
 def _begin_initializing(draft: ShareGroup, image: MetadataImage, offsets: StartOffsets) -> Requests:
+    """Mark partitions as initializing in the group, and return the requests that create their state."""
     topic_state.mark_initializing(draft, image, offsets)
     requests: Requests = {}
     for (topic_id, index), start in offsets.items():
@@ -178,7 +186,10 @@ def _begin_initializing(draft: ShareGroup, image: MetadataImage, offsets: StartO
 
 
 def _start_at_oldest(draft: ShareGroup, image: MetadataImage, results: Results) -> None:
-    """The state that is in the way may also be this group's own, if its records were lost. So no record is skipped."""
+    """Make a group start at the oldest records of the topics whose initialization was fenced.
+
+    The existing state may be the group's own, if the group's metadata was lost. Starting at the oldest skips nothing.
+    """
     fenced = {topic_id for (topic_id, _), result in results.items() if result.code is ErrorCode.FENCED_STATE_EPOCH}
     names = sorted(image.topics_by_id[topic_id].name for topic_id in fenced if topic_id in image.topics_by_id)
     log.warning("share group %r starts at the oldest records of %s", draft.group_id, some_of(names))
@@ -190,6 +201,7 @@ def _end_initializing(draft: ShareGroup, image: MetadataImage, results: Results)
 
 
 def _begin_deleting(draft: ShareGroup, image: MetadataImage, topics: set[bytes]) -> Requests | Refusal:
+    """Mark topics as deleting in an empty group, and return the requests that delete their state."""
     if draft.members:
         return NOT_EMPTY
     topic_state.mark_deleting(draft, image, topics)
@@ -200,6 +212,6 @@ def _begin_deleting(draft: ShareGroup, image: MetadataImage, topics: set[bytes])
 
 
 def _of_complete_topics(results: Results) -> list[TopicIdPartition]:
-    """The partitions of the topics without any error. A topic changes its state as a whole."""
+    """Return the partitions of the topics that had no error, because a topic changes state as a whole."""
     failed = {topic_id for (topic_id, _), result in results.items() if result.code}
     return [place for place in results if place[0] not in failed]

@@ -1,7 +1,7 @@
-"""Tells the leaders of a share group's partitions that their state was created or changed, or is not yet read.
+"""Tells partition leaders when they must load or reload a share group's stored state.
 
-A leader keeps the state in memory while a session lasts, and a session can outlive its membership. A change is
-announced once; a leader that misses it finds it with its next write, or within `REVALIDATE_MS`.
+A leader keeps the state in memory while a session lasts, and a session can outlive its group membership. A change is
+announced only once. A leader that misses the notice detects the change at its next write, or within `REVALIDATE_MS`.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ class LeaderNotices:
         self._image = image
 
     def send(self, notice: int, group_id: str, places: Iterable[TopicIdPartition], then: Callable[[], None]) -> None:
-        """Call `then` once every leader has responded or failed."""
+        """Send a notice about a group to its partitions' leaders. Call `then` once all responded or failed."""
         by_leader: dict[int, dict[bytes, list[summary.PartitionData]]] = {}
         for topic_id, index in places:
             if (topic := self._image().topics_by_id.get(topic_id)) is not None:
@@ -48,6 +48,7 @@ class LeaderNotices:
         when_complete(gather_pending(responses), lambda _: then())
 
     def receive(self, request: summary.ReadShareGroupStateSummaryRequest) -> None:
+        """Act on a notice: drop the cached share state if it has changed, and otherwise load it."""
         for topic in request.topics:
             hosted = self._replicas.by_id.get(topic.topic_id, [])
             for part in topic.partitions:

@@ -1,8 +1,8 @@
 """Recreates the state of partitions that a share group lists as initialized, but that their coordinator does not know.
 
-That happens when a restored `__share_group_state` is older than `__consumer_offsets`. Where the group began is then
-unknown, so it starts at the oldest record. Each group is checked after its shard is loaded, and when a share
-coordinator changes, which an unclean election may have caused.
+This happens when a restored `__share_group_state` is older than `__consumer_offsets`. The group's position is then
+unknown, so it starts at the oldest record. Each group is checked after its shard is loaded. All groups are checked
+again when a share coordinator moves, because the election may have been unclean.
 """
 
 from __future__ import annotations
@@ -39,6 +39,7 @@ class LostStateCheck:
         self._state_epochs: list[int] = []
 
     def on_image(self, image: MetadataImage) -> None:
+        """Restart the check of all groups when a partition of the share state topic changes its leader."""
         topic = image.topics_by_name.get(SHARE_STATE)
         epochs = [partition.leader_epoch for partition in topic.partitions] if topic else []
         if self._state_epochs and epochs != self._state_epochs:
@@ -47,6 +48,7 @@ class LostStateCheck:
         self._state_epochs = epochs
 
     def tick(self, _now_ms: int) -> None:
+        """Queue the share-partitions of newly loaded groups, and check a few for missing state."""
         before, self._shards = self._shards, set(self._groups.shards())
         for shard in self._shards - before:
             self._unchecked.extend(
@@ -75,12 +77,13 @@ class LostStateCheck:
             self._finish(shard, key, result)
 
     def _initialized_topic(self, shard: GroupShard, key: SharePartitionKey) -> str | None:
-        """The topic's name; None if the group has moved, or has deleted its offsets meanwhile."""
+        """Return the topic's name if the group is still coordinated here and has it initialized, else None."""
         group = shard.shares.by_id.get(key.group_id) if shard in self._shards else None
         topics = group.topics.initialized_topics if group else []
         return next((topic.topic_name for topic in topics if topic.topic_id == key.topic_id), None)
 
     def _finish(self, shard: GroupShard, key: SharePartitionKey, result: Any) -> None:
+        """End one check, and queue it again if the share coordinator was unavailable."""
         self._running -= 1
         if result.error_code in UNAVAILABLE:
             self._unchecked.append((shard, key))

@@ -1,8 +1,8 @@
-"""Has a partition's new leader load the stored state of share groups, even if none of their members fetches.
+"""Makes a partition's new leader load the stored state of share groups, even if no member fetches.
 
-Only the leader can tell whether the log has lost records. Until it has looked, new jobs at their offsets count as
-finished, so an idle group would show no lag. Its read stores its epoch, which ends the notices. If there was no
-leader when the first member joined, it also stores the start offset.
+Only the leader can tell whether its log has lost records. Until it checks, new records at the lost offsets count as
+finished, so an idle group would show no lag. When the leader reads the state, the coordinator stores its epoch, which
+stops the notices. The leader also stores the start offset if the partition had no leader when the first member joined.
 """
 
 from __future__ import annotations
@@ -34,10 +34,11 @@ class NewLeaderCheck:
             self._rounds, self._due_ms = self._check(), now_ms + PERIOD_MS
 
     def _check(self) -> Iterator[None]:
+        """Notify the leaders that have not read a share state in their epoch, yielding after each slice."""
         states = [entry for shard in self._coordinator.shards() for entry in shard.states.items()]
-        for some in batched(states, STATES_PER_TICK):
+        for batch in batched(states, STATES_PER_TICK):
             unchecked: dict[str, list[TopicIdPartition]] = {}
-            for key, state in some:
+            for key, state in batch:
                 seen = state.log_epoch.leader_epoch if state.start_offset == UNSET else state.leader_epoch
                 if self._leader_epoch(key) > seen > UNSET:
                     unchecked.setdefault(key.group_id, []).append((key.topic_id, key.partition))

@@ -1,4 +1,4 @@
-"""Runs an operation at a share-partition's coordinator, here or on another broker, and retries while that moves."""
+"""Sends operations to a share-partition's coordinator, and retries while the coordinator is unavailable."""
 
 from __future__ import annotations
 
@@ -35,6 +35,8 @@ class _Call(NamedTuple):
 
 
 class StatePersister:
+    """Reads and writes share-partition state at its coordinator, on this broker or another."""
+
     def __init__(
         self,
         own: ShareCoordinator,
@@ -52,13 +54,16 @@ class StatePersister:
         self._is_creating_topic = False
 
     def run(self, operation: StateOperation, key: SharePartitionKey, request: Any) -> Pending[Any]:
-        """Completes with the PartitionResult for a PartitionData. Abandoning it ends the retries."""
+        """Run an operation on one share-partition's state. Abandoning the result stops the retries.
+
+        `request` is the operation's PartitionData, and the result is its PartitionResult.
+        """
         call = _Call(operation, key, request, self._clock.monotonic_ms() + self._timeout_ms, Pending())
         self._attempt(call)
         return call.result
 
     def exists(self, key: SharePartitionKey) -> bool:
-        """Whether this broker's metadata has the partition."""
+        """Return whether this broker's metadata has the partition."""
         return self._own.exists(key)
 
     def tick(self, _now_ms: int) -> None:
@@ -68,6 +73,7 @@ class StatePersister:
                 self._attempt(call)
 
     def _attempt(self, call: _Call) -> None:
+        """Send a call to its share coordinator, and create the state topic if it is missing."""
         operation, key, peers = call.operation, call.key, self._replicas.peers
         partition = self._own.image.partition(SHARE_STATE, self._own.partition_for(key))
         if partition is None:
@@ -89,6 +95,7 @@ class StatePersister:
         self._finish(call, result)
 
     def _finish(self, call: _Call, result: Any) -> None:
+        """Complete a call, or queue a retry if its error is temporary and its deadline has not passed."""
         code = result.error_code
         # The coordinator's metadata may lag behind this broker's.
         is_early = code and code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION and self.exists(call.key)
@@ -107,5 +114,5 @@ class StatePersister:
 
 
 def refusal_of(result: Any) -> Refusal:
-    """The error of a PartitionResult."""
+    """Return the error code and message of a PartitionResult."""
     return Refusal(ErrorCode(result.error_code), result.error_message)

@@ -1,4 +1,4 @@
-"""Builds a broker's parts for share groups."""
+"""Creates and connects the components that serve share groups in a broker."""
 
 from __future__ import annotations
 
@@ -67,6 +67,7 @@ class ShareServices:
         self.ticks = (self.coordinator.tick, self.persister.tick, self.sessions.tick, lost_state.tick, new_leaders.tick)
 
     def on_image(self, image: MetadataImage) -> None:
+        """Pass new metadata to the share components, and drop the counters of partitions no longer led here."""
         self.coordinator.image = image
         self.sessions.on_image(image)
         self._lost_state.on_image(image)

@@ -26,6 +26,8 @@ INITIAL_EPOCH, FINAL_EPOCH = 0, -1
 
 @dataclass(slots=True, eq=False)
 class ActiveGroup:
+    """A share group that has sessions or loaded partitions on this broker."""
+
     group_id: str
     settings: GroupSettings
     sessions: dict[str, ShareSession] = field(default_factory=dict)  # by member id
@@ -34,7 +36,10 @@ class ActiveGroup:
 
 @dataclass(slots=True, eq=False)
 class ShareSession:
-    """`partitions` says for each whether the next response must list it even without records."""
+    """One member's share session on this broker.
+
+    `partitions` maps each partition to whether the next response must list it even without records.
+    """
 
     group: ActiveGroup
     member_id: str
@@ -54,7 +59,10 @@ class ShareSessions:
         self._by_connection: dict[Hashable, list[ShareSession]] = {}
 
     def open(self, group_id: str, member_id: str, connection: Hashable) -> ShareSession | None:
-        """Start a member's session; None at the broker's limit. It keeps the records of a session that it replaces."""
+        """Start a member's session, or return None if the broker has too many.
+
+        If this replaces an earlier session, the member keeps its acquired records.
+        """
         group = self._group(group_id)
         if member_id in group.sessions:
             self._remove(group.sessions[member_id])
@@ -67,7 +75,7 @@ class ShareSessions:
         return session
 
     def resume(self, group_id: str, member_id: str, epoch: int) -> ShareSession:
-        """The session of a later request. Raises KafkaError."""
+        """Return a member's session and advance its epoch. Raise KafkaError for a wrong session or epoch."""
         group = self.groups.get(group_id)
         session = None if group is None else group.sessions.get(member_id)
         if session is None:
@@ -90,27 +98,30 @@ class ShareSessions:
             self.close(session)
 
     def share_partition(self, group: ActiveGroup, partition: Partition) -> SharePartition:
-        """Starts to load it if necessary."""
+        """Return a group's share-partition, and start loading it if it is missing or has failed."""
         place = (partition.topic_id, partition.index)
-        found = group.partitions.get(place)
-        if found is None or found.error is not None:
+        loaded = group.partitions.get(place)
+        if loaded is None or loaded.error is not None:
             key = SharePartitionKey(group.group_id, *place)
-            found = group.partitions[place] = SharePartition(key, partition, group.settings, self.env)
-        return found
+            loaded = group.partitions[place] = SharePartition(key, partition, group.settings, self.env)
+        return loaded
 
     def unload(self, group_id: str, place: TopicIdPartition) -> None:
-        """Its stored state has been reset or deleted."""
+        """Close a share-partition and drop its counters, because its stored state was reset or deleted."""
         self.env.totals.pop(SharePartitionKey(group_id, *place), None)
         if share_partition := self._group(group_id).partitions.get(place):
             share_partition.close(NOT_LEADER)
 
     def fix_latest(self, group_id: str, partition: Partition) -> None:
-        """Store a new partition's start offset now: a member may be working long before it first fetches here."""
+        """Determine and store a group's start offset now, if the group starts at `latest`.
+
+        A member's first fetch here may come much later, and the records until then must not be skipped.
+        """
         if self._group(group_id).settings.share_auto_offset_reset == "latest":
             self.load(group_id, partition)
 
     def load(self, group_id: str, partition: Partition) -> None:
-        """Compare the stored state with the log, without a session."""
+        """Load a share-partition without a session, so that its stored state is checked against the log."""
         group = self.groups[group_id] = self._group(group_id)
         self.share_partition(group, partition).revalidate()
 
@@ -126,6 +137,7 @@ class ShareSessions:
             yield from group.partitions.values()
 
     def on_image(self, image: MetadataImage) -> None:
+        """Apply changed group settings, and close all sessions if share groups were disabled."""
         before, self._image = self._image, image
         for group_id, group in list(self.groups.items()):
             if not image.features.get(SHARE_VERSION):
@@ -137,6 +149,7 @@ class ShareSessions:
                     share_partition.records.settings = group.settings
 
     def tick(self, now_ms: int) -> None:
+        """Run the share-partitions' timers, and drop failed or unused partitions and groups."""
         for group in list(self.groups.values()):
             for place, share_partition in list(group.partitions.items()):
                 if share_partition.error is not None or (not group.sessions and share_partition.is_idle):

@@ -1,8 +1,8 @@
-"""One group's view of a partition that this broker leads: connects its in-flight records to the log and coordinator.
+"""Connects a share group's in-flight records on one partition to the log and the share coordinator.
 
-At most one request to the share coordinator is outstanding, and the next one carries all changes since. An
-acknowledgement is confirmed once it and all earlier changes are stored. If that fails, the share-partition is closed,
-and the next fetch loads it again.
+At most one request to the coordinator is outstanding, and the next request carries all changes made meanwhile. An
+acknowledgement is confirmed once it and all earlier changes are stored. If storing fails, the share-partition is
+closed, and the next fetch loads it again.
 """
 
 from __future__ import annotations
@@ -64,15 +64,15 @@ _CLIENT_ERRORS = {
 
 class ShareFetchWaiter(Protocol):
     def retry(self) -> None:
-        """Records may have become available, or a share-partition has failed."""
+        """Try the fetch again, because records may be available or a share-partition has failed."""
 
 
 @dataclass(frozen=True, slots=True)
 class ShareEnvironment:
-    """What all share-partitions of a broker use. `counters` counts records by event, for metrics.
+    """The services and counters that all share-partitions of a broker use.
 
-    `totals` has each share-partition's own counts. They outlive its sessions, or a worker that keeps crashing would
-    leave no trace.
+    `counters` counts records by event, for metrics. `totals` has the counts of each share-partition. These outlive the
+    sessions, because a consumer that keeps crashing would otherwise leave no trace.
     """
 
     clock: Clock
@@ -85,7 +85,10 @@ class ShareEnvironment:
 
 
 class SharePartition:
-    """`error` is set once it is closed. `waiters` are served in order."""
+    """Delivers one partition's records to one share group, on the partition's leader.
+
+    `error` is set once it is closed. The fetches in `waiters` are served in order.
+    """
 
     def __init__(
         self, key: SharePartitionKey, partition: Partition, settings: GroupSettings, env: ShareEnvironment
@@ -109,7 +112,7 @@ class SharePartition:
         self._is_scheduled = False
         self._warnings = LogLimiter(log)
         self._reminders = LogLimiter(log, EXPIRY_WARNING_INTERVAL_MS)
-        # Acknowledgements that wait for their dead letters (with their offsets), the next write, and the current one.
+        # Acknowledgements that wait for their dead letters, for the next state write, and for the current state write.
         self._archiving: list[tuple[int, int, Pending[Refusal]]] = []
         self._unwritten: list[Pending[Refusal]] = []
         self._writing: list[Pending[Refusal]] = []
@@ -118,7 +121,7 @@ class SharePartition:
 
     @property
     def is_idle(self) -> bool:
-        """Whether it can be dropped without losing a change or a backoff."""
+        """Whether this share-partition can be dropped without losing a change or a retry backoff."""
         return not (
             self._is_scheduled or self._request or self.records.counts[ARCHIVING] or self.records.counts[DELAYED]
         )
@@ -134,6 +137,7 @@ class SharePartition:
         self._schedule()
 
     def close(self, error: Refusal) -> None:
+        """Close the share-partition, and fail its unconfirmed acknowledgements with `error`."""
         if self.error is not None:
             return
         self.error, self._is_current = error, False
@@ -147,7 +151,7 @@ class SharePartition:
     # Members
 
     def next_offset(self) -> int | None:
-        """The first offset that a member could acquire now."""
+        """Return the first offset that a member could acquire now, or None if there is none."""
         offset = self.records.next_offset() if self._is_current and not self._reader.is_warming else None
         return offset if offset is not None and offset < self._readable_end() else None
 
@@ -156,7 +160,10 @@ class SharePartition:
         return 0 if offset is None else self._reader.size_from(offset, max_bytes, self._readable_end())
 
     def acquire(self, demand: Demand, max_bytes: int) -> tuple[bytes, list[AcquiredRecords]] | None:
-        """Lock records, and return their batches and offsets; None if there are none now. Raises KafkaError."""
+        """Lock records for a member, and return their batches and offsets, or None if none are available.
+
+        Raise KafkaError if the log cannot be read.
+        """
         offset, records, partition = self.next_offset(), self.records, self.partition
         if offset is None:
             return None
@@ -171,20 +178,20 @@ class SharePartition:
         last = records.last_wanted(demand.max_records)
         if partition.log.damage is not None:
             last = offset  # batch by batch, so that missing records are not taken for a gap
-        found = self._reader.read(offset, last, max_bytes, committed=self._reads_committed)
-        if found is None:
+        fetched = self._reader.read(offset, last, max_bytes, committed=self._reads_committed)
+        if fetched is None:
             return None
-        acquired = records.acquire(demand, found.batches, self._env.clock.monotonic_ms()) if found.batches else []
-        if not found.batches:
+        acquired = records.acquire(demand, fetched.batches, self._env.clock.monotonic_ms()) if fetched.batches else []
+        if not fetched.batches:
             records.skip_to(self._readable_end(), unlock=False)
         if records.changes:
             self._schedule()
         if not acquired:
             return None
-        return found.covering(acquired[0].first_offset, acquired[-1].last_offset), acquired
+        return fetched.covering(acquired[0].first_offset, acquired[-1].last_offset), acquired
 
     def acknowledge(self, member_id: str, batches: Sequence[Acknowledgement]) -> Pending[Refusal]:
-        """Completes with CONFIRMED or the error."""
+        """Apply a member's acknowledgements. The result is CONFIRMED once they are stored, or an error."""
         records = self.records
         start_offset, archiving = records.start_offset, records.counts[ARCHIVING]
         if refusal := self.error or records.acknowledge(member_id, batches, self._env.clock.monotonic_ms()):
@@ -196,7 +203,8 @@ class SharePartition:
         result: Pending[Refusal] = Pending()
         first_offset = batches[0].first_offset
         if records.settings.dead_letter_topic and max(first_offset, self.partition.log.earliest_offset) < start_offset:
-            # Kafka confirms these. With dead letters, an accepted record may then have one, or a rejected one none.
+            # Kafka confirms late acknowledgements. That would mislead here: an accepted record may already have a dead
+            # letter, and a rejected record may have none.
             result.complete(TOO_LATE)
         elif records.counts[ARCHIVING] > archiving:
             self._archiving.append((batches[0].first_offset, batches[-1].last_offset, result))
@@ -212,6 +220,7 @@ class SharePartition:
     # Events
 
     def tick(self, now_ms: int) -> None:
+        """Expire locks, schedule pending writes, and periodically recheck the stored state."""
         self._reader.tick()
         self.dead_letters.reader.tick()
         if now_ms >= self.records.next_expiry_ms:
@@ -222,6 +231,7 @@ class SharePartition:
             self.revalidate()
 
     def _expire(self, now_ms: int) -> None:
+        """End the locks and backoffs that have expired, and warn about expired locks once a minute."""
         count = self.records.expire(now_ms)
         self._env.counters["expired"] += count
         self._schedule()  # the end of a backoff changes nothing that is stored, but fetches wait for it
@@ -230,8 +240,8 @@ class SharePartition:
             self._warn(f"the locks of {count} records expired after {lock_ms} ms. {EXPIRED_LOCKS_HINT}")
 
     def advanced(self, partition: Partition) -> None:
-        """FetchWaiter: more can be read, the leader epoch has changed, or the partition has gone."""
-        # Metadata can arrive in one piece after another broker has led the partition and confirmed acknowledgements.
+        """React to a change of the partition: wake waiting fetches, or close if the leadership was lost."""
+        # One metadata update can skip an epoch, in which another leader may have confirmed acknowledgements.
         has_missed_an_epoch = partition.leader_epoch > self._leader_epoch + 1
         self._leader_epoch = partition.leader_epoch
         if partition.log.offline:
@@ -242,15 +252,16 @@ class SharePartition:
             self._schedule()
 
     def committed(self) -> None:
-        """FetchWaiter: only for followers."""
+        """Do nothing: this notification concerns only the fetches of followers."""
 
     def _schedule(self) -> None:
-        """Work is put off to the next loop iteration, so that it covers all requests of this one."""
+        """Schedule `_work` for the next loop iteration, so that one run covers all current requests."""
         if not self._is_scheduled:
             self._is_scheduled = True
             self._env.call_soon(self._work)
 
     def _work(self) -> None:
+        """Write dead letters, store changed state, and retry the waiting fetches."""
         self._is_scheduled = False
         if self.error is None:
             if self._archiving or self.records.counts[ARCHIVING]:
@@ -267,6 +278,7 @@ class SharePartition:
     # The coordinator
 
     def _contact_coordinator(self) -> None:
+        """Read the stored state if it is not known to be current, and otherwise write the pending changes."""
         records, index, leader_epoch = self.records, self.key.partition, self.partition.leader_epoch
         if (state := self._deferred_state) is not None:
             self._deferred_state = None
@@ -296,11 +308,13 @@ class SharePartition:
         self._send(WRITE, request, self._confirm)
 
     def _send(self, operation: StateOperation, request: object, then: Callable[[Any], None] | None) -> None:
+        """Send a request to the share coordinator, and call `then` with its result if it succeeds."""
         self._contacted_ms = self._env.clock.monotonic_ms()
         self._request = self._env.persister.run(operation, self.key, request)
         self._request.then(partial(self._responded, then))
 
     def _responded(self, then: Callable[[Any], None] | None, result: Any) -> None:
+        """Pass the share coordinator's result to `then`, or close the share-partition after an error."""
         self._request = None
         if result.error_code:
             code = ErrorCode(result.error_code)
@@ -314,11 +328,17 @@ class SharePartition:
             then(result)
 
     def _confirm(self, _result: object = None) -> None:
+        """Confirm the acknowledgements that waited for the current write."""
         stored, self._writing = self._writing, []
         for result in stored:
             result.complete(CONFIRMED)
 
     def _load(self, state: read.PartitionResult) -> None:
+        """Apply the state that was read from the share coordinator.
+
+        The first read builds the in-flight records, and cuts back a state that covers records which the log has lost. A
+        later read only checks that nobody else has changed the state.
+        """
         if self._state_epoch is not None:
             if (state.state_epoch, state.start_offset) != (self._state_epoch, self._stored_start):
                 self.close(NOT_LEADER)
@@ -346,13 +366,16 @@ class SharePartition:
             self._state_epoch, self._stored_start = state.state_epoch, state.start_offset
         elif self.partition.would_skip_damage(known_end):
             self.close(NOT_LEADER)
-        else:  # new records get offsets that count as finished
+        else:  # otherwise new records would get offsets that count as finished
             change = "ends at" if known_end == self.partition.end_offset else "has other records from"
             self._warn(f"it was at offset {records.end_offset}, but the log {change} {known_end}; continuing there")
             self._forget_from(known_end, min(start_offset, known_end), state)
 
     def _forget_from(self, end: int, start: int, state: read.PartitionResult) -> None:
-        """Stored ranges only advance, so the state is reset, and those below `end` are written again."""
+        """Discard the stored delivery state from offset `end` on, and set the start offset to `start`.
+
+        A normal write can only advance the state. So the state is reset, and the ranges below `end` are written again.
+        """
         index, epoch = self.key.partition, state.state_epoch
         kept = [
             write.StateBatch(first, min(last, end - 1), *delivery)
@@ -369,13 +392,16 @@ class SharePartition:
         self._send(INITIALIZE, request, restore if kept else None)
 
     def _log_epoch(self, end_offset: int) -> tuple[int, int]:
-        """The `LogEpoch` of a state that ends at this offset."""
+        """Return the leader epoch of the record before `end_offset`, and the start offset of that epoch."""
         return self.partition.log.leader_epochs.entry_at(end_offset - 1) or (self.partition.leader_epoch, end_offset)
 
     def _known_end(self, stored: LogEpoch) -> int:
-        """Up to where the log has the records that it had when the state was stored. Raises OSError, CorruptData."""
+        """Return the offset up to which the log has the same records as when the state was stored.
+
+        Reading the log can raise OSError or CorruptData.
+        """
         partition = self.partition
-        if stored.leader_epoch == UNSET:  # Apache Kafka has written it, or it is still at offset 0
+        if stored.leader_epoch == UNSET:  # the state comes from Apache Kafka, or is still at offset 0
             return partition.end_offset
         epoch, end_offset = partition.log.end_offset_for(stored.leader_epoch, partition.leader_epoch)
         if epoch == stored.leader_epoch:
@@ -389,7 +415,11 @@ class SharePartition:
         return end_offset if next(others, None) is None else stored.start_offset
 
     def _initial_offset(self, joined_epoch: int) -> int:
-        """`joined_epoch` is the leader epoch in which the first member joined. Later records are never skipped."""
+        """Return the offset at which a new group starts, according to `share.auto.offset.reset`.
+
+        `joined_epoch` is the leader epoch in which the first member joined. `latest` never skips records of later
+        epochs.
+        """
         strategy, partition = self.records.settings.share_auto_offset_reset, self.partition
         if strategy == "latest":
             _, end_offset = partition.log.end_offset_for(joined_epoch, partition.leader_epoch)
@@ -400,26 +430,30 @@ class SharePartition:
         since_ms = max(0, self._opened_ms - duration_ms)
         if (offset := self._remote_offset_since(since_ms)) is not None:
             return offset
-        found = partition.log.offset_for_timestamp(since_ms, partition.high_watermark)
-        return self._readable_end() if found is None else found[0]
+        match = partition.log.offset_for_timestamp(since_ms, partition.high_watermark)
+        return self._readable_end() if match is None else match[0]
 
     def _remote_offset_since(self, since_ms: int) -> int | None:
-        """The first remote record that is not older. Raises NotCached, KafkaError."""
+        """Return the offset of the first remote record at or after `since_ms`, or None if there is none.
+
+        Raise NotCached while a download is pending, and KafkaError if remote storage cannot be read.
+        """
         partition_log = self.partition.log
         if partition_log.earliest_offset >= partition_log.start_offset:
             return None
         if partition_log.remote is None:  # the replica's task is about to start
             raise KafkaError(NOT_LEADER.code)
         try:
-            found = partition_log.remote.offset_for_timestamp(since_ms)
+            match = partition_log.remote.offset_for_timestamp(since_ms)
         except NotCached:
             partition_log.remote.wait(self._schedule)
             raise
-        return None if found is None else found.offset
+        return None if match is None else match.offset
 
     # Records that are not delivered again
 
     def _write_dead_letters(self) -> None:
+        """Write the next dead letters, and release the acknowledgements that no longer wait for any."""
         self.dead_letters.write(self.records, self._env.clock.monotonic_ms())
         failed, waiting, self._archiving = self.records.failed(), self._archiving, []
         for first, last, result in waiting:
@@ -431,6 +465,7 @@ class SharePartition:
                 self._archiving.append((first, last, result))
 
     def _report_exhausted(self) -> None:
+        """Count the records that reached the delivery limit, and warn once if they get no dead letters."""
         count, self.records.exhausted = self.records.exhausted, 0
         self._env.counters["exhausted"] += count
         if self.records.settings.dead_letter_topic:
@@ -440,6 +475,7 @@ class SharePartition:
             self._warn("records that run out of deliveries are skipped; errors.deadletterqueue.topic.name keeps them")
 
     def _skip_deleted(self) -> None:
+        """Skip the unacknowledged records that were deleted from the log, with a warning."""
         start_offset = self.partition.log.earliest_offset
         count = self.records.skip_to(start_offset, unlock=True)
         self._env.counters["deleted"] += count

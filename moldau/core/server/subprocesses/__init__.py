@@ -1,1 +1,1 @@
-"""A broker's child processes: log cleaner, record validation and recompression, web console."""
+"""A broker's child processes: log cleaner, recompression, tiered storage, balancer plans and console."""

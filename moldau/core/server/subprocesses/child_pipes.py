@@ -13,11 +13,11 @@ from moldau.core.server.subprocesses.recompression_pool import child_environment
 
 
 class ChildPipes(asyncio.Protocol):
-    """The child process and its stdin and stdout; delivers complete lines.
+    """Runs a child process and exchanges lines with it over its stdin and stdout.
 
-    Uses `subprocess`, not the loop: uvloop forks the whole broker (45 ms or more at 800 MB), while this takes 3 ms at
-    any size. Both streams are one socket, because uvloop closes a pipe's descriptor twice, and another thread may have
-    opened a file with that number in between.
+    The child is started with `subprocess`, which takes 3 ms. uvloop would fork the whole broker, which takes 45 ms or
+    more at 800 MB. Both streams use one socket instead of pipes. uvloop closes a pipe's descriptor twice, and another
+    thread may have reused that number in between.
     """
 
     def __init__(
@@ -27,7 +27,7 @@ class ChildPipes(asyncio.Protocol):
         on_end: Callable[[ChildPipes], None],
         on_drained: Callable[[], None] = do_nothing,
     ) -> None:
-        """`on_drained` is called when `is_full` has ended. Raises OSError when it cannot be started."""
+        """Start the child process, or raise OSError. `on_drained` is called when `is_full` turns false."""
         self.is_full = False  # whether sent lines wait in this process's memory
         self._on_drained = on_drained
         self._on_line = on_line
@@ -44,7 +44,7 @@ class ChildPipes(asyncio.Protocol):
             raise
 
     async def connect(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Attach the socket to the loop. Raises OSError."""
+        """Attach the child's socket to the event loop. If that fails, kill the child and raise."""
         try:
             self._transport, _ = await loop.create_unix_connection(lambda: self, sock=self._socket)
         except BaseException:
@@ -74,7 +74,7 @@ class ChildPipes(asyncio.Protocol):
             self._transport.write(line)
 
     def end(self) -> None:
-        """Kill the process. A thread collects it, because a hung disk can keep it alive."""
+        """Kill the process, and reap it in a thread, because a hung disk can keep it alive."""
         self.popen.kill()
         self.close()
         threading.Thread(target=self.popen.wait, name="child-exit", daemon=True).start()

@@ -38,7 +38,7 @@ def main() -> None:
 
 
 def serve(jobs: BinaryIO, reports: BinaryIO, parent: int) -> None:
-    """Run the jobs in order. Raises BrokenPipeError if the broker is gone."""
+    """Run the cleaner jobs in order and write their reports. Raise BrokenPipeError if the broker is gone."""
     files, clock = OsFiles(), SystemClock()
     for line in jobs:
         try:

@@ -37,6 +37,7 @@ class CleanerProcess:
         return self._process.popen.pid if self._process is not None else None
 
     def clean(self, job: CleanerJob, on_report: OnReport) -> None:
+        """Send a compaction job to the child process, starting the process if necessary."""
         self._on_report = on_report
         if self._idle is not None:
             self._idle.cancel()
@@ -53,7 +54,7 @@ class CleanerProcess:
         self._kill()
 
     async def wait_ended(self) -> None:
-        """After `stop`: wait up to two seconds for the process to exit."""
+        """Wait up to two seconds for the process to exit after `stop`."""
         for _ in range(EXIT_POLLS_MAX):
             if not self._ending and self._starting is None:
                 return
@@ -86,7 +87,7 @@ class CleanerProcess:
         self._report(report)
 
     def _ended(self, process: ChildPipes) -> None:
-        """The process closed its stdout: poll until it has exited."""
+        """Poll until a child that closed its output has exited, and fail its job if that was unexpected."""
         self._ending.add(process)
         code = process.popen.poll()
         if code is None:
@@ -99,6 +100,7 @@ class CleanerProcess:
             self._report(RoundFailed(f"the cleaner process exited with code {code}", corrupt=False))
 
     def _report(self, report: CleanerReport) -> None:
+        """Pass a report to the job's callback, and start the idle timer if the job has ended."""
         on_report = self._on_report
         if isinstance(report, (RoundDone, RoundFailed)):
             self._on_report = None

@@ -25,8 +25,8 @@ _PREFERRED_PROTOCOLS = ("SASL_PLAINTEXT", "SASL_SSL", "PLAINTEXT", "SSL")
 
 
 def command(config: BrokerConfig, endpoints: Sequence[ListenerAddress]) -> list[str]:
-    """The console's command line, for a broker that listens at `endpoints`."""
-    chosen = min(endpoints, key=lambda each: _PREFERRED_PROTOCOLS.index(config.protocol(each.name)))
+    """Return the console's command line, for a broker that listens at `endpoints`."""
+    chosen = min(endpoints, key=lambda address: _PREFERRED_PROTOCOLS.index(config.protocol(address.name)))
     protocol = config.protocol(chosen.name)
     if protocol.endswith("SSL"):  # its certificate has the advertised name
         chosen = config.advertised().get(chosen.name, chosen)

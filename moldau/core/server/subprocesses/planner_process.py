@@ -14,7 +14,10 @@ TIMEOUT_S = 600
 
 
 class PlannerProcess:
-    """One job at a time. `make_worker` starts the thread that waits for the process, at the first job."""
+    """Runs the balancer's planning jobs one at a time, each in a new child process.
+
+    `make_worker` is called at the first job, to start the thread that waits for the processes.
+    """
 
     def __init__(self, make_worker: Callable[[], Executor]) -> None:
         self._make_worker = make_worker
@@ -23,7 +26,7 @@ class PlannerProcess:
         self._is_closed = False
 
     def run(self, job: bytes, done: DoneCallback) -> None:
-        """Call `done` with the output of `run_job`, or with the failure."""
+        """Run a planning job, and call `done` with the encoded plan or the failure."""
         if not self._is_closed:
             self._worker = self._worker or self._make_worker()
             self._worker.submit(lambda: self._run(job), lambda *outcome: None if self._is_closed else done(*outcome))

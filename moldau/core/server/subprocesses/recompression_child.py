@@ -18,7 +18,7 @@ NICENESS = 5
 
 
 def serve(jobs: BinaryIO, outcomes: BinaryIO) -> None:
-    """Run jobs until the input ends. Raises CorruptData for a malformed job."""
+    """Run jobs until the input ends. Raise CorruptData for a malformed job."""
     while (job := read_job(jobs.read)) is not None:
         outcomes.write(encode_result(run_job(job)))
         outcomes.flush()

@@ -46,7 +46,7 @@ class _QueuedJob:
 
 
 class RecompressionPool:
-    """At most `processes_max` processes, each with its own job queue."""
+    """Validates and recompresses batches in at most `processes_max` child processes, each with a queue."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, processes_max: int, command: tuple[str, ...] = COMMAND) -> None:
         self.loop = loop
@@ -59,7 +59,7 @@ class RecompressionPool:
 
     @property
     def pids(self) -> list[int]:
-        return [each.pid for each in self._processes if each.pid is not None]
+        return [process.pid for process in self._processes if process.pid is not None]
 
     def submit(self, job: ValidationJob, done: JobCallback) -> None:
         self._assign_job(_QueuedJob(encode_job(job), done))
@@ -73,13 +73,14 @@ class RecompressionPool:
         self._processes.clear()
 
     async def ended(self) -> None:
-        """After `close`: wait briefly for the processes to exit, or closing the loop would warn about them."""
+        """Wait briefly for the processes to exit after `close`, so that the loop closes without warnings."""
         for _ in range(REAP_TRIES):
             if all(process.has_exited for process in self._ending):
                 return
             await asyncio.sleep(REAP_S)
 
     def _assign_job(self, work: _QueuedJob) -> None:
+        """Give a job to the least busy process, or start another process if all are busy and there is room."""
         if self._closed:
             return
         least = min(self._processes, key=len, default=None)
@@ -94,7 +95,7 @@ class RecompressionPool:
         if process not in self._processes:
             return
         self._processes.remove(process)
-        self._ending = [each for each in (*self._ending, process) if not each.has_exited]
+        self._ending = [other for other in (*self._ending, process) if not other.has_exited]
         left = list(process.works)
         process.works.clear()
         if left:
@@ -109,7 +110,7 @@ class RecompressionPool:
 
 
 class _PoolProcess(asyncio.SubprocessProtocol):
-    """One child process. `works` are its jobs, the running one first."""
+    """One child process of the pool. `works` holds its jobs, with the running job first."""
 
     def __init__(self, owner: RecompressionPool) -> None:
         self._owner = owner
@@ -132,6 +133,7 @@ class _PoolProcess(asyncio.SubprocessProtocol):
         return self._starting.done() and (self._transport is None or self._transport.get_returncode() is not None)
 
     def give(self, work: _QueuedJob) -> None:
+        """Queue a job for this process, and send it at once if the process has started."""
         self.works.append(work)
         if self._transport is not None:
             self._write(work.frame)
@@ -149,6 +151,7 @@ class _PoolProcess(asyncio.SubprocessProtocol):
             self._transport.close()
 
     async def _start(self) -> None:
+        """Start the child process and send it the jobs that were queued meanwhile."""
         owner = self._owner
         try:
             transport, _ = await owner.loop.subprocess_exec(
@@ -174,7 +177,7 @@ class _PoolProcess(asyncio.SubprocessProtocol):
             stdin.write(frame)
 
     def _watch(self) -> None:
-        """Restart the timeout: for the running job, or for being idle."""
+        """Restart the timer that ends this process if its job hangs or it stays idle."""
         if self._timer is not None:
             self._timer.cancel()
         if self.works:
@@ -190,6 +193,7 @@ class _PoolProcess(asyncio.SubprocessProtocol):
     # -- asyncio callbacks
 
     def pipe_data_received(self, _fd: int, data: bytes) -> None:
+        """Decode the child's results, and pass each to the callback of the oldest job."""
         if self._ended:
             return
         try:
@@ -211,8 +215,8 @@ class _PoolProcess(asyncio.SubprocessProtocol):
 
 
 def child_environment() -> dict[str, str]:
-    """This process's environment, with a PYTHONPATH that makes a child import this copy of Moldau."""
+    """Return the environment for a child process, with a PYTHONPATH that finds this copy of Moldau."""
     home = str(Path(moldau.__file__).parent.parent)
     path = os.environ.get("PYTHONPATH")
-    # Unbuffered, a write to the pipe could be cut short by a signal.
+    # Keep the child's output buffered, because a signal could cut an unbuffered write short.
     return {**os.environ, "PYTHONUNBUFFERED": "", "PYTHONPATH": f"{home}{os.pathsep}{path}" if path else home}

@@ -32,7 +32,7 @@ BURST_S = 1.0
 
 
 class RateLimit:
-    """Shared by all threads. `spend` sleeps until the bytes fit the rate."""
+    """Limits the combined bytes per second of all threads. `spend` sleeps until the bytes fit the rate."""
 
     def __init__(self) -> None:
         self.bytes_per_second = 1
@@ -49,6 +49,8 @@ class RateLimit:
 
 
 class Worker:
+    """Runs tiered storage jobs in threads, and writes their replies to stdout."""
+
     def __init__(self, *, writes: bool) -> None:
         self._writes = writes
         self._files = OsFiles()
@@ -56,7 +58,7 @@ class Worker:
         self._output = threading.Lock()
 
     def configure(self, config: RemoteConfig) -> None:
-        """Running jobs finish on their old threads."""
+        """Apply new settings with a new thread pool. Running jobs finish on their old threads."""
         self._limit.bytes_per_second = config.copy_bytes_per_second if self._writes else config.fetch_bytes_per_second
         self._pool = ThreadPoolExecutor(config.copier_threads if self._writes else config.reader_threads)
         self._bucket: Callable[[], Bucket] = cache(partial(open_bucket, config, self._limit.spend))
@@ -65,6 +67,7 @@ class Worker:
         self._pool.submit(self._run, id, job)
 
     def _run(self, id: int, job: Job) -> None:
+        """Run one job, and write its result or failure to stdout."""
         failure = ""
         try:
             result = job.run(self._bucket(), self._files)

@@ -1,4 +1,4 @@
-"""The lines between a broker and a child process of tiered storage: one JSON object each."""
+"""Defines the messages between a broker and its tiered storage processes, one JSON object per line."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ FAILURES: dict[str, type[Exception]] = {
 
 
 class Request(msgspec.Struct):
-    """A job, or the settings for the following ones."""
+    """A message to the child process: either a job, or the settings for later jobs."""
 
     id: int = -1
     job: AnyJob | None = None
@@ -25,7 +25,7 @@ class Request(msgspec.Struct):
 
 
 class Reply(msgspec.Struct):
-    """`failure` is a key of FAILURES, and then `result` is its message."""
+    """The outcome of a job. If it failed, `failure` is a key of FAILURES and `result` is the message."""
 
     id: int
     failure: str

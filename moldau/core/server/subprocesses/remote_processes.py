@@ -24,7 +24,10 @@ _decode_reply = msgspec.json.Decoder(Reply).decode
 
 
 class RemoteProcesses:
-    """All methods run on the event loop. After `close`, no callback is called."""
+    """Runs tiered storage jobs in one child process for writes and another for reads.
+
+    All methods run on the event loop. After `close`, no callback is called.
+    """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, config: RemoteConfig) -> None:
         self._children = {True: _Child(loop, "write", config), False: _Child(loop, "read", config)}
@@ -42,10 +45,10 @@ class RemoteProcesses:
 
 
 class _Child:
-    """One process, which is started on demand. Its jobs fail if it dies.
+    """One child process for tiered storage, started on demand. Its jobs fail if it dies.
 
-    A job is sent only when the process has a thread for it and the pipe has room. After a start every partition commits
-    its manifest, and otherwise both processes would hold one more copy of them all.
+    A job is sent only when the child has a free thread and the pipe has room. This saves memory after a start, when
+    every partition commits its manifest: the broker and the child would otherwise each hold a copy of all manifests.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop, role: str, config: RemoteConfig) -> None:
@@ -102,6 +105,7 @@ class _Child:
         self._stop_when_idle()
 
     def _send_jobs(self) -> None:
+        """Send queued jobs while the child has a free thread and the pipe has room."""
         threads = self._config.copier_threads if self._role == "write" else self._config.reader_threads
         while self._process is not None and not self._process.is_full and self._unsent:
             if len(self._jobs) - len(self._unsent) >= threads:
@@ -113,6 +117,7 @@ class _Child:
         self._loop.call_soon(self._send_jobs)
 
     def _received(self, process: ChildPipes, line: bytes) -> None:
+        """Decode a reply from the child, and pass the result or error to the job's callback."""
         if process is not self._process:
             return
         reply = _decode_reply(line)
@@ -135,6 +140,10 @@ class _Child:
             self._loop.call_soon(done, None, RemoteError(why))
 
     def _stop_when_idle(self, last_id: int = -1) -> None:
+        """Stop the child if it has had no job since the last check, or else check again later.
+
+        Each check takes an id from the jobs' counter, so consecutive ids mean that no job came in between.
+        """
         id = next(self._ids)
         if id == last_id + 1 and not self._jobs:
             self._stop()

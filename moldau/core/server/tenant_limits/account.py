@@ -1,28 +1,10 @@
-"""The limits on partitions and topic settings are exact, because the controller decides them.
+"""Counts what one tenant uses on this broker, and decides what its limits still allow.
 
-For the other limits, each broker adds its own current usage to the reports of the other brokers, which are up to one
-second old. No share is reserved. A load on one broker gets the whole limit. A load that moves gets half of the limit at
-once, and the rest within a few seconds.
+The limits apply to the whole cluster. Each broker adds its own current usage to the last reports of the other brokers,
+and no share is reserved for any broker. A tenant can therefore exceed a limit by what the other brokers have accepted
+since their reports. Nothing is closed or deleted because of such an excess.
 
-So a tenant can exceed a limit by what other brokers accepted in the last second, and by these amounts on each broker:
-
-- **Storage:** 1% of the limit and one request, with its replicas. A partition that changes its leader is not counted
-  for up to 2.5 seconds. Set a produce rate to bound the excess.
-- **Remote storage:** the records that are not uploaded yet when the limit is reached. They are still uploaded. Limit
-  the local storage to bound them.
-- **Byte rates:** a burst of one second's worth, plus what the connections have in flight. That is at most 10 more
-  seconds' worth and one request, plus a response to each waiting ShareFetch. Later throttling makes up for the burst.
-- **Request time:** one second's worth and two requests per connection, for which later throttling makes up. A
-  connection is always served one request in 10 seconds.
-- **Connections, groups and issued producer ids:** at worst, every broker fills the free room. Nothing is closed or
-  deleted for that. With one broker these limits are exact.
-- **Producer ids that clients invent:** every broker allows the whole limit.
-
-A group or transactional id that is deleted, or whose coordinator moves, can count for one more second. The delays scale
-with `moldau.tenant.usage.interval.ms`.
-
-Implementation:
-One tenant's account on one broker: counts what it uses, and decides what it may still do. Pure.
+The limits on partitions and topic settings are not checked here: the controller enforces them exactly.
 """
 
 from __future__ import annotations
@@ -57,15 +39,15 @@ MAX_GROUPS = "max.groups"
 MAX_PRODUCER_IDS = "max.producer.ids"
 
 PRODUCE = 0  # the API key
-SMALL_BYTES = 2048  # of a Produce request
+SMALL_BYTES = 2048  # the maximum size of a "small" Produce request
 UNTIMED = 63  # small Produce requests after each timed one, for a tenant without a request limit
-NS_PER_PERCENT = 10_000_000  # of a second
+NS_PER_PERCENT = 10_000_000  # one percent of a second
 LOG_INTERVAL_MS = 10_000  # for each limit
 UNSIZED_GRACE_MS = 5000  # after every start, leaders need a moment to read their manifests
-BURST_S = 2  # of logins, and of requests to the controller
-TURN_REQUESTS = 64  # of all connections of a tenant with a request limit, before other tenants get their turn
-TURN_REQUESTS_MIN = 4  # of one connection
-STORAGE_STEPS = 100  # near its limit, a tenant's storage is measured again after each hundredth of it
+BURST_S = 2  # seconds' worth of logins, or of controller requests, that may come at once
+TURN_REQUESTS = 64  # shared by a tenant's connections per loop iteration, if it has a request limit
+TURN_REQUESTS_MIN = 4  # for each connection
+STORAGE_STEPS = 100  # near the limit, storage is measured again after each 1/100 of the limit is produced
 _unpack_producer_id = struct.Struct(">43xq").unpack_from
 
 
@@ -82,7 +64,10 @@ class Holdings:
 
 
 class TenantAccount:
-    """`measure_storage` returns the tenant's stored bytes on this broker now, and its highest replication factor."""
+    """Tracks one tenant's usage on this broker and enforces its limits.
+
+    `measure_storage` returns the tenant's current stored bytes on this broker, and its highest replication factor.
+    """
 
     __slots__ = (
         "_changes",
@@ -125,12 +110,12 @@ class TenantAccount:
         self.config = config
         self._clock = clock
         self._measure_storage = measure_storage
-        burst_ms = max(1000, 2 * config.usage_interval_ms)  # room for the use that others report in one piece
+        burst_ms = max(1000, 2 * config.usage_interval_ms)  # other brokers report a whole interval's usage at once
         self.produced, self.fetched, self.request_time = (SharedRate(burst_ms) for _ in range(3))
         self.connections = 0
         self.untimed = 0  # small Produce requests that may skip `begin`: they cannot reach a limit
-        self._granted = 0  # `untimed` as it was set
-        self.weight = 1  # the number of requests that the current one is timed for
+        self._granted = 0  # the value from which `untimed` counts down
+        self.weight = 1  # how many requests the current request's time stands for
         self.usage = TenantUsage()  # as of the last measurement
         self.on_logged: Callable[[LimitReached, int], None] = lambda *_: None  # with the limit's rejections so far
         self.blocked: LimitReached | None = None  # why the batches of the current Produce request are rejected
@@ -155,6 +140,7 @@ class TenantAccount:
     # -- limits and measurements
 
     def set_tenant(self, tenant: Tenant) -> None:
+        """Apply the tenant's current limits."""
         self.tenant = tenant
         limits, now_ms = tenant.limits, self._clock.monotonic_ms()
         percentage = limits.request_percentage
@@ -166,7 +152,7 @@ class TenantAccount:
         self._forget_storage_decision()
 
     def measured(self, held: Holdings, now_ms: int) -> bool:
-        """Take a new measurement. Returns whether `usage` has changed."""
+        """Update `usage` and its rates from a new measurement, and return whether it has changed."""
         before, elapsed_s = self.usage, max(1, now_ms - self._measured_ms) / 1000
         self._held, self._measured_ms = held, now_ms
         self._new_groups.clear()
@@ -192,7 +178,7 @@ class TenantAccount:
         return True
 
     def current_usage(self) -> TenantUsage:
-        """The counts as of now; storage and rates as of the last measurement."""
+        """Return the tenant's usage on this broker. Storage and rates are from the last measurement."""
         held, measured = self._held, self.usage
         return TenantUsage(
             partitions=held.partitions,
@@ -214,12 +200,15 @@ class TenantAccount:
         )
 
     def learn(self, others: Sequence[TenantUsage], more: tuple[int, int, int] = (0, 0, 0)) -> None:
-        """Take the usage of the other brokers. `more`: bytes in, bytes out and request time that are new in it."""
+        """Update the account with the usage that the other brokers have reported.
+
+        `more` holds the increase in bytes in, bytes out and request time since their previous reports.
+        """
         now_ms = self._clock.monotonic_ms()
         self._others = total_usage(others)
-        self.produced.learn(more[0], (each.produce_bytes_per_second for each in others), now_ms)
-        self.fetched.learn(more[1], (each.fetch_bytes_per_second for each in others), now_ms)
-        self.request_time.learn(more[2], (each.request_percentage * NS_PER_PERCENT for each in others), now_ms)
+        self.produced.learn(more[0], (peer.produce_bytes_per_second for peer in others), now_ms)
+        self.fetched.learn(more[1], (peer.fetch_bytes_per_second for peer in others), now_ms)
+        self.request_time.learn(more[2], (peer.request_percentage * NS_PER_PERCENT for peer in others), now_ms)
         self._forget_storage_decision()
 
     # -- rates
@@ -250,26 +239,33 @@ class TenantAccount:
         return max(wait_ms, self.throttle(produced, MAX_PRODUCE))
 
     def count_timed(self, size: int, spent_ns: int) -> None:
-        """Count a request that has skipped `begin`, but has timed itself. The next sample does not stand for it."""
+        """Count a small Produce request that skipped `begin` and measured its own time.
+
+        The request is excluded from the weight of the next timed request, so that it is not counted twice.
+        """
         self.untimed -= 1
         self._granted -= 1
         self.produced.used += size
         self.request_time.used += spent_ns
 
     def _check_next_request(self) -> None:
+        """Make the next Produce request take the full limit check in `begin`."""
         self._granted -= self.untimed
         self.untimed = 0
 
     def turn_max(self) -> int:
-        """How many pipelined requests of one connection to handle at once, so that a burst does not hold the loop."""
+        """Return how many pipelined requests one connection may handle before it yields to the event loop."""
         return max(TURN_REQUESTS_MIN, TURN_REQUESTS // max(1, self.connections))
 
     def far_ahead(self, rate: SharedRate) -> bool:
-        """Whether muting does not suffice: the tenant has many connections, or opens new ones."""
+        """Return whether the tenant is so far over a rate that the longest throttle cannot make up for it.
+
+        This happens when the tenant has many connections or keeps opening new ones.
+        """
         return rate.used > rate.free_until and rate.wait_ms(self._clock.monotonic_ms()) > self.config.throttle_max_ms
 
     def throttle(self, rate: SharedRate, setting: str) -> int:
-        """The time for which to mute a client that has just used `rate`."""
+        """Return how long to mute a client so that its tenant stays within `rate`."""
         if rate.used <= rate.free_until or rate.limit is None:
             return 0
         value = rate.limit // NS_PER_PERCENT if setting == MAX_REQUEST else rate.limit
@@ -280,21 +276,26 @@ class TenantAccount:
         return self._take(self._changes, MUTATION_RATE, self.config.mutation_rate)
 
     def login(self) -> int:
-        """Count a login with valid credentials, and return its delay. A new connection does not escape a throttle."""
+        """Count a login with valid credentials, and return its delay.
+
+        The delay includes any request throttle, so that a client cannot escape a throttle by reconnecting.
+        """
         wait_ms = self._take(self._logins, LOGIN_RATE, self.config.login_rate)
         pause_ms = 0 if self.pacer is None else self.pacer.charge(LOGIN_NS)
         return max(wait_ms, pause_ms, self.throttle(self.request_time, MAX_REQUEST))
 
     def _take(self, bucket: TokenBucket, setting: str, rate: int) -> int:
+        """Charge one event to a token bucket, and return the throttle time."""
         now_ms = self._clock.monotonic_ms()
-        if bucket.wait_ms(rate, now_ms) < self.config.throttle_max_ms:  # the debt ends soon after a flood does
+        # Cap the debt, so that it ends soon after a flood.
+        if bucket.wait_ms(rate, now_ms) < self.config.throttle_max_ms:
             bucket.take(1, rate, now_ms)
         return self.throttled(setting, rate, bucket.wait_ms(rate, now_ms))
 
     # -- batches
 
     def admits(self, records: Any) -> bool:
-        """Whether a batch of the current Produce request may be appended. If not, `batch_refusal` says why."""
+        """Return whether the tenant's limits allow appending a batch. If not, `batch_refusal` says why."""
         if self.blocked is not None:
             return False
         try:
@@ -305,6 +306,7 @@ class TenantAccount:
         return producer_id in ids.current or producer_id < 0 or ids.admit(producer_id, self.tenant.limits.producer_ids)
 
     def batch_refusal(self) -> Refusal:
+        """Count and return the error for a batch that `admits` has rejected."""
         reached = self.blocked or self._too_many_ids(self._producer_ids.writing)
         self.rejected(reached)
         # Producers retry REQUEST_TIMED_OUT until their delivery timeout, and give up on POLICY_VIOLATION.
@@ -313,7 +315,7 @@ class TenantAccount:
         )
 
     def add_dead_letters(self, size: int) -> str | None:
-        """Count a batch that a broker is about to write for one of the tenant's share groups, or say why it cannot."""
+        """Charge a batch of dead letters to the tenant, or return an error message if a limit rejects it."""
         self._check_next_request()
         reached = self._produces_too_fast() if self.far_ahead(self.produced) else self._storage_problem()
         if reached is not None:
@@ -326,13 +328,17 @@ class TenantAccount:
         return LimitReached(self.tenant.name, MAX_PRODUCE, self.produced.limit, "retry later")
 
     def _forget_storage_decision(self) -> None:
+        """Discard the cached result of the storage check, so that the next Produce checks again."""
         self._check_next_request()
         self._storage_refusal = self._remote_storage_problem()
         is_free = self.tenant.limits.storage_bytes is None and self._storage_refusal is None
         self._storage_free_until = math.inf if is_free else -1
 
     def _remote_storage_problem(self) -> LimitReached | None:
-        """Remote bytes grow by uploads, not by requests, so the last measurement decides."""
+        """Return the violation if the tenant has reached its remote storage limit, and None otherwise.
+
+        The last measurement is enough, because remote storage grows by uploads and not by requests.
+        """
         limit = self.tenant.limits.remote_storage_bytes
         stored = self._held.remote_storage_bytes + self._others.remote_storage_bytes
         if limit is None or stored < limit:
@@ -341,7 +347,10 @@ class TenantAccount:
         return LimitReached(self.tenant.name, MAX_REMOTE_STORAGE, limit, detail)
 
     def _storage_problem(self) -> LimitReached | None:
-        """Measure again if the bytes produced since the last time may have filled the storage."""
+        """Return the violation if the tenant has reached a storage limit, and None otherwise.
+
+        Storage is measured again only if the bytes produced since the last check could have filled it.
+        """
         limit = self.tenant.limits.storage_bytes
         if limit is None or self._storage_refusal is not None or self.produced.used < self._storage_free_until:
             return self._storage_refusal
@@ -358,7 +367,7 @@ class TenantAccount:
     # -- counts
 
     def connection_problem(self) -> str | None:
-        """Why the tenant cannot have one more connection."""
+        """Return an error message if the tenant has reached its connection limit, and None otherwise."""
         limit, used = self.tenant.limits.connections, self.connections + self._others.connections
         if limit is None or used < limit:
             return None
@@ -366,7 +375,7 @@ class TenantAccount:
         return self.rejected(LimitReached(self.tenant.name, MAX_CONNECTIONS, limit, detail))
 
     def add_group(self, group_id: str) -> str | None:
-        """Count a group that is about to be created, or say why it cannot be."""
+        """Count a group that is about to be created, or return an error message if the limit is reached."""
         limit, used = self.tenant.limits.groups, self._held.groups + len(self._new_groups) + self._others.groups
         if limit is not None and used >= limit and group_id not in self._new_groups:
             detail = f"it has {used} groups. Delete groups, or ask for a higher limit"
@@ -375,7 +384,7 @@ class TenantAccount:
         return None
 
     def add_producer_id(self, transactional_id: str | None) -> str | None:
-        """Count an id that is about to be issued to an idempotent producer or for a new transactional id."""
+        """Count a producer id that is about to be issued, or return an error message if the limit is reached."""
         if transactional_id in self._new_transactional_ids:
             return None
         limit, others = self.tenant.limits.producer_ids, self._others
@@ -399,7 +408,7 @@ class TenantAccount:
     # -- reporting
 
     def rejected(self, reached: LimitReached) -> str:
-        """Count and log a rejection, and return its message. Many responses have no field for one."""
+        """Count a rejection and return its message. Also log it, because many responses have no message field."""
         self._rejections[reached.setting] = self._rejections.get(reached.setting, 0) + 1
         if self._log_is_due(reached.setting):
             log.warning("%s", reached.message)
@@ -416,7 +425,10 @@ class TenantAccount:
         return wait_ms
 
     def _log_unsized(self, now_ms: int) -> None:
-        """Producers must continue while the store is down, so the limit lapses. That must not go unnoticed."""
+        """Warn when unread manifests keep the remote storage limit from being fully enforced.
+
+        Producers must be able to continue while the store is down, so partitions of unknown size are not counted.
+        """
         limit, unsized = self.tenant.limits.remote_storage_bytes, self._held.unsized_partitions
         if limit is None or not unsized:
             if self._has_warned_of_unsized and limit is not None:

@@ -1,20 +1,11 @@
-"""If a broker does not respond within 2 seconds, the others count its usage as zero and log a warning.
-
-New leaders and coordinators then count its storage and groups again. A partition without a leader is not counted.
-Brokers that cannot reach each other each allow the whole limit. The exchange needs no controller. It uses the
-inter-broker listener and needs `cluster-action`, as replication does.
-
-Counters such as `usage.bytes.in` cover the running brokers since their starts. Rejections by a controller that is not a
-broker are counted only on that node.
-
-Implementation:
-Brokers ask each other for their tenants' usage, with DescribeConfigs on a resource type of their own.
+"""Exchanges the tenants' usage between brokers, using DescribeConfigs with a private resource type.
 
     request    resource name: the cursor of the last response, or empty
     response   resource name: the next cursor; one entry for each tenant whose usage has changed since,
                named `TENANT/ID`, with a `TenantUsage` as JSON
 
-Nothing is stored, and no controller is involved. A broker that does not respond counts as using nothing.
+Nothing is stored, and no controller is involved. A broker that does not respond counts as using nothing, so brokers
+that cannot reach each other each allow the whole limit.
 """
 
 from __future__ import annotations
@@ -56,7 +47,7 @@ _NOTHING = TenantUsage()
 
 
 def key_of(tenant: Tenant) -> str:
-    """A tenant that is created again inherits no usage."""
+    """Return a tenant's key in usage reports. It includes the id, so a recreated tenant starts at zero."""
     return f"{tenant.name}/{tenant.id}"
 
 
@@ -70,7 +61,10 @@ class _Peer:
 
 
 class UsageExchange:
-    """`incarnation` differs at each start of this broker."""
+    """Publishes this broker's tenant usage and collects the usage of the other brokers.
+
+    `incarnation` is a string that differs at each start of this broker.
+    """
 
     def __init__(self, node_id: int, incarnation: str, send: Send, learned: Learned) -> None:
         self._node_id = node_id
@@ -82,12 +76,15 @@ class UsageExchange:
         self._serial = 0
 
     def others(self, key: str) -> list[TenantUsage]:
-        """What the other brokers last reported for a tenant."""
+        """Return the usage that each other broker last reported for a tenant."""
         return [peer.usage[key] for peer in self._peers.values() if key in peer.usage]
 
     def retain(self, is_current: Callable[[str], bool]) -> None:
-        """Forget deleted tenants. One that this broker has not yet heard of is asked for again."""
-        self._published = {key: each for key, each in self._published.items() if is_current(key)}
+        """Drop the usage of the tenants that do not pass `is_current`.
+
+        The affected brokers are asked for a full report, in case a dropped tenant is only not known here yet.
+        """
+        self._published = {key: entry for key, entry in self._published.items() if is_current(key)}
         for peer in self._peers.values():
             kept = {key: usage for key, usage in peer.usage.items() if is_current(key)}
             if len(kept) < len(peer.usage):
@@ -96,11 +93,13 @@ class UsageExchange:
     # -- responding
 
     def publish(self, key: str, usage: TenantUsage) -> None:
+        """Record a tenant's new local usage for the next reports to other brokers."""
         self._serial += 1
         self._published.pop(key, None)
         self._published[key] = self._serial, usage
 
     def report(self, cursor: str) -> DescribeConfigsResponse:
+        """Build a response with the usage of each tenant that has changed since `cursor`."""
         incarnation, _, serial = cursor.partition(":")
         since = int(serial) if incarnation == self._incarnation and serial.isdecimal() and len(serial) < 20 else 0
         entries = []
@@ -116,7 +115,7 @@ class UsageExchange:
     # -- asking
 
     def ask(self, image: MetadataImage) -> None:
-        """Ask every unfenced broker that owes no response."""
+        """Request a usage report from every other unfenced broker that has no request outstanding."""
         wanted = {id for id, broker in image.brokers.items() if not broker.fenced and id != self._node_id}
         for id in self._peers.keys() - wanted:
             self._forget(self._peers.pop(id))
@@ -128,6 +127,7 @@ class UsageExchange:
                 self._send(id, PURPOSE, request, partial(self._heard, id, peer, peer.cursor), TIMEOUT_MS)
 
     def _heard(self, id: int, peer: _Peer, cursor: str, outcome: DescribeConfigsResponse | RequestFailure) -> None:
+        """Apply a broker's usage report. After a failure, forget that broker's usage and warn once."""
         peer.asking = False
         if self._peers.get(id) is not peer:
             return
@@ -142,7 +142,7 @@ class UsageExchange:
             peer.cursor = ""
 
     def _take(self, peer: _Peer, response: DescribeConfigsResponse) -> str | None:
-        """Apply a report, or say what is wrong with it."""
+        """Apply another broker's usage report. Return an error message if it is unusable."""
         if len(response.results) != 1:
             return "its response is malformed"
         result = response.results[0]
@@ -153,7 +153,7 @@ class UsageExchange:
         except msgspec.DecodeError as error:
             return f"its response is malformed: {error}"
         incarnation = result.resource_name.partition(":")[0]
-        continues = incarnation == peer.incarnation  # else its counters include old use, which is not charged
+        continues = incarnation == peer.incarnation  # a first report includes old usage, which is not charged
         if not continues:
             self._forget(peer)
         peer.cursor, peer.incarnation = result.resource_name, incarnation
@@ -171,6 +171,7 @@ class UsageExchange:
         return None
 
     def _forget(self, peer: _Peer) -> None:
+        """Drop all usage that one broker has reported, and notify the affected accounts."""
         keys, peer.usage, peer.cursor, peer.incarnation = peer.usage, {}, "", ""
         for key in keys:
             self._learned(key, (0, 0, 0))

@@ -1,29 +1,10 @@
-"""A tenant's storage is the local bytes of each partition from its start offset on, times the number of replicas.
+"""Measures what tenants hold on this broker: partitions, stored bytes, groups and transactional ids.
 
-- Indexes, committed offsets and transaction state do not count.
-- Deleted records stop counting at once, but stay on disk until their whole segment is deleted. Use
-  `--topic-max segment.bytes=SIZE` to limit that.
-- Over its limit, a tenant can read, commit offsets, end transactions, shorten retention, and delete records and topics.
-  It cannot write tombstones. It can write again within a second after a deletion.
-- What an operator writes to a tenant's topic counts, but is not rejected.
-- Dead letters count. Over the limit they are not written, and their records stay in flight until there is room.
+A partition is counted by its leader: its local bytes from the start offset on, times its number of replicas. When a
+broker goes down, new leaders count its partitions. The tenant is therefore not charged for stale data that it cannot
+delete.
 
-`max.remote.storage.bytes` counts the uploaded segments of tiered topics, once for each partition.
-
-- At this limit, the same rules apply to all topics of the tenant, also to those that are not tiered.
-- A segment that is uploaded and still local counts towards both limits.
-- A remote segment stops counting when all its records are deleted.
-- A partition is not counted until its leader has read its manifest, which needs the store after a restart. Until
-  then, the usage is shown as unknown, and the limit applies to the other partitions. So a tenant that was over its
-  limit may write again. `moldau tenant describe` and `moldau tenant list` warn of that, and so does the leader's log.
-
-`max.groups` counts groups of all types, including share groups, empty groups and those that only commit offsets.
-
-Implementation:
-Measures what tenants hold on this broker: partitions, stored bytes, groups and transactional ids.
-
-A partition is counted by its leader, with all its replicas. So a broker that is down hides nothing, and holds nothing
-that a tenant could not free.
+Remote bytes count once per partition, as soon as the leader has read the partition's manifest.
 """
 
 from __future__ import annotations
@@ -41,13 +22,13 @@ from moldau.core.replication.replica_manager import ReplicaManager
 from moldau.core.server.tenant_limits.account import Holdings
 from moldau.security.tenants.tenant import NAME_SEPARATOR, owner_of
 
-# A partition that came from another broker counts from this measurement on. Until then its previous leader's last
-# report may still include it, and counting it twice would reject writes within the limit.
+# After a change of leader, a partition's size counts only after this many measurements. Until then the previous
+# leader's last report may still include it, and counting it twice would reject valid writes.
 SETTLED_AFTER = 3
 
 
 class _PartitionSize:
-    """The bytes of one led partition from its start offset on."""
+    """Measures the bytes of one partition from its start offset on."""
 
     __slots__ = ("_deleted", "_start", "measurements")
 
@@ -57,6 +38,7 @@ class _PartitionSize:
         self._deleted = 0
 
     def of(self, partition: Partition) -> int:
+        """Return the partition's local size in bytes, without the records below its start offset."""
         log = partition.log
         if partition.closed or not log.segments:
             return 0
@@ -65,7 +47,7 @@ class _PartitionSize:
             return log.size + log.buffered_bytes
         if log.start_offset >= log.written_offset:
             return log.buffered_bytes
-        # Deleted records stay on disk until their whole segment goes, which a tenant cannot bring about.
+        # Deleted records do not count. They stay on disk until their whole segment goes, which a tenant cannot force.
         if self._start != (log.start_offset, id(first)):
             self._start = log.start_offset, id(first)
             try:
@@ -77,7 +59,7 @@ class _PartitionSize:
 
 
 def _remote_size(partition: Partition) -> int:
-    """Segments with only deleted records do not count, although the manifest lists them until its next update."""
+    """Return a partition's bytes in remote storage, without segments whose records are all deleted."""
     log, remote = partition.log, partition.log.remote
     if partition.closed or remote is None or remote.manifest is None:
         return 0
@@ -97,14 +79,14 @@ class HoldingsMeter:
         self._indexed: tuple[object, object] = (None, None)  # the topics and tenants that `_topics` is for
 
     def measure(self, image: MetadataImage) -> dict[str, Holdings]:
-        """By tenant, for those that hold something here."""
-        found: dict[str, Holdings] = defaultdict(Holdings)
+        """Return the partitions, bytes, groups and transactional ids that each tenant holds on this broker."""
+        holdings: dict[str, Holdings] = defaultdict(Holdings)
         sizes: dict[Partition, _PartitionSize] = {}
         for tenant in self._topics_by_tenant(image):
             for partition, factor in self._led(image, tenant):
                 size = sizes[partition] = self._size(partition, factor)
                 size.measurements += 1
-                held = found[tenant]
+                held = holdings[tenant]
                 held.partitions += 1
                 held.unsized_partitions += partition.log.remote is not None and partition.log.remote.manifest is None
                 if size.measurements >= SETTLED_AFTER:
@@ -115,13 +97,13 @@ class HoldingsMeter:
             chain(shard.groups, shard.consumers.by_id, shard.shares.by_id) for shard in self._groups.shards()
         )
         for tenant, count in _count_by_tenant(image, group_ids).items():
-            found[tenant].groups = count
+            holdings[tenant].groups = count
         for tenant, count in _count_by_tenant(image, self._transactions.ids()).items():
-            found[tenant].transactional_ids = count
-        return found
+            holdings[tenant].transactional_ids = count
+        return holdings
 
     def storage(self, image: MetadataImage, tenant: str) -> tuple[int, int]:
-        """One tenant's stored bytes, and its highest replication factor."""
+        """Return one tenant's stored bytes on this broker, and its highest replication factor."""
         total, highest = 0, 1
         for partition, factor in self._led(image, tenant):
             size = self._size(partition, factor)
@@ -131,6 +113,7 @@ class HoldingsMeter:
         return total, highest
 
     def _size(self, partition: Partition, factor: int) -> _PartitionSize:
+        """Return a partition's size tracker. A partition that may have changed its leader counts only later."""
         size = self._sizes.get(partition)
         if size is None:
             moved = factor > 1 and partition.leader_epoch > 0
@@ -138,12 +121,12 @@ class HoldingsMeter:
         return size
 
     def _led(self, image: MetadataImage, tenant: str) -> Iterable[tuple[Partition, int]]:
-        """A tenant's partitions that this broker leads, each with its number of replicas."""
+        """Yield the tenant's partitions that this broker leads, each with its number of replicas."""
         for name in self._topics_by_tenant(image).get(tenant, ()):
             states = image.topics_by_name[name].partitions
             for partition, state in zip(self._replicas.by_name.get(name, ()), states, strict=False):
                 if partition is not None:
-                    # A reassignment's extra replicas are the operator's.
+                    # The tenant is not charged for the extra replicas of a reassignment.
                     yield partition, max(1, len(state.replicas) - len(state.adding))
 
     def _topics_by_tenant(self, image: MetadataImage) -> dict[str, list[str]]:

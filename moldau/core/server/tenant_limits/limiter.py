@@ -1,4 +1,4 @@
-"""The accounts of the tenants that use this broker, kept current by measuring and by asking the other brokers."""
+"""Keeps the accounts of all tenants on this broker current, by measuring and by asking other brokers."""
 
 from __future__ import annotations
 
@@ -19,9 +19,9 @@ TICK_SLACK_MS = 20  # a tick that comes slightly early still counts
 
 
 class TenantLimiter:
-    """A tenant gets an account when it first connects to this broker or holds something on it.
+    """Holds an account for each tenant that has connected to this broker or has data on it.
 
-    `identity`: the node id, and a text that differs at each start. `send` is None on a node that is no broker.
+    `identity` is the node id and a string that differs at each start. `send` is None on a controller-only node.
     """
 
     def __init__(
@@ -44,6 +44,7 @@ class TenantLimiter:
         self.on_logged: Callable[[LimitReached, int], None] = lambda *_: None  # see `TenantAccount`
 
     def account(self, tenant: Tenant) -> TenantAccount:
+        """Return a tenant's account, creating it on first use."""
         account = self._accounts.get(tenant.name)
         if account is None or account.tenant.id != tenant.id:
             name = tenant.name
@@ -54,11 +55,11 @@ class TenantLimiter:
         return account
 
     def local_usage(self) -> dict[str, TenantUsage]:
-        """By tenant, for those that have used this node."""
+        """Return each tenant's usage on this node, by tenant name."""
         return {name: account.current_usage() for name, account in self._accounts.items()}
 
     def cluster_usage(self, name: str) -> TenantUsage:
-        """This broker's usage and what the others last reported."""
+        """Return a tenant's usage on this broker plus the usage that the other brokers last reported."""
         tenant, account = self._image().tenants.get(name), self._accounts.get(name)
         others = [] if tenant is None else self.exchange.others(key_of(tenant))
         return total_usage(others if account is None else [account.current_usage(), *others])
@@ -70,11 +71,12 @@ class TenantLimiter:
             self.account(tenant).rejected(reached)
 
     def add_dead_letters(self, topic: str, size: int) -> str | None:
-        """Count a batch for the topic's tenant, if it has one, or say why its limits do not allow it."""
+        """Charge dead letters to the topic's tenant, if any. Return an error message if a limit rejects them."""
         tenant = owner_of(self._image().tenants, topic)
         return None if tenant is None else self.account(tenant).add_dead_letters(size)
 
     def tenants_changed(self) -> None:
+        """Apply changed tenant limits, and drop the accounts of deleted tenants."""
         tenants = self._image().tenants
         for name, account in list(self._accounts.items()):
             tenant = tenants.get(name)
@@ -84,9 +86,10 @@ class TenantLimiter:
                 account.set_tenant(tenant)
         self.exchange.retain(lambda key: (now := tenants.get(key.partition("/")[0])) is not None and key_of(now) == key)
         if not tenants:
-            self._meter.measure(self._image())  # drops what it remembers
+            self._meter.measure(self._image())  # clears the meter's caches
 
     def tick(self, now_ms: int) -> None:
+        """Once per interval, measure and publish the local usage, and ask the other brokers for theirs."""
         image = self._image()
         if not image.tenants or now_ms < self._due_ms:
             return
@@ -101,6 +104,7 @@ class TenantLimiter:
             self.exchange.ask(image)
 
     def _learned(self, key: str, more: tuple[int, int, int]) -> None:
+        """Pass another broker's new usage report to the tenant's account, if it has one here."""
         account = self._accounts.get(key.partition("/")[0])
         if account is not None and key_of(account.tenant) == key:
             account.learn(self.exchange.others(key), more)

@@ -1,4 +1,4 @@
-"""The bound on the partitions that a tenant creates and deletes per second, on top of its users' own quotas."""
+"""Limits the partitions that a tenant creates and deletes per second, in addition to users' quotas."""
 
 from __future__ import annotations
 
@@ -14,7 +14,10 @@ BURST_S = 10
 
 
 class TenantMutationQuota(MutationQuota):
-    """For one request. Old API versions are throttled instead of rejected, unless the tenant is too far ahead."""
+    """Applies both the tenant's and the user's mutation quota to one request.
+
+    Old API versions are throttled instead of rejected, as long as the longest throttle can make up for the excess.
+    """
 
     __slots__ = ("_account", "_of_user")
 
@@ -26,6 +29,7 @@ class TenantMutationQuota(MutationQuota):
         self._of_user = of_user
 
     def admit(self, partitions: int) -> Refusal | None:
+        """Charge partitions that are about to be created or deleted to both quotas, or return the error."""
         account, bucket, rate, now_ms = self._account, self._bucket, self._rate, self._now_ms
         assert bucket is not None
         ahead_ms = bucket.wait_ms(rate, now_ms)

@@ -1,7 +1,7 @@
-"""Spreads the bursts of a tenant with a request limit over time. Pure.
+"""Spreads out the request bursts of a tenant that has a request limit.
 
-The limit allows one second's worth at once. Used without a break, that would fill the loop, and other clients would
-queue at every step of their requests. The pace is always above the limit, so only the limit decides the long-term rate.
+The limit lets a tenant use one second's allowance at once. Without pauses, such a burst would occupy the event loop and
+delay all other clients. The pace of a burst is always above the limit, so only the limit decides the long-term rate.
 """
 
 from __future__ import annotations
@@ -20,7 +20,10 @@ PARTITION_NS = 50_000  # opening or deleting a log
 
 
 class BurstPacer:
-    """Shared by a tenant's connections. Each pauses until the work so far is paid for, so they resume in turn."""
+    """Inserts short pauses into a tenant's request bursts.
+
+    The tenant's connections share one pacer. Each pauses for all work charged so far, so they resume in turn.
+    """
 
     __slots__ = ("_clock", "_ns_per_ms", "_paid_at_ms")
 

@@ -1,19 +1,6 @@
-"""The usage of `max.producer.ids` is the larger of two numbers:
+"""Tracks the producer ids that a tenant has recently been issued, or has written with, on one broker.
 
-- The tenant's transactional ids, plus the ids that were recently issued to its idempotent producers. Each start of an
-  idempotent producer takes a new id.
-- The distinct ids in the tenant's recent batches, on the broker that saw the most. This includes ids that a client
-  invents. A broker that has seen as many ids as the limit rejects batches with further ids.
-
-"Recent" means the last 15 to 30 minutes, or since the broker started. A transactional id expires after
-`transactional.id.expiration.ms` (7 days) without use, and cannot be deleted earlier.
-
-A stream program takes one transactional id for each process. It reuses them after a restart only if it keeps its
-`state.dir` and its host name. An event store takes new ids, by default up to 16, in each process that commits
-transactions across partitions. Allow for a week of restarts.
-
-Implementation:
-The producer ids that a tenant has recently been given, or has written with, on one broker. Pure.
+Both are counted, because a client can invent ids that were never issued.
 """
 
 from __future__ import annotations
@@ -22,7 +9,10 @@ TRACKED_MAX = 100_000  # for a tenant without a limit, whose ids are only counte
 
 
 class RecentProducerIds:
-    """Two generations, so that an id is forgotten one to two windows after its last use, at no cost per batch."""
+    """Counts a tenant's producer ids in the current and the previous time window.
+
+    An id is forgotten one to two windows after its last use, which needs no timestamp per batch.
+    """
 
     __slots__ = ("_due_ms", "_earlier", "_issued", "_window_ms", "current")
 
@@ -45,7 +35,7 @@ class RecentProducerIds:
         self._issued[1] += 1
 
     def admit(self, producer_id: int, limit: int | None) -> bool:
-        """Whether a batch may carry this id, which is not in `current`."""
+        """Record a producer id that is new in this window, and return whether the limit allows it."""
         if producer_id in self._earlier:
             self._earlier.remove(producer_id)
         elif self.writing >= (TRACKED_MAX if limit is None else limit):
@@ -54,6 +44,7 @@ class RecentProducerIds:
         return True
 
     def expire(self, now_ms: int) -> None:
+        """Start a new window when it is due, and forget the ids that were unused for a whole window."""
         if now_ms >= self._due_ms:
             self._due_ms = now_ms + self._window_ms
             self._earlier, self.current = self.current, set()

@@ -8,7 +8,7 @@ from moldau.security.tenants.limit_reached import LimitReached
 
 
 def admits_share_session(ctx: RequestContext, group_id: str, member_id: str) -> bool:
-    """Whether the client's tenant, if any, has room for this member's session. A rejection is counted and logged."""
+    """Return whether the client's tenant may open this share session. A rejection is counted and logged."""
     account, sessions = ctx.account, ctx.services.share.sessions
     if account is None or (group_id in sessions.groups and member_id in sessions.groups[group_id].sessions):
         return True

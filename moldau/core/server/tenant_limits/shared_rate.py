@@ -1,7 +1,7 @@
-"""One rate limit that several brokers enforce together. Pure; times are monotonic milliseconds.
+"""Implements a rate limit that several brokers enforce together. Times are monotonic milliseconds.
 
-Every broker keeps a token bucket for the whole limit. It charges its own use at once, and that of the others when they
-report it. So the total is right in the long run, and a load that sits on one broker gets the whole limit.
+Every broker keeps a token bucket for the whole limit. It charges its own usage at once, and the other brokers' usage
+when they report it. The total is therefore right in the long run, and a load on a single broker gets the whole limit.
 
 With that bucket alone, busy brokers would all run at the full rate until the next report, and then all pause. A second
 bucket paces each broker at its share: what the others leave, but at least an equal part.
@@ -12,11 +12,14 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable
 
-BUSY = 0.01  # a broker that uses less of the limit needs no share
+BUSY = 0.01  # a broker that uses less than this fraction of the limit needs no share
 
 
 class SharedRate:
-    """The caller adds to `used`, and needs to ask `wait_ms` only once `used` has passed `free_until`."""
+    """One broker's view of a cluster-wide rate limit.
+
+    The caller adds its usage to `used`, and needs to call `wait_ms` only once `used` exceeds `free_until`.
+    """
 
     __slots__ = ("_at_ms", "_burst_ms", "_paced", "_settled", "_share", "_tokens", "free_until", "limit", "used")
 
@@ -30,7 +33,7 @@ class SharedRate:
         self._share = self._tokens = self._paced = 0.0
 
     def set_limit(self, limit: int | None, now_ms: int) -> None:
-        """A new limit starts with full buckets."""
+        """Set the limit per second, or None for no limit. A changed limit starts with full buckets."""
         if limit == self.limit:
             return
         self.limit, self._settled, self._at_ms = limit, self.used, now_ms
@@ -39,24 +42,25 @@ class SharedRate:
         self.free_until = math.inf if limit is None else self.used + self._tokens
 
     def learn(self, amount: int, rates: Iterable[float], now_ms: int) -> None:
-        """Other brokers have used `amount` more, and now run at these rates."""
+        """Charge the `amount` that other brokers have used, and adjust this broker's share to their `rates`."""
         if self.limit is not None:
             busy = [rate for rate in rates if rate > self.limit * BUSY]
             self._settle(self.limit, amount, now_ms)
             self._share = max(self.limit / (len(busy) + 1), self.limit - sum(busy))
 
     def wait_ms(self, now_ms: int) -> int:
-        """How long this broker's clients must pause."""
+        """Return how long this broker's clients must pause to stay within the limit."""
         if self.limit is None:
             return 0
         self._settle(self.limit, 0, now_ms)
         return int(1000 * max(0.0, -self._tokens / self.limit, -self._paced / self._share))
 
     def _settle(self, limit: int, elsewhere: int, now_ms: int) -> None:
-        here, self._settled = self.used - self._settled, self.used
+        """Refill both buckets, and charge the new local usage and the amount used `elsewhere`."""
+        local, self._settled = self.used - self._settled, self.used
         elapsed_s, self._at_ms = (now_ms - self._at_ms) / 1000, now_ms
         burst_s = self._burst_ms / 1000
         # After a long pause, the new use may have come all at once.
-        self._tokens = min(limit * burst_s, self._tokens + limit * elapsed_s) - here - elsewhere
-        self._paced = min(self._share * burst_s, self._paced + self._share * elapsed_s) - here
+        self._tokens = min(limit * burst_s, self._tokens + limit * elapsed_s) - local - elsewhere
+        self._paced = min(self._share * burst_s, self._paced + self._share * elapsed_s) - local
         self.free_until = self.used + min(self._tokens, self._paced)

@@ -1,24 +1,8 @@
-"""A tenant that exceeds a rate is throttled, as with client quotas (KIP-219).
+"""Charges responses to a tenant's rate limits, and throttles its clients as quotas do (KIP-219).
 
-The response carries a throttle time, and the broker does not read from the connection for that long, at most 10
-seconds. With many connections, a tenant can get more than 10 seconds ahead of its rate. Its batches are then rejected
-with the retriable `REQUEST_TIMED_OUT`, and its fetches return nothing. As with any error, a rejected request with
-`acks=0` closes its connection, and its records are lost.
-
-- `max.produce.bytes.per.second` counts Produce requests. `moldau produce` says when it is throttled, and does not count
-  that time against `--timeout`. A record still expires after `message.timeout.ms` (5 minutes by default), and the error
-  then names the rate. Dead letters count too.
-- `max.fetch.bytes.per.second` counts fetched records, also from shared topics. A response holds at most the bytes of a
-  quarter of a second, or one batch. Share consumers count too. They always get the records that they have acquired,
-  and their acknowledgements are delayed by a throttle, but never rejected.
-- `max.request.percentage` counts the elapsed time in which brokers decode, handle and respond to requests. 100 is one
-  broker's whole time. Only with this limit does a broker interrupt a tenant's pipelined requests to serve others.
-  Without it, small Produce requests can take a faster path, and their time is partly estimated from samples. So set the
-  limit to 100 while you measure what a tenant needs.
-- With that limit, a burst is also slowed to `moldau.tenant.request.burst.percentage` of a broker's time. These pauses
-  last at most 100 ms, and are not reported as throttle time. Logins and topic changes count towards them.
-
-A connection that its client closes during a throttle or a pause counts towards `max.connections` until that ends.
+The response carries a throttle time, and the broker does not read from the connection for that long. With many
+connections, a tenant can exceed its rate by more than the longest throttle makes up for. Its fetches then return
+nothing. Share consumers always get the records that they have acquired.
 """
 
 from __future__ import annotations
@@ -38,30 +22,33 @@ from moldau.core.server.dispatch.context import RequestContext
 from moldau.core.server.quotas.throttling import bytes_read, throttled_fetch_response
 from moldau.core.server.tenant_limits.account import MAX_FETCH, TenantAccount
 
-FETCHES_PER_SECOND = 4  # a response holds at most this part of the rate, so that consumers take turns
+FETCHES_PER_SECOND = 4  # a response holds at most the rate divided by this, so that consumers take turns
 BATCHES_SCANNED = 32  # with more batches than this in a response, a partial one wastes little
 # The keys of the APIs that `apply_tenant_limits` charges, apart from Fetch.
 CHARGED_APIS = frozenset(key for key, api in APIS.items() if api.forwarded or api.request is ShareFetchRequest)
 
 
 def limit_fetch(account: TenantAccount, request: Any) -> None:
-    """Cap a Fetch before it is handled. Its first batch is returned whatever its size."""
+    """Cap a Fetch's `max_bytes` to fit the tenant's rate. The first batch is returned at any size."""
     limit = account.fetched.limit
     if limit is not None:
         request.max_bytes = min(request.max_bytes, max(1, limit // FETCHES_PER_SECOND))
 
 
 def limit_share_fetch(account: TenantAccount, request: ShareFetchRequest) -> None:
-    """Cap a ShareFetch before it is handled. Dropping its response would use up deliveries of the records."""
+    """Cap a ShareFetch before it is handled, to no records at all if the tenant is far over its rate.
+
+    The response cannot be emptied afterwards, because that would use up delivery attempts of its records.
+    """
     limit_fetch(account, request)
     if account.far_ahead(account.fetched):
         request.max_bytes = 0
 
 
 def _bytes_to_charge(response: FetchResponse, size: int, limit: int | None) -> int:
-    """Drop the partial batch that the cap of `limit_fetch` left at the end of `size` bytes, and return the new size.
+    """Drop a trailing partial batch from a response that hit the tenant's cap, and return its new size.
 
-    A consumer discards that batch and fetches it again, which could take half of the tenant's rate.
+    A consumer would discard that batch and fetch it again, which could waste half of the tenant's rate.
     """
     if limit is None or size != limit // FETCHES_PER_SECOND:
         return size
@@ -80,7 +67,10 @@ def apply_tenant_limits(
     wait_ms: int,
     mute: Callable[[int], None],
 ) -> Any:
-    """The response with its throttle time, now or when it completes. `wait_ms`: the result of `account.begin`."""
+    """Charge a response to the tenant's limits, and return it with its throttle time.
+
+    `wait_ms` is the throttle time that `account.begin` returned for the request.
+    """
     if type(answer) is FetchResponse and not wait_ms:  # the usual case: well within the limit
         fetched = account.fetched
         used = fetched.used
@@ -103,6 +93,7 @@ def _throttle(
     least_ms: int,
     mute: Callable[[int], None],
 ) -> Any:
+    """Charge a response to the tenant once it is complete, and throttle for at least `least_ms`."""
     wait_ms = max(least_ms, account.controller_request()) if endpoint.api.forwarded else least_ms
     mute(wait_ms)
 
@@ -124,7 +115,7 @@ def _throttle(
             mute(total_ms)
         return endpoint.throttled(value, total_ms) if total_ms else value
 
-    made = map_pending(answer.value if isinstance(answer, Pending) and answer.done else answer, with_throttle_time)
-    if isinstance(made, Pending):
-        made.weight = answer.weight
-    return made
+    result = map_pending(answer.value if isinstance(answer, Pending) and answer.done else answer, with_throttle_time)
+    if isinstance(result, Pending):
+        result.weight = answer.weight
+    return result

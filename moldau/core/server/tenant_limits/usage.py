@@ -1,4 +1,4 @@
-"""What a tenant uses on one broker or in the whole cluster. Pure."""
+"""Represents and adds up what a tenant uses, on one broker or in the whole cluster."""
 
 from __future__ import annotations
 
@@ -10,9 +10,11 @@ from moldau.security.tenants.settings import USAGE
 
 
 class TenantUsage(msgspec.Struct, omit_defaults=True):
-    """Counters run from the start of each broker. The other fields are current, and named as in `TenantLimits`.
+    """What a tenant uses on one broker or in the whole cluster.
 
-    On one broker, `partitions` and both sizes cover the partitions that it leads, `storage_bytes` with all their
+    Counters start at zero with each broker. The other fields are current values, named as in `TenantLimits`.
+
+    On one broker, `partitions` and both sizes cover the partitions that it leads. `storage_bytes` includes all
     replicas. `rejections` and `throttle_ms` are keyed by the limit's setting, such as `max.partitions`.
     """
 
@@ -23,7 +25,7 @@ class TenantUsage(msgspec.Struct, omit_defaults=True):
     connections: int = 0
     groups: int = 0
     issued_producer_ids: int = 0  # by InitProducerId: recent idempotent producers, and all transactional ids
-    writing_producer_ids: int = 0  # in recent batches; for a cluster, those of the broker with the most
+    writing_producer_ids: int = 0  # in recent batches; for a cluster, the highest count of any broker
     produce_bytes_per_second: int = 0
     fetch_bytes_per_second: int = 0
     request_percentage: float = 0.0
@@ -39,7 +41,7 @@ class TenantUsage(msgspec.Struct, omit_defaults=True):
 
 
 def total_usage(parts: Iterable[TenantUsage]) -> TenantUsage:
-    """The usage of a cluster, from that of its brokers."""
+    """Add up a tenant's usage on several brokers."""
     total = TenantUsage()
     for part in parts:
         total.partitions += part.partitions
@@ -64,7 +66,7 @@ def total_usage(parts: Iterable[TenantUsage]) -> TenantUsage:
 
 
 def usage_entries(usage: TenantUsage) -> dict[str, str]:
-    """The `usage.*` entries of a tenant's config resource. `usage.X` is what the limit `max.X` applies to."""
+    """Return a tenant's usage as `usage.*` config entries. `usage.X` corresponds to the limit `max.X`."""
     values = {
         "partitions": usage.partitions,
         "storage.bytes": usage.storage_bytes,

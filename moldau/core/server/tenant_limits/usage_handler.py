@@ -1,4 +1,4 @@
-"""Responds to another broker's request for this broker's usage: see `exchange`."""
+"""Responds to another broker's request for the tenants' usage. `exchange` describes the protocol."""
 
 from __future__ import annotations
 
@@ -21,7 +21,11 @@ DENIED = "The usage of tenants needs ClusterAction on the cluster."
 
 
 def install_usage_handler(table: DispatchTable, exchange: UsageExchange) -> None:
-    """Call after adding guards and audit: like replication, this needs CLUSTER_ACTION and is not audited."""
+    """Wrap the DescribeConfigs handler so that it also serves usage reports to other brokers.
+
+    Call this after adding the guards and the audit log. Like replication, a report needs CLUSTER_ACTION and is not
+    audited.
+    """
     describe = table.handler(DESCRIBE_CONFIGS)
 
     def handle(ctx: RequestContext, request: DescribeConfigsRequest, version: int) -> Any:

@@ -1,7 +1,7 @@
-"""A node without an authorizer must not take part in a cluster that has tenants: it would serve them to anybody.
+"""Keeps a node without an authorizer out of a cluster with tenants, whose data it would serve to anyone.
 
-The controller rejects such a node's registration. The node also checks for itself, because the only voter registers
-with nobody, and a voter takes part in the quorum without a registration.
+The controller rejects such a node's registration. The node also checks itself, because a voter takes part in the quorum
+without registering, and a single node registers with no other node.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from moldau.core.server.config.broker_config import STANDARD_AUTHORIZER, BrokerC
 
 
 def missing_authorizer(config: BrokerConfig, image: MetadataImage) -> str:
-    """Why this node cannot run with this metadata; empty if it can."""
+    """Return an error message if the cluster has tenants but this node has no authorizer, or else ""."""
     if config.authorizer_class_name or not image.tenants:
         return ""
     return (

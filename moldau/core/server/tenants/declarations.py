@@ -1,11 +1,17 @@
-"""How each API is served to tenants. An API without a declaration, or with an undeclared field, is rejected.
+"""Declares how each API is served to tenants, and wraps handlers with the declared name mapping.
+
+Tenants cannot use an API that has no declaration, or that has an undeclared field. Examples:
 
     declare(DescribeClusterRequest, plain="host rack")
     declare(DescribeUserScramCredentialsRequest, request={"users.name": USER}, response={"results.user": USER})
     reject(UnregisterBrokerRequest)
 
-A request passes: `outside` (the tenant's names), the mapping of fields, `inside` (stored names), the broker's handler
-with its forwarding, audit and guards. Its response returns the same way.
+A request passes through four stages, and its response returns the same way:
+
+1. The `outside` step, which sees the tenant's own names.
+2. The mapping of fields.
+3. The `inside` step, which sees the stored names.
+4. The broker's handler, with its forwarding, audit and guards.
 """
 
 from __future__ import annotations
@@ -44,10 +50,10 @@ log = logging.getLogger("moldau.server")
 
 # Takes a request to the next step. Returns a response object or a Pending of one, never bytes.
 Serve = Callable[[Any], Any]
-# Called with the scope, the request and the next step. It may answer by itself, and must not modify the response of
-# the next step beyond the structs that the mapping has copied.
+# Called with the scope, the request and the next step. A step may respond by itself. In the next step's response, it
+# may modify only the structs that the mapping has copied.
 Step = Callable[[TenantScope, Any, Serve], Any]
-# Adjusts a tenant's finished endpoint, given the unmapped handler: for fast paths.
+# Installs a fast path in a tenant's finished endpoint. It also gets the unmapped handler.
 Tune = Callable[[ApiEndpoint, TenantView, Handler], None]
 
 NOT_FOR_TENANTS = "This request concerns the whole cluster and is not available to a tenant."
@@ -55,7 +61,10 @@ NOT_FOR_TENANTS = "This request concerns the whole cluster and is not available 
 
 @dataclass(frozen=True, slots=True)
 class ApiMapping:
-    """`request` and `response`: the kinds of fields by path. `undeclared`: the paths that have none."""
+    """Describes how one API is served to tenants.
+
+    `request` and `response` hold each field's kind by its path. `undeclared` lists the paths that have no kind.
+    """
 
     api: ApiSpec
     rejected: bool
@@ -80,33 +89,34 @@ def declare(
     inside: Step | None = None,
     tune: Tune | None = None,
 ) -> None:
-    """Serve the API of the request class `message` to tenants.
+    """Declare how the API of the request class `message` is served to tenants.
 
-    `request` and `response` give kinds by full path, and override derived ones. `plain` lists the other fields that
-    hold no name, in either message, by the end of their paths: `member_id configs.name`.
+    `request` and `response` say how fields are mapped, by their full paths, and override the automatic mapping. `plain`
+    lists the fields that hold no name, in either message. It needs only the ends of their paths, as in "member_id
+    configs.name".
     """
     api = APIS[schema_of(message).key]
     endings = plain.split()
     kinds: list[dict[str, FieldKind]] = []
     undeclared: list[str] = []
-    for cls, given in ((api.request, request or {}), (api.response, response or {})):
-        found: dict[str, FieldKind] = {}
+    for cls, explicit in ((api.request, request or {}), (api.response, response or {})):
+        by_path: dict[str, FieldKind] = {}
         for path, field in textual_fields(cls):
-            kind = given.get(path) or derived_kind(field)
+            kind = explicit.get(path) or derived_kind(field)
             if kind is None and any(f".{path}".endswith(f".{ending}") for ending in endings):
                 kind = PLAIN
             if kind is None:
                 undeclared.append(f"{cls.__name__}.{path}")
             else:
-                found[path] = kind
-        if unknown := given.keys() - found.keys():
+                by_path[path] = kind
+        if unknown := explicit.keys() - by_path.keys():
             raise InvariantBroken(f"{cls.__name__} has no field {', '.join(sorted(unknown))}")
-        kinds.append(found)
+        kinds.append(by_path)
     _add(ApiMapping(api, False, kinds[0], kinds[1], tuple(undeclared), outside, inside, tune))
 
 
 def reject(*messages: type[Any]) -> None:
-    """These APIs concern the real cluster: tenants get CLUSTER_AUTHORIZATION_FAILED."""
+    """Declare that tenants get CLUSTER_AUTHORIZATION_FAILED for these APIs about the real cluster."""
     for message in messages:
         _add(ApiMapping(APIS[schema_of(message).key], True, {}, {}))
 
@@ -118,13 +128,13 @@ def _add(mapping: ApiMapping) -> None:
 
 @cache
 def declared() -> Mapping[int, ApiMapping]:
-    """All declarations by API key."""
+    """Import all tenant mappings and return them by API key."""
     import_all(mappings)
     return _DECLARED
 
 
 def rejection(api: ApiSpec, request: Any, version: int, code: ErrorCode, message: str | None = None) -> Any:
-    """The response that rejects a whole request. Raises CloseConnection if it has no place for an error."""
+    """Return a response that rejects a whole request, or raise CloseConnection if none is possible."""
     answer = error_response(api, request, version, code, message)
     if answer is None or getattr(request, "acks", None) == 0:
         raise CloseConnection(f"a tenant's {api.name} request was rejected: {message or code.name}")
@@ -132,7 +142,7 @@ def rejection(api: ApiSpec, request: Any, version: int, code: ErrorCode, message
 
 
 class MappedResponse(Pending[Any]):
-    """Completes with `change(scope, response)` when another pending response does, and has that one's weight."""
+    """A pending response that applies `change(scope, response)` to another pending response."""
 
     __slots__ = ("_change", "_scope")
 
@@ -146,6 +156,7 @@ class MappedResponse(Pending[Any]):
         answer.then(self._completed)
 
     def _completed(self, value: Any) -> None:
+        """Map the completed response for the tenant, or close the connection if the mapping fails."""
         scope = self._scope
         try:
             value = self._change(scope, value)
@@ -157,13 +168,14 @@ class MappedResponse(Pending[Any]):
 
 
 def then(scope: TenantScope, answer: Any, change: Callable[[Any], Any]) -> Any:
-    """`change(answer)`, now or once it is complete."""
+    """Apply `change` to a response, either now or when the pending response completes."""
     if not isinstance(answer, Pending):
         return change(answer)
     return change(answer.value) if answer.done else MappedResponse(scope, answer, lambda _scope, value: change(value))
 
 
 def _not_for_tenants(api: ApiSpec, ctx: RequestContext, request: Any, version: int) -> Any:
+    """Reject and audit a request to an API that tenants may not use."""
     trail = ctx.services.audit
     if trail is not None and trail.watches_denials:
         denied = [
@@ -174,7 +186,7 @@ def _not_for_tenants(api: ApiSpec, ctx: RequestContext, request: Any, version: i
 
 
 def map_endpoint(endpoint: ApiEndpoint, view: TenantView) -> None:
-    """Put the API's mapping around the handler of a tenant's endpoint."""
+    """Wrap the handler of a tenant's endpoint in the API's name mapping, or in a rejection."""
     api, handler = endpoint.api, endpoint.handle
     mapping = declared().get(api.key)
     if mapping is None or mapping.rejected or mapping.undeclared:
@@ -187,7 +199,7 @@ def map_endpoint(endpoint: ApiEndpoint, view: TenantView) -> None:
 
 @cache
 def mappers(key: int, version: int) -> tuple[MessageMapper | None, MessageMapper | None]:
-    """The mappers of an API's requests and responses, which all tenants share."""
+    """Return the functions that map an API version's requests and responses. All tenants share them."""
     mapping = declared()[key]
     return (
         message_mapper(mapping.api.request, version, mapping.request, inward=True),
@@ -196,16 +208,18 @@ def mappers(key: int, version: int) -> tuple[MessageMapper | None, MessageMapper
 
 
 def _mapped_handler(mapping: ApiMapping, version: int, view: TenantView, handler: Handler) -> Handler:
+    """Wrap a handler so that it sees stored names, while the tenant's client sees its own names."""
     api, response, inside, outside = mapping.api, mapping.api.response, mapping.inside, mapping.outside
     inward, outward = mappers(api.key, version)
     if not (inward or outward or inside or outside):
         return handler
 
     def decoded(answer: Any) -> Any:
-        """Forwarded and cached responses arrive encoded."""
+        """Decode a response if it is already encoded, as forwarded and cached responses are."""
         return codec.decoder(api.response, version)(answer, 0, len(answer))[0] if type(answer) is bytes else answer
 
     def own(scope: TenantScope, answer: Any) -> Any:
+        """Map a response to the tenant's own names."""
         if type(answer) is bytes:
             answer = decoded(answer)
         if outward is None or type(answer) is not response:

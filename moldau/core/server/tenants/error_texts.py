@@ -1,4 +1,4 @@
-"""Rewrites error messages in a tenant's own names."""
+"""Rewrites error messages so that a tenant sees its own names, without prefixes or others' topics."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _INVALID_TOPIC = re.compile(r"Topic name is invalid: (?:the length of )?'(.*)' (
 
 
 class ErrorTexts:
-    """For the messages in the response to `request`, which is as the client sent it."""
+    """Rewrites the error messages of one response for a tenant. `request` is as the client sent it."""
 
     __slots__ = ("_image", "_request", "_sent", "_tenant")
 
@@ -27,7 +27,7 @@ class ErrorTexts:
         self._sent: set[str] | None = None
 
     def own(self, text: str) -> str:
-        """An error message with the tenant's own names in place of stored ones."""
+        """Return an error message with the tenant's own names in place of the stored names."""
         invalid = _INVALID_TOPIC.fullmatch(text)
         name = None if invalid is None else own_topic(self._tenant, invalid[1])
         if name is not None:
@@ -35,6 +35,7 @@ class ErrorTexts:
         return _WORD.sub(self._own_word, text)
 
     def _topic_name_problem(self, name: str) -> str:
+        """Explain why a tenant's topic name is invalid, allowing for the length of the tenant's prefix."""
         longest = NAME_MAX - len(self._tenant.prefix)
         if len(name) <= longest:
             return topic_name_problem(name) or "Topic name is invalid"
@@ -43,11 +44,12 @@ class ErrorTexts:
             f"of this tenant ({NAME_MAX} minus its prefix)"
         )
 
-    def _own_word(self, found: re.Match[str]) -> str:
-        word, tenant = found[0], self._tenant
+    def _own_word(self, match: re.Match[str]) -> str:
+        """Rewrite one word of an error message: strip the tenant's prefix, or alias or hide a topic name."""
+        word, tenant = match[0], self._tenant
         if word == tenant.name + USER_SEPARATOR:
             return ""
-        if word == tenant.prefix and not found.string[found.end() : found.end() + 1].strip():
+        if word == tenant.prefix and not match.string[match.end() : match.end() + 1].strip():
             return word  # the tenant's name at the end of a sentence
         if word.startswith(tenant.prefix):
             return word[len(tenant.prefix) :]
@@ -61,9 +63,10 @@ class ErrorTexts:
         return word
 
     def _is_secret(self, word: str) -> bool:
-        """Whether a word names a foreign topic. One that the client sent stays, or it could probe for names.
+        """Return whether a word in an error message names another owner's topic and must be hidden.
 
-        Plain words are not names: messages name other topics only for collisions of '.' and '_'.
+        A word that the client sent is never hidden, because that would let it test which topics exist. Only words with
+        '.' or '_' count, because messages name other topics only when those characters collide.
         """
         if ("." not in word and "_" not in word) or word not in self._image.topics_by_name:
             return False

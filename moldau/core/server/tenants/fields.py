@@ -1,6 +1,7 @@
-"""The kinds of message fields: how a value is mapped in each direction.
+"""Defines how each kind of message field is mapped between a tenant's names and the stored names.
 
-Every string, bytes and UUID field needs a kind. It follows from the field's entity type or name, or is declared.
+Every string, bytes and UUID field needs a kind. The kind is either declared, or derived from the field's entity type or
+name.
 """
 
 from __future__ import annotations
@@ -22,9 +23,10 @@ Convert = Callable[[TenantScope, Any, Any], Any]
 
 
 class FieldKind(NamedTuple):
-    """`inward` maps a request's value and may raise KafkaError to reject the request. `outward` maps a response's.
+    """The two functions that map one kind of field for a tenant.
 
-    If `outward` returns None, the value is removed from its list, or else the struct that holds it from its own.
+    `inward` maps a request's value, and may raise KafkaError to reject the request. `outward` maps a response's value,
+    and returns None to hide it. A hidden list item is dropped. Hiding a single field drops the struct that holds it.
     """
 
     inward: Convert
@@ -36,12 +38,14 @@ def unchanged(_scope: TenantScope, value: Any, _holder: Any) -> Any:
 
 
 def _stored_topic(scope: TenantScope, name: str, _holder: Any) -> str:
-    if LONGEST_RESERVED < len(name) < ALWAYS_FITS and name[0] != INVALID_MARK:  # `stored_topic`, without four calls
+    """Map a tenant's topic name to the stored name."""
+    if LONGEST_RESERVED < len(name) < ALWAYS_FITS and name[0] != INVALID_MARK:  # inlined for speed
         return scope.tenant.shares.get(name) or scope.tenant.prefix + name
     return scope.stored_topic(name)
 
 
 def _own_topic(scope: TenantScope, stored: str, _holder: Any) -> str | None:
+    """Map a stored topic name to the tenant's name for it, or to None if the tenant cannot see it."""
     name = stored.removeprefix(scope.tenant.prefix)
     if name != stored:
         return name.removeprefix(INVALID_MARK)
@@ -49,6 +53,7 @@ def _own_topic(scope: TenantScope, stored: str, _holder: Any) -> str | None:
 
 
 def _stored_name(scope: TenantScope, name: str, _holder: Any) -> str:
+    """Add the tenant's prefix to a group id or transactional id."""
     return scope.tenant.prefix + name if len(name) < ALWAYS_FITS else fitting(scope.tenant.stored_name(name))
 
 
@@ -69,7 +74,7 @@ CLUSTER_ID = FieldKind(unchanged, lambda scope, _id, _: scope.tenant.id)
 
 
 def depending_on(sibling: str, kinds: Mapping[Any, FieldKind], otherwise: FieldKind) -> FieldKind:
-    """A field whose kind depends on the value of another field of the same struct."""
+    """Return a field mapping that chooses among `kinds` by the value of the field `sibling`."""
     return FieldKind(
         lambda scope, value, holder: kinds.get(getattr(holder, sibling), otherwise).inward(scope, value, holder),
         lambda scope, value, holder: kinds.get(getattr(holder, sibling), otherwise).outward(scope, value, holder),
@@ -77,7 +82,7 @@ def depending_on(sibling: str, kinds: Mapping[Any, FieldKind], otherwise: FieldK
 
 
 def unless_empty(kind: FieldKind) -> FieldKind:
-    """A name that is invalid or absent when it is empty. It stays so, without a prefix."""
+    """Return a field mapping like `kind` that leaves an empty name empty, so it stays invalid or absent."""
     return FieldKind(
         lambda scope, name, holder: name and kind.inward(scope, name, holder),
         lambda scope, name, holder: name and kind.outward(scope, name, holder),
@@ -85,7 +90,7 @@ def unless_empty(kind: FieldKind) -> FieldKind:
 
 
 def changed(message: T, **values: Any) -> T:
-    """A shallow copy of a message or struct with other values."""
+    """Return a shallow copy of a message or struct, with the given fields replaced."""
     result: Any = copy(message)
     for name, value in values.items():
         force_setattr(result, name, value)
@@ -98,7 +103,7 @@ _BY_NAME = {"topic_id": TOPIC_ID, "error_message": TEXT, "cluster_id": CLUSTER_I
 
 
 def textual_fields(message: type[Any], above: str = "") -> Iterator[tuple[str, FieldSpec]]:
-    """The fields that need a kind, in any version, with their paths: `topics.name`."""
+    """Yield each string, bytes and UUID field of a message with its path, such as `topics.name`."""
     for field in schema_of(message).fields:
         item = field.item or field
         if item.struct is not None:
@@ -108,6 +113,6 @@ def textual_fields(message: type[Any], above: str = "") -> Iterator[tuple[str, F
 
 
 def derived_kind(field: FieldSpec) -> FieldKind | None:
-    """The kind that needs no declaration."""
+    """Return the mapping that follows from a field's entity type or name, or None if it must be declared."""
     entity = field.entity or (field.item or field).entity
     return _BY_ENTITY.get(entity or "") or _BY_NAME.get(field.name)

@@ -1,4 +1,4 @@
-"""Fast paths for the small requests that consumers repeat: plain names are prefixed in place, without copies.
+"""Fast paths that add a tenant's prefix in place, for the small requests that consumers repeat.
 
 They suit an API whose response is built for each request, has no error text, and repeats only the request's topic
 names. A name that needs more than the prefix sends the whole request through the general mapping.
@@ -19,7 +19,7 @@ from moldau.core.server.tenants.view import TenantView
 
 
 def group_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> None:
-    """For a request whose only name is `group_id`."""
+    """Install a fast path that adds the tenant's prefix to a request whose only name is `group_id`."""
     general, prefix = endpoint.handle, view.tenant.prefix
 
     def handle(ctx: RequestContext, request: Any, version: int) -> Any:
@@ -32,7 +32,10 @@ def group_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) ->
 
 
 def topics_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> None:
-    """For a request with `topics` by name, and either `group_id` or `replica_id`."""
+    """Install a fast path that adds the tenant's prefix to a request and strips it from the response.
+
+    The request must have `topics` by name, and either `group_id` or `replica_id`.
+    """
     fields = {field.name: field for field in schema_of(endpoint.api.request).fields}
     topic = (fields["topics"].item or fields["topics"]).struct
     assert topic is not None
@@ -42,8 +45,8 @@ def topics_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -
     prefix, shares = view.tenant.prefix, view.tenant.shares  # the endpoint is replaced when shares change
 
     def handle(ctx: RequestContext, request: Any, version: int) -> Any:
-        for each in request.topics:
-            name = each.name
+        for entry in request.topics:
+            name = entry.name
             if not LONGEST_RESERVED < len(name) < ALWAYS_FITS or name[0] == INVALID_MARK or name in shares:
                 return general(ctx, request, version)
         if has_group:
@@ -52,8 +55,8 @@ def topics_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -
             request.group_id = prefix + request.group_id
         elif request.replica_id >= 0:
             return general(ctx, request, version)
-        for each in request.topics:
-            each.name = prefix + each.name
+        for entry in request.topics:
+            entry.name = prefix + entry.name
         answer = handler(ctx, request, version)
         if isinstance(answer, Pending):
             if not answer.done:
@@ -63,8 +66,8 @@ def topics_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -
 
     def without_prefix(_scope: TenantScope | None, answer: Any) -> Any:
         if type(answer) is response:
-            for each in answer.topics:
-                each.name = each.name.removeprefix(prefix)
+            for entry in answer.topics:
+                entry.name = entry.name.removeprefix(prefix)
         return answer
 
     endpoint.handle = handle

@@ -1,8 +1,9 @@
-"""Generates the functions that map whole messages, as the codecs are generated: a loop over the fields costs a small
-request a fifth of its time.
+"""Generates the functions that map all names in a tenant's message.
 
-Messages are copied as far as they change, because responses may be cached or share lists with the broker's state. A
-message with something to map is always copied, with its mapped lists, so that later steps may modify those.
+The code is generated, like the codecs, because a loop over the fields would cost a small request a fifth of its time.
+
+Changed structs are copied, because responses may be cached or share lists with the broker's state. The top-level
+message and its mapped lists are always copied, so that later steps may modify them.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ def mapped(scope, given):
 {steps}
     return Message({values}) if copied else given
 """
-# Each leaves the mapped value of the field `{0}` in the variable `new_{0}`, and sets `copied` if it differs.
+# Each template leaves the mapped value of field `{0}` in `new_{0}`, and sets `copied` if the value has changed.
 _VALUE = """
     new_{0} = old = given.{0}
     if old is not None:
@@ -55,7 +56,10 @@ _LIST = """
 def message_mapper(
     message: type[Any], version: int, kinds: Mapping[str, FieldKind], *, inward: bool, above: str = ""
 ) -> MessageMapper | None:
-    """The mapper of one version, given the kinds by path; None if there is nothing to map."""
+    """Generate the function that maps a message version's names, or return None if it has none to map.
+
+    `kinds` holds each field's mapping by path. `inward` maps the tenant's names to stored names, instead of back.
+    """
     fields = schema_of(message).fields
     names: dict[str, Any] = {"Message": message}
     steps = ""
@@ -73,7 +77,7 @@ def message_mapper(
             steps += _step(field, outermost=not above)
     if not steps:
         return None
-    values = ", ".join(f"new_{each.name}" if f"map_{each.name}" in names else f"given.{each.name}" for each in fields)
+    values = ", ".join(f"new_{spec.name}" if f"map_{spec.name}" in names else f"given.{spec.name}" for spec in fields)
     text = _FUNCTION.format(copied=not above, steps=steps, values=values)
     exec(compile(text, f"<tenant mapper of {message.__name__} v{version}>", "exec"), names)
     mapper: MessageMapper = names["mapped"]
@@ -81,6 +85,7 @@ def message_mapper(
 
 
 def _step(field: FieldSpec, *, outermost: bool) -> str:
+    """Return the source code that maps one field."""
     if field.item is None:
         return (_VALUE if field.struct is None else _STRUCT).format(field.name)
     arguments = "scope, item, given" if field.item.struct is None else "scope, item"

@@ -1,4 +1,4 @@
-"""Serves a request of which the mapping rejects some entries."""
+"""Rejects individual entries of a tenant's request while serving the remaining entries."""
 
 from __future__ import annotations
 
@@ -13,21 +13,22 @@ from moldau.core.server.tenants.scope import TenantScope
 
 
 def rejecting(entries: str, results: str, rejection: Callable[[TenantScope, Any], Any]) -> Step:
-    """A step for an API with a result per entry, given the names of both lists.
+    """Return a step that rejects some entries of a request, serves the rest, and merges the results in order.
 
-    `rejection` returns the result of an entry that must not be served, or else None. Results keep their positions.
+    `entries` and `results` name the lists in the request and the response. `rejection` returns an entry's error result,
+    or None to serve the entry.
     """
 
     def step(scope: TenantScope, request: Any, serve: Serve) -> Any:
-        given = getattr(request, entries)
-        rejected = {at: row for at, each in enumerate(given) if (row := rejection(scope, each)) is not None}
+        requested = getattr(request, entries)
+        rejected = {at: row for at, entry in enumerate(requested) if (row := rejection(scope, entry)) is not None}
         if not rejected:
             return serve(request)
-        kept = [each for at, each in enumerate(given) if at not in rejected]
+        kept = [entry for at, entry in enumerate(requested) if at not in rejected]
 
         def merged(answer: Any) -> Any:
             served = iter(getattr(answer, results))
-            rows = [rejected[at] if at in rejected else next(served, None) for at in range(len(given))]
+            rows = [rejected[at] if at in rejected else next(served, None) for at in range(len(requested))]
             return changed(answer, **{results: [row for row in rows if row is not None]})
 
         if not kept:

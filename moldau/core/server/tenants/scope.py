@@ -18,7 +18,7 @@ _MASK = int.from_bytes(os.urandom(16))
 
 
 def fitting(stored: str) -> str:
-    """`stored`, if it still fits a string of the protocol with its prefix. Raises KafkaError."""
+    """Return a prefixed name unchanged, or raise KafkaError if it is too long for the protocol."""
     if len(stored) > ALWAYS_FITS and len(stored.encode(errors="replace")) > STRING_BYTES_MAX:
         raise KafkaError(
             ErrorCode.INVALID_REQUEST, f"A name is longer than {STRING_BYTES_MAX} bytes, including the tenant's prefix."
@@ -27,7 +27,10 @@ def fitting(stored: str) -> str:
 
 
 class TenantScope:
-    """`tenant` is as of the request's arrival, so that a late response uses the names that the client sent."""
+    """Maps names between a tenant's view and the stored form during one request.
+
+    `tenant` is fixed when the request arrives, so that a late response uses the names that the client sent.
+    """
 
     __slots__ = ("_masked", "_texts", "ctx", "request", "tenant", "version", "view")
 
@@ -41,18 +44,20 @@ class TenantScope:
         self._texts: ErrorTexts | None = None
 
     def stored_topic(self, name: str) -> str:
+        """Return the stored name of a tenant's topic. Raise KafkaError if it is too long."""
         return fitting(stored_topic(self.tenant, name))
 
     def own_topic(self, stored: str) -> str | None:
+        """Return the tenant's name for a stored topic, or None if the tenant cannot see it."""
         return own_topic(self.tenant, stored)
 
     def is_foreign(self, topic_id: bytes) -> bool:
-        """Whether the id is that of a topic which the tenant cannot see."""
+        """Return whether the id belongs to an existing topic that the tenant cannot see."""
         topic = self.ctx.image.topics_by_id.get(topic_id)
         return topic is not None and self.tenant.own_topic(topic.name) is None
 
     def stored_topic_id(self, topic_id: bytes) -> bytes:
-        """A foreign id is replaced by one that no topic has, so that every handler treats it as unknown."""
+        """Map a request's topic id. The id of a hidden topic is masked, so that handlers treat it as unknown."""
         if not self.is_foreign(topic_id):
             return topic_id
         masked = (int.from_bytes(topic_id) ^ _MASK).to_bytes(16)
@@ -62,13 +67,13 @@ class TenantScope:
         return masked
 
     def own_topic_id(self, topic_id: bytes) -> bytes | None:
-        """The reverse of `stored_topic_id`; None for a foreign id that the client did not send."""
+        """Map a response's topic id, undoing any masking. Return None if the id must stay hidden."""
         if self._masked is not None and topic_id in self._masked:
             return self._masked[topic_id]
         return None if self.is_foreign(topic_id) else topic_id
 
     def own_text(self, text: str) -> str:
-        """An error message with the tenant's own names in place of stored ones."""
+        """Return an error message with the tenant's own names in place of the stored names."""
         if self._texts is None:
             self._texts = ErrorTexts(self.tenant, self.ctx.image, self.request)
         return self._texts.own(text)

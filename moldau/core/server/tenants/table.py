@@ -1,4 +1,6 @@
-"""The dispatch tables of tenants. A connection gets its tenant's at login, so that other connections pay nothing.
+"""Keeps a dispatch table for each tenant, whose handlers map the tenant's names.
+
+A connection switches to its tenant's table at login, so connections without a tenant pay nothing for the mapping.
 
 A table exists only while a connection uses it, and its endpoints are created on first use.
 """
@@ -32,6 +34,7 @@ class TenantDispatchTable(DispatchTable):
         self.ready = {}
 
     def resolve(self, key: int, version: int) -> ApiEndpoint | None:
+        """Create and cache the tenant's mapped copy of an API endpoint. Return None if it is unsupported."""
         shared = self._everybody.ready.get(key << 16 | version) or self._everybody.resolve(key, version)
         if shared is None:
             return None
@@ -43,7 +46,10 @@ class TenantDispatchTable(DispatchTable):
         return endpoint
 
     def update(self, tenant: Tenant) -> None:
-        """Endpoints and fetch sessions hold names that were mapped with the old shares, so they start over."""
+        """Apply a change of the tenant's settings.
+
+        If its shared topics changed, drop the endpoints and fetch sessions, because they hold outdated name mappings.
+        """
         view = self.view
         before, view.tenant = view.tenant, tenant
         if tenant.shares != before.shares:
@@ -64,6 +70,7 @@ class TenantTables:
         everybody.on_handler_replaced = self._forget_endpoints
 
     def of(self, tenant: Tenant) -> TenantDispatchTable:
+        """Return a tenant's dispatch table, creating it if no connection uses one yet."""
         table = self._tables.get((tenant.name, tenant.id))
         if table is None:
             view = TenantView(self._services, tenant, self._topics)
@@ -71,7 +78,10 @@ class TenantTables:
         return table
 
     def update(self, tenants: Mapping[str, Tenant], before: Mapping[str, Tenant]) -> None:
-        """Follow a change of the committed tenants. A deleted one leaves no fetch sessions to a later namesake."""
+        """Apply changed tenants to their tables, and remove the fetch sessions of deleted tenants.
+
+        A later tenant with the same name must not inherit those sessions.
+        """
         deleted = {name: old for name, old in before.items() if name not in tenants or tenants[name].id != old.id}
         if deleted:
             self._services.fetch_sessions.remove_owned(lambda owner: tenant_of_principal(deleted, owner) is not None)

@@ -1,4 +1,4 @@
-"""Prefixes topic names so that invalid ones stay invalid. Pure."""
+"""Adds and removes a tenant's prefix on topic names, in a way that keeps invalid names invalid."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ INVALID_MARK = "!"
 
 
 def stored_topic(tenant: Tenant, name: str) -> str:
-    """Like `Tenant.stored_topic`, but an invalid name stays invalid."""
+    """Return the stored name of a tenant's topic. Unlike `Tenant.stored_topic`, keep invalid names invalid."""
     if name in _RESERVED or name[0] == INVALID_MARK:
         return tenant.prefix + INVALID_MARK + name
     return tenant.shares.get(name) or tenant.prefix + name
 
 
 def own_topic(tenant: Tenant, stored: str) -> str | None:
-    """The reverse of `stored_topic`; None for a topic that the tenant cannot see."""
+    """Return the tenant's name for a stored topic, or None if the tenant cannot see it."""
     name = stored.removeprefix(tenant.prefix)
     return tenant.aliases.get(stored) if name == stored else name.removeprefix(INVALID_MARK)

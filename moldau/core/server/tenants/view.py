@@ -1,4 +1,4 @@
-"""What a broker keeps about a tenant while it has connections."""
+"""Holds a connected tenant's current settings, and lists the topics that it can see."""
 
 from __future__ import annotations
 
@@ -13,7 +13,10 @@ _AFTER_SEPARATOR = chr(ord(NAME_SEPARATOR) + 1)
 
 
 class SortedTopics:
-    """All stored topic names in order, where each tenant's are a range. Sorted once per change, for all tenants."""
+    """A sorted list of all stored topic names, in which each tenant's topics form one range.
+
+    All tenants share the list, so it is sorted only once per change.
+    """
 
     __slots__ = ("_names", "_topics")
 
@@ -30,7 +33,7 @@ class SortedTopics:
 
 
 class TenantView:
-    """`tenant` follows the committed metadata."""
+    """A tenant's view of the cluster. `tenant` is kept up to date with the committed metadata."""
 
     __slots__ = ("_sorted", "former_aliases", "services", "tenant")
 
@@ -41,7 +44,7 @@ class TenantView:
         self._sorted = topics
 
     def topics(self) -> list[str]:
-        """The stored names of the topics that the tenant can see, shared ones last."""
+        """Return the stored names of the topics that the tenant can see, with shared topics last."""
         image, tenant = self.services.controller.image, self.tenant
         owned = self._sorted.owned_by(image, tenant)
         if not tenant.shares:

@@ -1,8 +1,9 @@
 """Adds partitions to a transaction, or verifies them, at its coordinator: locally or by AddPartitionsToTxn.
 
-A transaction stores only topic names. So a request has the topics' ids too, and the coordinator rejects it while its
-metadata has a deleted topic of that name: it would send the marker there, or drop it after replaying the deletion. A
-later coordinator knows the topic as well, because its election comes later in the metadata log.
+A transaction stores only topic names, which are ambiguous if a topic was recreated. The request therefore also carries
+topic ids. The coordinator rejects it while its own metadata still has the old topic. It would otherwise send the marker
+to the old topic, or drop the marker on learning of the deletion. Any later coordinator also knows the new topic,
+because its election comes later in the metadata log.
 """
 
 from __future__ import annotations
@@ -34,7 +35,10 @@ PartitionErrors = dict[TopicPartition, ErrorCode]
 
 
 class AddPartitionsToTxnManager:
-    """Used in place of the transaction coordinator by Produce and TxnOffsetCommit. `own` is the local one."""
+    """Reaches a transaction's coordinator on any broker, for Produce and TxnOffsetCommit.
+
+    `own` is this broker's transaction coordinator.
+    """
 
     __slots__ = ("_image", "_own", "_replicas")
 
@@ -48,7 +52,7 @@ class AddPartitionsToTxnManager:
     def add(
         self, name: str, caller: ProducerIdAndEpoch, partitions: frozenset[TopicPartition], version: int
     ) -> CoordinatorReply[ErrorCode] | CoordinatorReply[PartitionErrors]:
-        """Add partitions to the transaction. Returns one error for all, or one per partition."""
+        """Add partitions to a transaction. The result is one error code for all, or one per partition."""
         broker = self._remote_coordinator(name)
         if broker is None:
             return self._own.add(name, caller, partitions, version)
@@ -57,18 +61,21 @@ class AddPartitionsToTxnManager:
     def verify(
         self, name: str, caller: ProducerIdAndEpoch, partitions: frozenset[TopicPartition]
     ) -> CoordinatorReply[PartitionErrors]:
-        """Whether partitions are in the transaction."""
+        """Ask the coordinator whether the partitions are in the transaction."""
         broker = self._remote_coordinator(name)
         if broker is None:
             return self._own.verify(name, caller, partitions)
         return self._ask(broker, name, caller, partitions, verify=True)
 
     def is_open(self, name: str, caller: ProducerIdAndEpoch, partition: TopicPartition) -> bool:
-        """Whether the transaction is still open. Always True for a remote coordinator: see `ended_since`."""
+        """Return whether the transaction is still open.
+
+        This is always True for a remote coordinator, so callers must also check `ended_since`.
+        """
         return self._remote_coordinator(name) is not None or self._own.is_open(name, caller, partition)
 
     def _remote_coordinator(self, name: str) -> int | None:
-        """The broker that coordinates a transactional id, or -1; None: this one."""
+        """Return the broker that coordinates a transactional id (-1 if none), or None to use this broker."""
         if self._replicas.peers is None:
             return None
         partition = self._image().partition(TRANSACTIONS_TOPIC, self._own.partition_for(name))
@@ -77,6 +84,7 @@ class AddPartitionsToTxnManager:
     def _ask(
         self, broker: int, name: str, caller: ProducerIdAndEpoch, partitions: frozenset[TopicPartition], *, verify: bool
     ) -> Pending[PartitionErrors | ErrorCode]:
+        """Send AddPartitionsToTxn to a remote coordinator. With `verify`, it only checks the partitions."""
         topics: dict[str, AddPartitionsToTxnTopic] = {}
         known = self._image().topics_by_name
         for topic, index in sorted(partitions):
@@ -95,8 +103,8 @@ class AddPartitionsToTxnManager:
                 result.complete(ErrorCode(outcome.error_code))
             else:
                 errors = dict.fromkeys(partitions, ErrorCode.COORDINATOR_NOT_AVAILABLE)
-                for each in outcome.results_by_transaction:
-                    for topic in each.topic_results:
+                for txn_result in outcome.results_by_transaction:
+                    for topic in txn_result.topic_results:
                         for part in topic.results_by_partition:
                             errors[topic.name, part.partition_index] = ErrorCode(part.partition_error_code)
                 result.complete(errors)
@@ -108,9 +116,9 @@ class AddPartitionsToTxnManager:
 
 
 def ended_since(producers: ProducerStateManager, caller: ProducerIdAndEpoch, known: ProducerTxnState | None) -> bool:
-    """Whether the partition has received the marker of the caller's transaction since `known` was read.
+    """Return whether the partition has received this producer's transaction marker since `known` was read.
 
-    Needed for producers that keep one epoch across transactions. With KIP-890 the log itself rejects late batches.
+    Only producers that keep one epoch across transactions need this check. With KIP-890, the log rejects late batches.
     """
     now = producers.transactions.get(caller.producer_id)
     return now is not None and now is not known and now.first_offset < 0 and now.epoch == caller.epoch

@@ -47,7 +47,7 @@ class _RemoteMarker(NamedTuple):
 
 
 class TxnMarkerWriter:
-    """`image` returns the committed metadata."""
+    """Writes commit and abort markers to partitions on any broker. `image` returns the committed metadata."""
 
     __slots__ = ("_clock", "_groups", "_image", "_replicas", "_sending", "_waiting")
 
@@ -62,7 +62,7 @@ class TxnMarkerWriter:
         self._sending: set[int] = set()
 
     def write(self, where: TopicPartition, marker: TxnMarker) -> Pending[ErrorCode]:
-        """Write a marker to a partition on any broker. Completes with NONE once it is committed."""
+        """Write a marker to a partition on any broker. The result is NONE once the marker is committed."""
         image = self._image()
         partition = image.partition(*where)
         if self._replicas.peers is None or partition is None or partition.leader in (NO_LEADER, self._replicas.node_id):
@@ -73,12 +73,13 @@ class TxnMarkerWriter:
         return sent.written
 
     def _send(self, broker: int) -> None:
+        """Send a broker's queued markers in one request, unless a request to it is already in flight."""
         peers, waiting = self._replicas.peers, self._waiting.get(broker)
         if peers is None or not waiting or broker in self._sending:
             return
         del self._waiting[broker]
         self._sending.add(broker)
-        request = WriteTxnMarkersRequest([_to_request_marker(each) for each in waiting])
+        request = WriteTxnMarkersRequest([_to_request_marker(queued) for queued in waiting])
 
         def answered(outcome: WriteTxnMarkersResponse | RequestFailure) -> None:
             self._sending.discard(broker)
@@ -99,8 +100,8 @@ class TxnMarkerWriter:
         partition = self._replicas.get(topic, index)
         if partition is None or partition.closed:
             # A coordinator may load before this partition has a leader: only the metadata knows whether it exists.
-            there = self._image().partition(topic, index) is not None
-            return completed(ErrorCode.NOT_LEADER_OR_FOLLOWER if there else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
+            exists = self._image().partition(topic, index) is not None
+            return completed(ErrorCode.NOT_LEADER_OR_FOLLOWER if exists else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION)
         if topic_id not in (partition.topic_id, ZERO_UUID):
             # The topic was recreated, and one of the two brokers does not know yet. The coordinator retries.
             return completed(ErrorCode.NOT_LEADER_OR_FOLLOWER)
@@ -130,8 +131,8 @@ def _as_partition_error(error: ErrorCode) -> ErrorCode:
     return ErrorCode.NOT_LEADER_OR_FOLLOWER if error in NOT_READY else error
 
 
-def _to_request_marker(each: _RemoteMarker) -> WritableTxnMarker:
-    (topic, index), topic_id, marker, _ = each
+def _to_request_marker(queued: _RemoteMarker) -> WritableTxnMarker:
+    (topic, index), topic_id, marker, _ = queued
     return WritableTxnMarker(
         marker.producer_id,
         marker.epoch,
@@ -143,7 +144,7 @@ def _to_request_marker(each: _RemoteMarker) -> WritableTxnMarker:
 
 
 def _errors(response: WriteTxnMarkersResponse) -> dict[tuple[int, TopicPartition], ErrorCode]:
-    """Each marker's error code, by producer id and partition."""
+    """Return each marker's error code, by producer id and partition."""
     return {
         (marker.producer_id, (topic.name, part.partition_index)): ErrorCode(part.error_code)
         for marker in response.markers

@@ -59,9 +59,9 @@ class _HeldBatch(NamedTuple):
 
 
 class PartitionVerifier:
-    """Counts the held batches of all connections, by partition and producer.
+    """Counts the batches that wait for the transaction coordinator, by partition and producer.
 
-    `verifies`: whether batches of older clients are verified (`transaction.partition.verification.enable`).
+    `verifies` returns whether older clients' batches are verified (`transaction.partition.verification.enable`).
     """
 
     __slots__ = ("_held", "coordinator", "verifies")
@@ -103,7 +103,10 @@ class TransactionalAppend:
         self.gathering = True
 
     def append(self, partition: Partition, records: Any, then: AppendCallback) -> AppendOutcome | None:
-        """Append a batch, like a log does. Returns None if it is held; `then` receives the outcome later."""
+        """Append a batch, or hold it until the coordinator confirms that the transaction has this partition.
+
+        For a held batch, return None and call `then` with the outcome later.
+        """
         log = partition.appends
         if len(records) < HEADER_SIZE:
             return log.append(records, partition.leader_epoch)
@@ -129,7 +132,7 @@ class TransactionalAppend:
         gathered, self._gathered = self._gathered, {}
         coordinator = self._admissions.coordinator
         for caller, held in gathered.items():
-            partitions = frozenset((each.partition.topic, each.partition.index) for each in held)
+            partitions = frozenset((batch.partition.topic, batch.partition.index) for batch in held)
             answered = partial(self._answered, caller, held)
             if self._version >= ADDS_SINCE:
                 when_complete(coordinator.add(self._name, caller, partitions, TV2), answered)
@@ -139,18 +142,20 @@ class TransactionalAppend:
     def _answered(
         self, caller: ProducerIdAndEpoch, held: list[_HeldBatch], answer: ErrorCode | PartitionErrors
     ) -> None:
-        for each in held:
-            partition, records = each.partition, each.records
+        """Append or reject each held batch according to the coordinator's response, and report the outcome."""
+        for batch in held:
+            partition, records = batch.partition, batch.records
             self._admissions.release(partition, caller.producer_id)
-            outcome = self._outcome(caller, each, answer)
+            outcome = self._outcome(caller, batch, answer)
             if isinstance(outcome, Refusal) and partition.refused is not None:
                 topic, producers = self._key_of(partition), partition.log.producers
                 partition.refused.note(topic, partition.index, records, outcome.code, producers)
-            each.then(outcome, records)
+            batch.then(outcome, records)
 
     def _outcome(
         self, caller: ProducerIdAndEpoch, held: _HeldBatch, answer: ErrorCode | PartitionErrors
     ) -> AppendOutcome:
+        """Append a held batch if the coordinator accepted it and it is still valid, or return the error."""
         partition, records, _, known = held
         producers, refused = partition.log.producers, partition.refused
         where = partition.topic, partition.index
@@ -171,7 +176,7 @@ class TransactionalAppend:
         return partition.appends.append(records, partition.leader_epoch, transactional=True)
 
     def _key_of(self, partition: Partition) -> str | bytes:
-        """The topic as this request names it."""
+        """Return the topic's name or id, whichever this Produce version uses."""
         return partition.topic if self._version < TOPIC_IDS_SINCE else partition.topic_id
 
     def refusal(self, error: ErrorCode) -> VerificationFailure:
@@ -191,7 +196,7 @@ class TransactionalAppend:
 
 
 def _skips_first_sequence(partition: Partition, records: bytes) -> bool:
-    """Whether a producer unknown to the partition starts with a sequence other than 0.
+    """Return whether a producer unknown to the partition starts with a sequence other than 0.
 
     With KIP-890 that is always an error: each transaction has its own epoch, whose sequences start at 0.
     """

@@ -1,4 +1,4 @@
-"""Producer ids for idempotent producers, out of the blocks that the controller hands out (KIP-730)."""
+"""Issues producer ids from the blocks that the controller allocates to this broker (KIP-730)."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class ProducerIdManager:
         self._asked = False
 
     def next(self) -> Pending[int | Refusal]:
-        """An unused producer id, or the error from allocating a block."""
+        """Issue an unused producer id. The result is an error if no new block can be allocated."""
         if self._block:
             return completed(self._block.pop())
         pending: Pending[int | Refusal] = Pending()
@@ -34,6 +34,7 @@ class ProducerIdManager:
         self._allocate().then(self._on_block_allocated)
 
     def _on_block_allocated(self, block: range | Refusal) -> None:
+        """Give ids from a new block to the waiting callers, or pass the allocation error to all of them."""
         self._asked = False
         waiting, self._waiting = self._waiting, []
         if isinstance(block, Refusal):

@@ -1,1 +1,1 @@
-"""One declaration for each API that brokers serve. Every module here is imported when the first tenant connects."""
+"""The tenant mapping of each API. Every module here is imported when the first tenant connects."""

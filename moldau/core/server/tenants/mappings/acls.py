@@ -1,4 +1,4 @@
-"""ACLs. `moldau.security.tenants.acls` has their stored form.
+"""Maps the ACL APIs for tenants. `moldau.security.tenants.acls` defines the stored form.
 
 Filters are confined to the tenant by the handlers, so that the controller finds and deletes ACLs in one step.
 """
@@ -23,14 +23,16 @@ FILTER_NAME = FieldKind(
 )
 
 
-# A wildcard changes its pattern type too, so resource names are mapped by steps, not by the kind of their field.
+# Mapping a wildcard also changes its pattern type, so the functions below map whole resources instead of fields.
 
 
 def _stored(scope: TenantScope, acl: AclCreation) -> tuple[str, int] | None:
+    """Return the stored resource name and pattern type of a tenant's ACL, or None if it is invalid."""
     return stored_resource(scope.tenant, acl.resource_type, acl.resource_name, acl.resource_pattern_type)
 
 
 def _unstorable(scope: TenantScope, acl: AclCreation) -> AclCreationResult | None:
+    """Return the error for a tenant's ACL that cannot be stored, or None if it can."""
     stored = _stored(scope, acl)
     if stored is None:
         return AclCreationResult(ErrorCode.INVALID_REQUEST, "The name of a USER resource must be User:NAME or *.")
@@ -41,6 +43,7 @@ def _unstorable(scope: TenantScope, acl: AclCreation) -> AclCreationResult | Non
 
 
 def _create(scope: TenantScope, request: CreateAclsRequest, serve: Serve) -> Any:
+    """Serve a tenant's CreateAcls with the resources converted to their stored form."""
     creations = [
         changed(acl, resource_name=stored[0], resource_pattern_type=stored[1])
         for acl in request.creations
@@ -50,14 +53,17 @@ def _create(scope: TenantScope, request: CreateAclsRequest, serve: Serve) -> Any
 
 
 def _own_rows(scope: TenantScope, rows: list[Any]) -> list[Any]:
+    """Convert stored ACL resources to the tenant's view, dropping resources outside the tenant."""
     return [
-        changed(row, resource_name=own[0], pattern_type=own[1])
+        changed(row, resource_name=resource[0], pattern_type=resource[1])
         for row in rows
-        if (own := own_resource(scope.tenant, row.resource_type, row.resource_name, row.pattern_type)) is not None
+        if (resource := own_resource(scope.tenant, row.resource_type, row.resource_name, row.pattern_type)) is not None
     ]
 
 
 def _describe(scope: TenantScope, request: DescribeAclsRequest, serve: Serve) -> Any:
+    """Serve a tenant's DescribeAcls, and convert the resources to the tenant's view."""
+
     def own(answer: DescribeAclsResponse) -> DescribeAclsResponse:
         return changed(answer, resources=_own_rows(scope, answer.resources))
 
@@ -65,8 +71,10 @@ def _describe(scope: TenantScope, request: DescribeAclsRequest, serve: Serve) ->
 
 
 def _delete(scope: TenantScope, request: DeleteAclsRequest, serve: Serve) -> Any:
+    """Serve a tenant's DeleteAcls, and convert the deleted ACLs' resources to the tenant's view."""
+
     def own(answer: DeleteAclsResponse) -> DeleteAclsResponse:
-        results = [changed(each, matching_acls=_own_rows(scope, each.matching_acls)) for each in answer.filter_results]
+        results = [changed(row, matching_acls=_own_rows(scope, row.matching_acls)) for row in answer.filter_results]
         return changed(answer, filter_results=results)
 
     return then(scope, serve(request), own)

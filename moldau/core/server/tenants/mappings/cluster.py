@@ -1,4 +1,4 @@
-"""Logins, and the APIs that concern the real cluster: rejected, or limited to the tenant's topics."""
+"""Maps the login and cluster APIs for tenants, and rejects the APIs that manage the real cluster."""
 
 from __future__ import annotations
 
@@ -27,10 +27,10 @@ UNKNOWN_BYTES = -1
 
 
 def _without_disk_space(scope: TenantScope, request: DescribeLogDirsRequest, serve: Serve) -> Any:
-    """The free space of a disk would show what other tenants write."""
+    """Serve DescribeLogDirs without the disk space, which would reveal how much other tenants write."""
 
     def hide(answer: DescribeLogDirsResponse) -> DescribeLogDirsResponse:
-        results = [changed(each, total_bytes=UNKNOWN_BYTES, usable_bytes=UNKNOWN_BYTES) for each in answer.results]
+        results = [changed(row, total_bytes=UNKNOWN_BYTES, usable_bytes=UNKNOWN_BYTES) for row in answer.results]
         return changed(answer, results=results)
 
     return then(scope, serve(request), hide)

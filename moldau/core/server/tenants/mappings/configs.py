@@ -1,8 +1,7 @@
-"""A tenant can describe and alter the settings of its topics and groups. It can only describe a shared topic.
+"""Maps the config APIs for tenants.
 
-It can describe itself, without the sources of shared topics. Of a broker's settings, it sees the topic defaults and the
-limits for messages, groups and transactions. `super.users` shows the tenant's administrators. Loggers, client metrics
-and other tenants are not accessible.
+A tenant can describe and alter its topics and groups. It can also describe itself and selected broker settings.
+Loggers, client metrics and other tenants are not accessible.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ from moldau.core.server.tenants.partial_requests import rejecting
 from moldau.core.server.tenants.scope import STRING_BYTES_MAX, TenantScope
 from moldau.security.tenants.settings import SHARE, TENANT_RESOURCE
 
-# A list of what is shown, so that a new setting is hidden until it is added here.
+# The broker settings that tenants see. A new setting stays hidden until it is added here.
 BROKER_SETTINGS = frozenset(
     """
     node.id broker.id broker.rack auto.create.topics.enable delete.topic.enable num.partitions
@@ -70,6 +69,11 @@ LISTED = depending_on("resource_type", {**_NAMES, ResourceType.BROKER: PLAIN, TE
 
 
 def _only(results: str, row: type[Any], is_open: Callable[[TenantScope, Any], bool]) -> Step:
+    """Return a step that rejects the config resources for which `is_open` is false.
+
+    `results` names the response's result list, and `row` is the type of its entries.
+    """
+
     def rejection(scope: TenantScope, resource: Any) -> Any:
         if is_open(scope, resource):
             return None
@@ -90,24 +94,30 @@ def _is_describable(scope: TenantScope, resource: Any) -> bool:
 
 
 def _describe(scope: TenantScope, request: DescribeConfigsRequest, serve: Serve) -> Any:
+    """Serve a tenant's DescribeConfigs, and hide the settings that it may not see."""
+
     def own(answer: DescribeConfigsResponse) -> DescribeConfigsResponse:
-        return changed(answer, results=[_own_result(scope, each) for each in answer.results])
+        return changed(answer, results=[_own_result(scope, result) for result in answer.results])
 
     return then(scope, serve(request), own)
 
 
 def _own_result(scope: TenantScope, result: DescribeConfigsResult) -> DescribeConfigsResult:
+    """Reduce the described settings of a broker or tenant to what the tenant may see."""
     if result.resource_type == ResourceType.BROKER:
-        configs = [own for each in result.configs if (own := _own_broker_setting(scope, each)) is not None]
+        configs = [shown for entry in result.configs if (shown := _own_broker_setting(scope, entry)) is not None]
     elif result.resource_type == TENANT_RESOURCE:
-        configs = [_own_tenant_setting(each) for each in result.configs]
+        configs = [_own_tenant_setting(entry) for entry in result.configs]
     else:
         return result
     return changed(result, configs=configs)
 
 
 def _own_broker_setting(scope: TenantScope, entry: ConfigEntry) -> ConfigEntry | None:
-    """The authorizer's settings are shown as they apply inside the tenant, so that tools can explain its decisions."""
+    """Return a broker setting as a tenant sees it, or None if it is hidden.
+
+    Authorizer settings show the values that apply inside the tenant, so that tools can explain ACL decisions.
+    """
     if entry.name in BROKER_SETTINGS:
         return changed(entry, read_only=True)
     if entry.name == DAMAGED_REPLICAS:
@@ -122,18 +132,18 @@ def _own_broker_setting(scope: TenantScope, entry: ConfigEntry) -> ConfigEntry |
 
 
 def _own_tenant_setting(entry: ConfigEntry) -> ConfigEntry:
-    """The source of a shared topic is a name of another tenant."""
+    """Return a tenant's setting as read-only, hiding a shared topic's source, which names another tenant."""
     if entry.name.startswith(SHARE):
         return changed(entry, read_only=True, value=None, is_sensitive=True)
     return changed(entry, read_only=True)
 
 
 def _own_damage(scope: TenantScope, entry: ConfigEntry) -> ConfigEntry:
-    """The reasons name files of the broker, so they are left to its operator."""
+    """Reduce the list of damaged replicas to the tenant's topics, without the reasons, which name files."""
     damaged = [
-        {"topic": name, "partition": each["partition"], "reason": "damaged; the cluster's operator can see why"}
-        for each in json.loads(entry.value or "[]")
-        if (name := scope.own_topic(each["topic"])) is not None
+        {"topic": name, "partition": replica["partition"], "reason": "damaged; the cluster's operator can see why"}
+        for replica in json.loads(entry.value or "[]")
+        if (name := scope.own_topic(replica["topic"])) is not None
     ]
     while len(value := json.dumps(damaged)) > STRING_BYTES_MAX:
         del damaged[len(damaged) // 2 :]

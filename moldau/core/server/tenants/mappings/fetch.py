@@ -1,8 +1,10 @@
-"""Fetch. Requests are mapped in place, and responses only as they are encoded.
+"""Maps Fetch for tenants. Requests are mapped in place, and responses only when they are encoded.
 
-Sessions, quotas and counters therefore see stored names, and a fetch that waited is checked against the shares of that
-moment. Topic ids pass unchanged, because sessions keep them: the authorizer denies a foreign one, and the response
-reports it as unknown.
+Sessions, quotas and counters therefore see stored names. A fetch that has waited is checked against the topics that are
+shared when it responds.
+
+Topic ids pass unchanged, because sessions keep them. The authorizer denies another owner's topic id, and the response
+reports that id as unknown.
 """
 
 from __future__ import annotations
@@ -25,6 +27,7 @@ DENIED = ErrorCode.TOPIC_AUTHORIZATION_FAILED
 
 
 def _map_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> None:
+    """Make a tenant's Fetch endpoint map topic names in place and reject fetches as a follower."""
     api, by_id = endpoint.api, endpoint.version >= TOPIC_IDS_SINCE
 
     def fetch(ctx: RequestContext, request: FetchRequest, version: int) -> Any:
@@ -46,13 +49,14 @@ def _map_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> 
 
 
 def _encode_by_id(endpoint: ApiEndpoint, view: TenantView) -> None:
+    """Wrap the Fetch encoder so that topic ids which the tenant may not see are reported as unknown."""
     encode, metadata, prefix = endpoint.encode_chunks, view.services.controller.writer, view.tenant.prefix
 
     def checked(answer: FetchResponse) -> list[Any]:
         for topic in answer.responses:
             known = metadata.image.topics_by_id.get(topic.topic_id)
             if known is None:
-                # A session remembers the name of a deleted topic, and is denied a foreign one.
+                # The topic was deleted. If access is still denied by its remembered name, it may be another owner's.
                 visible = not any(part.error_code == DENIED for part in topic.partitions)
             else:
                 visible = known.name.startswith(prefix) or known.name in view.tenant.aliases
@@ -64,6 +68,7 @@ def _encode_by_id(endpoint: ApiEndpoint, view: TenantView) -> None:
 
 
 def _encode_by_name(endpoint: ApiEndpoint, view: TenantView) -> None:
+    """Replace the Fetch encoder by one that first converts stored topic names to the tenant's names."""
     encode = codec.chunk_encoder(FetchResponse, endpoint.version)
 
     def renamed(answer: FetchResponse) -> list[Any]:
@@ -104,7 +109,7 @@ def _fail(answer: FetchResponse, topic: FetchableTopicResponse, code: ErrorCode)
 
 
 def _start_over(answer: FetchResponse) -> FetchResponse:
-    """The error after which a client closes its session and names all partitions again."""
+    """Drop a Fetch response, and return the error that makes the client start a new session."""
     for topic in answer.responses:
         _release(topic)
     return FetchResponse(error_code=ErrorCode.INVALID_FETCH_SESSION_EPOCH)

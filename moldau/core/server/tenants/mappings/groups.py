@@ -1,6 +1,6 @@
-"""Groups of both protocols, and their offsets.
+"""Maps the APIs of classic and KIP-848 groups, and of their offsets, for tenants.
 
-The consumer protocol's bytes and regular expressions pass unchanged. The coordinator reads them in the names of the
+Consumer protocol bytes and regular expressions pass unchanged. The coordinator interprets them with the names of the
 tenant that owns the group: see `moldau.core.coordinators.group.tenant_topics`.
 """
 
@@ -35,19 +35,25 @@ MEMBER = "member_id group_instance_id"
 
 
 def _stored_subscription(scope: TenantScope, name: str, _holder: Any) -> str:
-    """An alias is stored unresolved, because a subscription outlasts changes to the shares."""
+    """Map a subscribed topic name to its stored form.
+
+    The alias of a shared topic is only prefixed and not resolved, because it may later point to another topic.
+    """
     return scope.tenant.stored_name(name) if name in scope.tenant.shares else scope.stored_topic(name)
 
 
 def _own_group_text(scope: TenantScope, text: str, row: Any) -> str:
-    """A group id may contain any character, so it is replaced as a whole."""
+    """Rewrite an error message about a group for a tenant.
+
+    A group id may contain any character, so its prefix is removed directly instead of word by word.
+    """
     if text.startswith(f"Group {row.group_id} "):
         return text.replace(scope.tenant.prefix, "", 1)
     return scope.own_text(text)
 
 
 def _own_heartbeat_text(scope: TenantScope, text: str, _holder: Any) -> str:
-    """An invalid regular expression is quoted as the client sent it."""
+    """Rewrite a heartbeat's error message for a tenant, unless it quotes the client's regular expression."""
     return text if text.startswith("SubscribedTopicRegex ") else scope.own_text(text)
 
 
@@ -55,28 +61,32 @@ GROUP_TEXT = FieldKind(TEXT.inward, _own_group_text)
 SUBSCRIPTION = FieldKind(_stored_subscription, TOPIC.outward)
 
 
-# With the prefix an empty group id would be valid. As in Kafka, offsets may be committed and fetched for it.
+# As in Kafka, OffsetCommit and OffsetFetch accept an empty group id, so they do not use these checks.
 
 
 def _reject_empty_id(scope: TenantScope, request: Any, serve: Serve) -> Any:
+    """Reject an empty group id, which the tenant's prefix would make valid."""
     if request.group_id:
         return serve(request)
     return rejection(APIS[schema_of(type(request)).key], request, scope.version, ErrorCode.INVALID_GROUP_ID)
 
 
 def _reject_empty_join(scope: TenantScope, request: JoinGroupRequest, serve: Serve) -> Any:
+    """Reject a JoinGroup with an empty group id, which the tenant's prefix would make valid."""
     if request.group_id:
         return serve(request)
     return join_response(JoinResult(error=ErrorCode.INVALID_GROUP_ID, member_id=request.member_id), scope.version)
 
 
 def reject_blank_id(_scope: TenantScope, request: Any, serve: Serve) -> Any:
+    """Reject a blank group id, which the tenant's prefix would make valid."""
     if request.group_id.strip():
         return serve(request)
     raise KafkaError(ErrorCode.INVALID_REQUEST, "GroupId can't be empty.")
 
 
 def _undescribable(_scope: TenantScope, group_id: str) -> DescribedGroup | None:
+    """Return the error result for an empty group id, or None for any other id."""
     return None if group_id else DescribedGroup(ErrorCode.INVALID_GROUP_ID, None, group_id)
 
 

@@ -1,4 +1,4 @@
-"""Metadata and DescribeTopicPartitions. A request for all topics becomes one for the tenant's topics."""
+"""Maps Metadata and DescribeTopicPartitions for tenants. "All topics" means all of the tenant's topics."""
 
 from __future__ import annotations
 
@@ -28,13 +28,16 @@ from moldau.security.acl import AclOperation
 
 
 def _describable(scope: TenantScope) -> list[str]:
-    """The tenant's names of the topics that the client may describe, in order."""
-    ask, own = AccessCheck(scope.ctx), scope.tenant.own_topic
-    return sorted(own(name) or "" for name in scope.view.topics() if ask.topic(AclOperation.DESCRIBE, name))
+    """Return the sorted names, as the tenant sees them, of the topics that the client may describe."""
+    ask, own_topic = AccessCheck(scope.ctx), scope.tenant.own_topic
+    return sorted(own_topic(name) or "" for name in scope.view.topics() if ask.topic(AclOperation.DESCRIBE, name))
 
 
 def _cached_metadata(scope: TenantScope, request: MetadataRequest, serve: Serve) -> Any:
-    """Responses are cached in the tenant's names. One with an error is not: it may be audited, or create a topic."""
+    """Serve a tenant's Metadata request, and cache the mapped response.
+
+    A response with an error is not cached, because the next such request may need auditing or create a topic.
+    """
     ctx, version, topics = scope.ctx, scope.version, request.topics or []
     asks_for_all = request.topics is None or (version == 0 and not topics)
     if len(topics) > CACHED_TOPICS_MAX:
@@ -56,12 +59,18 @@ def _cached_metadata(scope: TenantScope, request: MetadataRequest, serve: Serve)
 
 
 def _all_topics(scope: TenantScope, request: MetadataRequest, serve: Serve) -> Any:
-    """In version 0 an empty list means all topics again; the mapping removes those of others."""
+    """Serve a request for all topics as a request for the tenant's topics.
+
+    In v0 an empty list still means all topics, but the response mapping then removes other owners' topics.
+    """
     return serve(changed(request, topics=[MetadataRequestTopic(ZERO_UUID, name) for name in _describable(scope)]))
 
 
 def _pages_in_own_order(scope: TenantScope, request: DescribeTopicPartitionsRequest, serve: Serve) -> Any:
-    """Topics and cursors follow the order of the tenant's names, which for shared topics is not the stored one."""
+    """Serve one page of DescribeTopicPartitions, sorted by the tenant's topic names.
+
+    The handler sorts by stored names, which gives a different order for shared topics.
+    """
     cursor, asked = request.cursor, {topic.name for topic in request.topics}
     if cursor is not None and (cursor.partition_index < 0 or (asked and cursor.topic_name not in asked)):
         return serve(request)  # the handler rejects the invalid cursor

@@ -1,7 +1,8 @@
-"""Produce. A request to existing topics of the tenant is mapped in place, without a second pending response.
+"""Maps Produce for tenants. A request to the tenant's existing topics is mapped in place, for speed.
 
-The response to a single batch is encoded with the name that the client sent. Other responses have all their topics
-when the handler returns, even if they wait. Error texts can be added later, so they are mapped by the encoder.
+The response to a single batch is encoded with the name that the client sent. Other responses already list all their
+topics when the handler returns, so they are renamed at once, even if they still wait. Error messages can be added
+later, so the encoder maps them.
 """
 
 from __future__ import annotations
@@ -26,12 +27,15 @@ TEXT_AT_ENCODING = FieldKind(unchanged, unchanged)
 
 
 def _map_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> None:
+    """Install a Produce fast path that adds the tenant's prefix in place, for its own existing topics."""
     general, prefix, by_id = endpoint.handle, view.tenant.prefix, endpoint.version >= IDS_SINCE
-    # The tenant's own topics: stored names by name, or empty ones by id. The endpoint is replaced when shares change.
+    # Maps the tenant's topic names to stored names, and its topic ids to "". A change of the shared topics replaces the
+    # endpoint, and with it this cache.
     known: dict[str | bytes, str] = {}
     unguarded, services = AFTER_FAST_PATH.get(handler, handler), view.services
 
     def learn(name: str, topic_id: bytes) -> str | None:
+        """Cache and return a topic's stored name ("" by id), or None if the tenant owns no such topic."""
         image = view.services.controller.image
         topic = image.topics_by_id.get(topic_id) if by_id else image.topics_by_name.get(stored_topic(view.tenant, name))
         if topic is None or not topic.name.startswith(prefix):
@@ -42,13 +46,14 @@ def _map_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> 
         return stored
 
     def produce(ctx: RequestContext, request: Any, version: int) -> Any:
+        """Handle a tenant's Produce by prefixing its names in place, or fall back to the general mapping."""
         if type(request) is SingleBatchProduce:
             name = request.topic
             stored = known.get(name or request.key)
             if stored is None and (stored := learn(name, request.key)) is None:
                 return general(ctx, request.whole(), version)
             request.topic = stored
-            # The guard's check of its cached permissions, without its two calls: that pays for this function.
+            # Repeat the guard's check of cached permissions inline. The two saved calls offset the cost of the mapping.
             writable, records = ctx.writable, request.records
             if (
                 writable is not None
@@ -66,7 +71,7 @@ def _map_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> 
             if isinstance(answer, DelayedProduce):
                 answer.response.responses[0].name = name
                 return answer
-            return then(TenantScope(ctx, view, ProduceRequest(), version), answer, lambda given: _named(given, name))
+            return then(TenantScope(ctx, view, ProduceRequest(), version), answer, lambda result: _named(result, name))
         topics, transactional_id = request.topic_data, request.transactional_id
         for topic in topics:
             if (topic.name or topic.topic_id) not in known and learn(topic.name, topic.topic_id) is None:
@@ -98,7 +103,7 @@ def _map_in_place(endpoint: ApiEndpoint, view: TenantView, handler: Handler) -> 
 
 
 def _named(answer: Any, name: str) -> Any:
-    """The response to a single batch, which has either name."""
+    """Set the topic name in a single-batch response to the name that the client sent."""
     if type(answer) is ProduceResponse:
         for topic in answer.responses:
             topic.name = name
@@ -106,6 +111,7 @@ def _named(answer: Any, name: str) -> Any:
 
 
 def _map_texts(endpoint: ApiEndpoint, view: TenantView) -> None:
+    """Wrap the Produce encoder so that error messages use the tenant's own names."""
     encode = endpoint.encode
     assert encode is not None
 
@@ -113,11 +119,11 @@ def _map_texts(endpoint: ApiEndpoint, view: TenantView) -> None:
         for topic in answer.responses:
             for part in topic.partition_responses:
                 if part.error_code:
-                    own = ErrorTexts(view.tenant, view.services.controller.image, None).own
-                    part.error_message = part.error_message and own(part.error_message)
+                    rewrite = ErrorTexts(view.tenant, view.services.controller.image, None).own
+                    part.error_message = part.error_message and rewrite(part.error_message)
                     for error in part.record_errors:
                         text = error.batch_index_error_message
-                        error.batch_index_error_message = text and own(text)
+                        error.batch_index_error_message = text and rewrite(text)
         return encode(answer)
 
     endpoint.encode = with_own_texts

@@ -1,6 +1,6 @@
-"""Client quotas. `moldau.core.metadata.security.tenant_quotas` has their stored form.
+"""Maps the client quota APIs for tenants. `moldau.core.metadata.security.tenant_quotas` has the stored form.
 
-An entity can gain a part when it is stored, so it is mapped as a whole by steps, not by the kinds of its fields.
+A stored entity can have one more part than the tenant's entity, so entities are mapped as a whole instead of by field.
 """
 
 from __future__ import annotations
@@ -35,11 +35,13 @@ def _names(entry: Any) -> Names:
 
 
 def _with_entity(entry: Any, names: Names, part: type[Any]) -> Any:
-    return changed(entry, entity=[part(*each) for each in parts_of(frozenset(names.items()))])
+    """Return a copy of a quota entry whose entity is built from `names`, with parts of type `part`."""
+    return changed(entry, entity=[part(*pair) for pair in parts_of(frozenset(names.items()))])
 
 
 def _describe(scope: TenantScope, request: DescribeClientQuotasRequest, serve: Serve) -> Any:
-    components = [(each.entity_type, each.match_type, each.match) for each in request.components]
+    """Describe a tenant's quotas: fetch all user quotas, map them, and then apply the client's filter."""
+    components = [(part.entity_type, part.match_type, part.match) for part in request.components]
     wanted = quota_filter(components, strict=request.strict)
     if isinstance(wanted, Refusal):
         return serve(request)  # the handler rejects it
@@ -58,6 +60,7 @@ def _describe(scope: TenantScope, request: DescribeClientQuotasRequest, serve: S
 
 
 def _unstorable(scope: TenantScope, entry: Any) -> AlterResponseEntryData | None:
+    """Return the error for a quota entry that a tenant may not set, or None if it is acceptable."""
     names = _names(entry)
     user = names.get(USER) or ""
     if IP in names:
@@ -72,6 +75,7 @@ def _unstorable(scope: TenantScope, entry: Any) -> AlterResponseEntryData | None
 
 
 def _alter(scope: TenantScope, request: AlterClientQuotasRequest, serve: Serve) -> Any:
+    """Serve a tenant's AlterClientQuotas, mapping each entity to its stored form and back."""
     tenant = scope.tenant
 
     def own_row(row: AlterResponseEntryData) -> Any:
@@ -85,7 +89,7 @@ def _alter(scope: TenantScope, request: AlterClientQuotasRequest, serve: Serve) 
     def own(answer: AlterClientQuotasResponse) -> AlterClientQuotasResponse:
         return changed(answer, entries=[own_row(row) for row in answer.entries])
 
-    entries = [_with_entity(each, stored_entity(tenant, _names(each)), AlterEntityData) for each in request.entries]
+    entries = [_with_entity(entry, stored_entity(tenant, _names(entry)), AlterEntityData) for entry in request.entries]
     return then(scope, serve(changed(request, entries=entries)), own)
 
 

@@ -1,4 +1,4 @@
-"""Share groups. Only brokers may use the share coordinator's APIs.
+"""Maps the share group APIs for tenants, and rejects the share coordinator's APIs, which are for brokers.
 
 The topic ids of a share session pass unchanged, because a topic can be shared or revoked while the session lasts. Each
 use is authorized, and reports a foreign id as unknown: see `moldau.core.server.authorization.handler_checks`.
@@ -27,18 +27,19 @@ from moldau.core.server.tenants.scope import TenantScope
 
 
 def _reject_empty_id(_scope: TenantScope, request: Any, serve: Serve) -> Any:
-    """With the prefix it would be valid."""
+    """Reject an empty group id, which the tenant's prefix would make valid."""
     if not request.group_id:
         raise KafkaError(INVALID_GROUP_ID.code, INVALID_GROUP_ID.message)
     return serve(request)
 
 
 def _undescribable(_scope: TenantScope, group_id: str) -> DescribedGroup | None:
+    """Return the error result for an empty group id, or None for any other id."""
     return None if group_id else DescribedGroup(ErrorCode.INVALID_GROUP_ID, None, group_id)
 
 
 def _within_fetch_rate(scope: TenantScope, request: ShareFetchRequest, serve: Serve) -> Any:
-    """Here, where it costs other requests nothing."""
+    """Cap a ShareFetch to the tenant's fetch rate. Doing it here adds no cost to other requests."""
     if scope.ctx.account is not None:
         limit_share_fetch(scope.ctx.account, request)
     return serve(request)

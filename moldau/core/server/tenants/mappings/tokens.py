@@ -1,9 +1,6 @@
-"""The owners, renewers and requesters of a tenant's delegation tokens are the tenant's users.
+"""Maps the delegation token APIs for tenants.
 
-A token that an operator created for such a user is listed without the names of principals outside the tenant.
-
-Implementation:
-Token ids are random and not mapped.
+Owners, renewers and requesters are mapped as users of the tenant. Token ids are random, so they are not mapped.
 """
 
 from __future__ import annotations
@@ -31,9 +28,12 @@ REQUESTER = FieldKind(USER.inward, lambda scope, name, _: scope.tenant.own_user(
 
 
 def _reject_invalid_types(_scope: TenantScope, request: CreateDelegationTokenRequest, serve: Serve) -> Any:
-    """A principal is split at its first colon, so a type with a colon would put text before the tenant's name."""
-    types = [request.owner_principal_type or "", *(each.principal_type for each in request.renewers)]
-    if any(":" in each for each in types):
+    """Reject a principal type that contains a colon.
+
+    A principal is split at its first colon, so such a type could put text in front of the tenant's name.
+    """
+    types = [request.owner_principal_type or "", *(renewer.principal_type for renewer in request.renewers)]
+    if any(":" in kind for kind in types):
         return refused(CreateDelegationTokenResponse(), ErrorCode.INVALID_PRINCIPAL_TYPE)
     return serve(request)
 

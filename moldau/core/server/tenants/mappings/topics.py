@@ -1,6 +1,7 @@
-"""Creating and deleting topics, and the requests about their partitions other than Produce and Fetch.
+"""Maps the topic and partition APIs for tenants, other than Produce, Fetch and Metadata.
 
-The authorizer denies changes to a shared topic. Creation and deletion are rejected here already, with the reason.
+The authorizer denies changes to a topic that another tenant has shared. Creation and deletion are rejected here first,
+so that the error can give the reason.
 """
 
 from __future__ import annotations
@@ -31,18 +32,20 @@ READ_ONLY = "Topic '{}' is shared by another tenant and can only be read."
 
 
 def _create_unless_shared(scope: TenantScope, request: CreateTopicsRequest, serve: Serve) -> Any:
+    """Serve a tenant's CreateTopics, rejecting the names of topics that another tenant shares with it."""
     shares = scope.tenant.shares
     shared = dict.fromkeys(topic.name for topic in request.topics if topic.name in shares)
     if not shared:
         return serve(request)
     code = ErrorCode.TOPIC_ALREADY_EXISTS
     rows = [CreatableTopicResult(name, error_code=code, error_message=READ_ONLY.format(name)) for name in shared]
-    own = [topic for topic in request.topics if topic.name not in shares]
-    answer = serve(changed(request, topics=own)) if own else CreateTopicsResponse()
-    return then(scope, answer, lambda given: changed(given, topics=given.topics + rows))
+    allowed = [topic for topic in request.topics if topic.name not in shares]
+    answer = serve(changed(request, topics=allowed)) if allowed else CreateTopicsResponse()
+    return then(scope, answer, lambda response: changed(response, topics=response.topics + rows))
 
 
 def _delete_unless_shared(scope: TenantScope, request: DeleteTopicsRequest, serve: Serve) -> Any:
+    """Serve a tenant's DeleteTopics, rejecting the topics that another tenant shares with it."""
     tenant, by_id = scope.tenant, scope.ctx.image.topics_by_id
     rows: list[DeletableTopicResult] = []
 
@@ -61,11 +64,11 @@ def _delete_unless_shared(scope: TenantScope, request: DeleteTopicsRequest, serv
     if not rows:
         return serve(request)
     answer = serve(changed(request, topics=topics, topic_names=names)) if topics or names else DeleteTopicsResponse()
-    return then(scope, answer, lambda given: changed(given, responses=given.responses + rows))
+    return then(scope, answer, lambda response: changed(response, responses=response.responses + rows))
 
 
 def _as_consumer(_scope: TenantScope, request: Any, serve: Serve) -> Any:
-    """A broker's replica id would show offsets that are not committed yet."""
+    """Serve a request with a consumer's replica id, because a broker's id reveals uncommitted offsets."""
     return serve(changed(request, replica_id=CONSUMER) if request.replica_id >= 0 else request)
 
 

@@ -1,7 +1,8 @@
-"""Coordinator lookups and transactions.
+"""Maps FindCoordinator and the transaction APIs for tenants.
 
-Producer ids are not mapped. A coordinator accepts one only with the transactional id that it was issued to, and all
-other producer state belongs to a partition, so another tenant's id has no effect beyond the sender's own topics.
+Producer ids need no mapping. A coordinator accepts a producer id only together with its transactional id, and all other
+producer state belongs to a partition. Using another tenant's producer id therefore affects only the sender's own
+topics.
 """
 
 from __future__ import annotations
@@ -25,13 +26,14 @@ from moldau.core.server.tenants.scope import TenantScope
 
 
 def _reject_empty_id(_scope: TenantScope, request: InitProducerIdRequest, serve: Serve) -> Any:
-    """With the prefix it would be valid."""
+    """Reject an empty transactional id, which the tenant's prefix would make valid."""
     if request.transactional_id == "":
         return InitProducerIdResponse(error_code=ErrorCode.INVALID_REQUEST, producer_epoch=-1)
     return serve(request)
 
 
 def _reject_empty_group(_scope: TenantScope, request: TxnOffsetCommitRequest, serve: Serve) -> Any:
+    """Reject an empty group id, which the tenant's prefix would make valid."""
     if request.group_id:
         return serve(request)
     answer = TxnOffsetCommitResponse()
@@ -40,7 +42,7 @@ def _reject_empty_group(_scope: TenantScope, request: TxnOffsetCommitRequest, se
 
 
 def _match_own_ids(scope: TenantScope, request: ListTransactionsRequest, serve: Serve) -> Any:
-    """The pattern applies to the ids without their prefix."""
+    """Serve ListTransactions, matching the client's pattern against the ids without the tenant's prefix."""
     pattern = request.transactional_id_pattern
     if not pattern:
         return serve(request)

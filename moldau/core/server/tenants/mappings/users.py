@@ -1,4 +1,4 @@
-"""SCRAM users. A tenant's `alice` is stored, and logs in, as `red/alice`."""
+"""Maps the SCRAM user APIs for tenants. User `alice` of tenant `red` is stored and logs in as `red/alice`."""
 
 from __future__ import annotations
 
