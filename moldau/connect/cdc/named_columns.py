@@ -1,11 +1,9 @@
-"""The task stops when a migration takes a column out of a setting that hides it or makes it a key.
+"""Stops the task when a migration makes a column escape a setting that names it.
 
-So add the new name to the setting before you rename such a column. Do the same before you rename the table of a hidden
-column, or detach one of its partitions. The task also stops if a table is swapped for one that lacks a hidden column
-and has a new one, or if a hidden column becomes a part of the primary key.
+Masks, exclusions and `message.key.columns` select columns by name. After a column or its table is renamed, such a
+setting may no longer match. Hidden values would then be published, or different rows would get the same key.
 
-Exclude the temporary tables of tools such as gh-ost. Only `column.include.list` hides values that are copied to another
-column or table.
+A column is called *hidden* here if a setting masks, truncates or excludes it.
 """
 
 from __future__ import annotations
@@ -26,10 +24,12 @@ _ADD_NAME = "Add the new name to that setting, and keep the old one until the co
 def require_current_names(
     connector: CaptureSource, table: TableId, steps: Mapping[str, str | None], key: Sequence[str]
 ) -> None:
-    """Check the settings before any record has a table's new columns.
+    """Check that the settings still cover a table's columns after some were renamed or dropped.
+
+    Call this before any record has the new columns.
 
     Args:
-        connector: Has the settings.
+        connector: The connector with the settings.
         table: The altered table.
         steps: The new name of each renamed column, and None for each dropped one.
         key: The columns of the records' keys from now on.
@@ -58,7 +58,10 @@ def require_current_names(
 
 
 def require_no_successor(connector: CaptureSource, table: TableId, before: Set[str], after: Set[str]) -> None:
-    """Raise ConfigError if a hidden column is gone and another has come, where no rename would have been seen."""
+    """Raise ConfigError if a masked or excluded column has disappeared, and an unprotected column has appeared.
+
+    The new column may hold the same values. This check is for cases in which the log would not show a rename.
+    """
     for old, new in product(sorted(before - after), sorted(after - before)):
         if setting := uncovered(connector, f"{table}.{old}", f"{table}.{new}"):
             raise ConfigError(
@@ -68,7 +71,10 @@ def require_no_successor(connector: CaptureSource, table: TableId, before: Set[s
 
 
 def require_no_hidden_key(connector: CaptureSource, table: TableId, added: Iterable[str]) -> None:
-    """Raise ConfigError if the columns that a key has gained include a hidden one, unless the user has chosen it."""
+    """Raise ConfigError if a masked or excluded column was added to the key, because keys are never masked.
+
+    A column that the user has named in `message.key.columns` is allowed.
+    """
     for column in added:
         name = f"{table}.{column}"
         is_masked = any(rule.hides and rule.columns.match(name) for rule in connector.masks)
@@ -82,7 +88,7 @@ def require_no_hidden_key(connector: CaptureSource, table: TableId, added: Itera
 def require_hidden(connector: CaptureSource, old: str, new: str) -> None:
     """Raise ConfigError if the settings hide a column under its old name, but not under its new one.
 
-    Both have the form SCHEMA.TABLE.COLUMN, so it may be the table that was renamed.
+    Both names have the form SCHEMA.TABLE.COLUMN, so the check also covers a renamed table.
     """
     if setting := uncovered(connector, old, new):
         raise ConfigError(
@@ -92,13 +98,14 @@ def require_hidden(connector: CaptureSource, old: str, new: str) -> None:
 
 
 def uncovered(connector: CaptureSource, name: str, other: str) -> str | None:
-    """Return the setting that hides a column under one name, if nothing hides it under the other."""
+    """Return the setting that hides the column `name`, if no setting hides the column `other`. Else return None."""
     is_shown = connector.columns.match(other) and not _hidden_by(connector, other)
     return _hidden_by(connector, name) if is_shown else None
 
 
 def _hidden_by(connector: CaptureSource, name: str) -> str | None:
+    """Return the name of the setting that excludes or masks a column, or None."""
     if connector.columns.exclude.match(name):
         return "column.exclude.list"
-    # The whole name of such a setting may have a salt.
+    # Do not show a mask's full name, because it may contain a salt.
     return "column.mask.* or column.truncate.*" if any(rule.columns.match(name) for rule in connector.masks) else None

@@ -1,4 +1,4 @@
-"""The names of tables, topics and schemas, and the lists of regular expressions that select them."""
+"""Builds the names of tables, topics and schemas, and matches names against lists of regular expressions."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from typing import NamedTuple
 
 from moldau.core.base.java_regex import compile_java
 
-# A comma inside braces is a quantifier's, and one after a backslash is literal.
+# A comma inside braces belongs to a quantifier, and a comma after a backslash is literal.
 _SEPARATOR = re.compile(r"(?<!\\),(?![0-9]*\})")
 _NOT_IN_TOPIC = re.compile(r"[^a-zA-Z0-9._-]")
 
 
 class TableId(NamedTuple):
-    """`namespace` is PostgreSQL's schema or MySQL's database."""
+    """A table's qualified name. `namespace` is the schema in PostgreSQL, and the database in MySQL."""
 
     namespace: str
     name: str
@@ -24,10 +24,10 @@ class TableId(NamedTuple):
 
 
 class Patterns:
-    """Comma-separated regular expressions. Each must match a whole name, in any case."""
+    """A comma-separated list of regular expressions. Each must match a whole name, ignoring case."""
 
     def __init__(self, listed: str | Iterable[str] | None) -> None:
-        """Raises ValueError."""
+        """Compile the patterns. Raise ValueError if a pattern is invalid."""
         parts = _SEPARATOR.split(listed) if isinstance(listed, str) else listed or ()
         sources = filter(None, map(str.strip, parts))
         self._patterns = {source: compile_java(source, ignore_case=True, unicode=True) for source in sources}
@@ -39,7 +39,7 @@ class Patterns:
         return any(pattern.fullmatch(name) for pattern in self._patterns.values())
 
     def spells_out(self, name: str) -> bool:
-        """Whether a pattern matches a dotted name, and ends with its last part rather than a wildcard."""
+        """Return whether a pattern matches a dotted name and gives its last part literally, not by a wildcard."""
         last = name.rpartition(".")[2].lower()
         return any(
             pattern.fullmatch(name) and source.removesuffix(r"\E").lower().endswith(last)
@@ -58,7 +58,10 @@ class Selection(NamedTuple):
 
 
 def in_sequence(steps: Mapping[str, str | None], spare: str) -> Iterator[tuple[str, str | None]]:
-    """Order simultaneous renames and drops of columns so that each new name is free. A swap goes through `spare`."""
+    """Yield simultaneous renames and drops of columns in an order in which each new name is free.
+
+    If columns swap their names, one of them temporarily gets the name `spare`.
+    """
     waiting = dict(steps)
     while waiting:
         old = next((old for old, new in waiting.items() if new not in waiting), None)
@@ -71,12 +74,12 @@ def in_sequence(steps: Mapping[str, str | None], spare: str) -> Iterator[tuple[s
 
 
 def topic_name(name: str) -> str:
-    """`name` with an underscore for each character that Kafka does not allow."""
+    """Replace each character that Kafka does not allow in a topic name with an underscore."""
     return _NOT_IN_TOPIC.sub("_", name)
 
 
 def adjusted(name: str, mode: str, *, is_field: bool = False) -> str:
-    """A schema's or field's name under `schema.name.adjustment.mode` or `field.name.adjustment.mode`."""
+    """Make a schema's or field's name valid for Avro, in the adjustment mode "none", "avro" or "avro_unicode"."""
     if mode == "none":
         return name
     if is_field and mode == "avro" and name[:1].isdigit():
@@ -87,6 +90,7 @@ def adjusted(name: str, mode: str, *, is_field: bool = False) -> str:
     return ".".join(re.sub(r"^[0-9]|[^a-zA-Z0-9]", _escaped, part) for part in parts)
 
 
-def _escaped(found: re.Match[str]) -> str:
-    units = found[0].encode("utf-16-be").hex()
+def _escaped(match: re.Match[str]) -> str:
+    """Escape the matched character as `_uXXXX`, once for each of its UTF-16 code units."""
+    units = match[0].encode("utf-16-be").hex()
     return "".join(f"_u{units[at : at + 4]}" for at in range(0, len(units), 4))

@@ -1,4 +1,4 @@
-"""Limits how often a table is read again, where any ordinary change may hide others from the log."""
+"""Limits how often a table is read again, for causes that can recur with every change, such as cascades."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from moldau.connect.records import Position
 
 
 class PacedRereads:
-    """A table is due at once, and then not before `interval_ms` after the end of that read.
+    """Holds the tables that must be read again, and keeps a pause between two reads of a table.
 
     Args:
         field: The position's field for the tables that wait.
@@ -32,11 +32,14 @@ class PacedRereads:
 
     @property
     def position(self) -> Position:
-        """To be merged into each of the connector's positions."""
+        """The waiting tables, as an entry that the connector adds to each position that it stores."""
         return {self._field: pack(sorted(self.waiting))} if self.waiting else {}
 
     def take_due(self, *, at_once: bool = False) -> list[TableId]:
-        """Return the tables to read now; all that wait if `at_once`. The caller queues them in the same position."""
+        """Remove and return the waiting tables whose pause is over, or all waiting tables with `at_once`.
+
+        The caller must queue their snapshots before it stores the next position.
+        """
         if not (self.waiting or self._reading):
             return []
         now_s = time.monotonic()

@@ -1,13 +1,6 @@
-"""Managed services have no superuser, so set a parameter of the service instead of running `ALTER SYSTEM`.
+"""Builds the messages that tell an administrator how to set up PostgreSQL for capture, or how to recover.
 
-| Service | Parameter | Replication right |
-|---|---|---|
-| RDS, Aurora | `rds.logical_replication = 1` | `GRANT rds_replication TO capture` |
-| Cloud SQL | `cloudsql.logical_decoding = on` | `ALTER ROLE capture REPLICATION` |
-| AlloyDB | `alloydb.logical_decoding = on` | `ALTER ROLE capture REPLICATION` |
-| Azure and others | `wal_level = logical` | `ALTER ROLE capture REPLICATION` |
-
-To capture from a standby (PostgreSQL 16 and later), run the statements on the primary.
+Managed services have no superuser, so the advice also names the parameters to set there in place of `ALTER SYSTEM`.
 """
 
 from __future__ import annotations
@@ -25,7 +18,7 @@ FETCH_GENERATED = "To have it fetched, see that the table has a key and that mol
 
 
 def server_setting(name: str, value: object) -> str:
-    """The statement for a setting that needs a restart."""
+    """Return the ALTER SYSTEM statement for a setting, with a comment that it needs a restart."""
     return (
         f"ALTER SYSTEM SET {name} = {value};  -- then restart PostgreSQL. "
         "On a managed service, set this parameter in its console instead"
@@ -33,12 +26,12 @@ def server_setting(name: str, value: object) -> str:
 
 
 def replication_right(quoted_user: str) -> str:
-    """The statement that lets a user read a slot."""
+    """Return the statement that allows a user to read a replication slot."""
     return f"ALTER ROLE {quoted_user} REPLICATION;  -- on RDS and Aurora: GRANT rds_replication TO {quoted_user};"
 
 
 def changes_lost(settings: PostgresSettings, why: str, *, is_slot_invalid: bool = False) -> str:
-    """The message for an offset that cannot be resumed, with the ways on."""
+    """Return the error message for an offset that cannot be resumed, including the ways to recover."""
     drop = f"run SELECT pg_drop_replication_slot('{settings.slot}'); then " if is_slot_invalid else ""
     return (
         f"{why}. The changes since the stored offset cannot be read. Set snapshot.mode=when_needed: the connector then "
@@ -48,7 +41,7 @@ def changes_lost(settings: PostgresSettings, why: str, *, is_slot_invalid: bool 
 
 
 def instructions(settings: PostgresSettings, steps: Sequence[str]) -> str:
-    """The message with these statements, each on a line of its own."""
+    """Return an error message that lists the setup statements to run, one per line."""
     listed = "".join(f"\n  {_with_block_comment(step)}" for step in steps)
     return (
         f"database {settings.database} is not set up for capture. Run this in it as a superuser, "
@@ -57,6 +50,9 @@ def instructions(settings: PostgresSettings, steps: Sequence[str]) -> str:
 
 
 def _with_block_comment(step: str) -> str:
-    """Rewrite a step's `--` comment, which would hide the later statements where a log joins the lines."""
+    """Turn a statement's `--` comment into a block comment.
+
+    If a log joins the lines of a message, a `--` comment would hide all later statements.
+    """
     statement, _, comment = step.partition(";  -- ")
     return f"{statement};  /* {comment.replace('*', ' * ')} */" if comment else step  # a name must not end the comment

@@ -1,4 +1,4 @@
-"""One run of the connector: decides at each poll between the snapshot, the stream and an incremental chunk."""
+"""Runs the PostgreSQL connector: at each poll, reads from the snapshot, the stream or an incremental snapshot."""
 
 from __future__ import annotations
 
@@ -37,11 +37,11 @@ _HIDDEN_KEY = (
     "an update may have changed a key, which its replica identity does not show. REPLICA IDENTITY FULL or DEFAULT "
     "ends these reads"
 )
-_LOOK_SOON_S = 0.05  # the statements of one migration share a look at the catalog
+_LOOK_SOON_S = 0.05  # a short delay, so that one catalog check covers all statements of a migration
 
 
 class Capture:
-    """Call `close` even if `start` fails."""
+    """One run of the PostgreSQL connector. Call `close` even if `start` fails."""
 
     def __init__(self, settings: PostgresSettings) -> None:
         self._settings = settings
@@ -55,13 +55,14 @@ class Capture:
         self._captured: list[TableId] = []
         self._confirmed = 0
         self._writers_before: int | None = None  # chunks wait for the transactions before this id
-        self._has_read_chunk = False  # in the last step, so the next one need not wait for the stream
+        self._has_read_chunk = False  # if the last step read a chunk, the next step does not wait for the stream
         self._returned: Position | None = None
         self._has_ended = False  # with `once`: everything that was in the log at the start is returned
-        self._has_taken_last_reads = False  # with `once`
+        self._has_taken_last_reads = False  # with `once`: the last re-reads of this run are queued
         self._quiet_commit_due_s = self._refresh_due_s = 0.0
 
     def start(self, position: Position | None) -> None:
+        """Connect, check the stored position and prepare the publication. Then resume, or begin anew."""
         settings = self._settings
         if settings.plugin != "pgoutput":
             logger.warning("%s uses pgoutput instead of %s; the records are the same", settings.name, settings.plugin)
@@ -88,7 +89,7 @@ class Capture:
             self._captured = self._publication.readable_tables()
         if not self._captured:
             logger.warning("%s captures no table; check table.include.list and the publication", settings.name)
-        self._pending[:] = [each for each in self._pending if each.table in self._captured]
+        self._pending[:] = [pending for pending in self._pending if pending.table in self._captured]
         if place is None:
             self._start_anew(has_started_before=position is not None)
         else:
@@ -99,10 +100,11 @@ class Capture:
         self._end = self._decoder.chunks.log_end() if settings.once and self._streams else 0
 
     def _start_anew(self, *, has_started_before: bool) -> None:
+        """Begin without an offset: create the slot if needed, and open the snapshot that `snapshot.mode` asks for."""
         settings = self._settings
         slot = self._history.usable_slot() if self._streams else None
         reads_rows = settings.snapshot_mode not in ("no_data", "never") or settings.previewing
-        self._pending += [PendingTable(each) for each in self._captured if reads_rows and settings.snapshots(each)]
+        self._pending += [PendingTable(table) for table in self._captured if reads_rows and settings.snapshots(table)]
         for table in self._captured if has_started_before else ():
             settings.history.lose_past(table)
         if slot is not None and not reads_rows:
@@ -125,6 +127,7 @@ class Capture:
             reader.close()
 
     def _resume(self, place: StreamPlace, position: Position | None, has_new_lists: bool) -> None:
+        """Continue from a stored position, and queue snapshots for tables and columns that are newly captured."""
         self._decoder = ChangeDecoder(self._context, place, position, self._announced)
         self._returned = position
         self._confirmed = place.lsn
@@ -133,7 +136,7 @@ class Capture:
                 self._settings.history.take_over()
             self._watch.cover(self._captured)
         if self._settings.snapshot_mode == "always" and not self._pending:
-            self._pending += [PendingTable(each, False) for each in self._captured if self._settings.snapshots(each)]
+            self._pending += [PendingTable(table, False) for table in self._captured if self._settings.snapshots(table)]
             self._decoder.incremental.newly_captured(self._captured)
         self._note_tables(has_new_lists)
         if not self._streams:  # chunks need the stream
@@ -143,6 +146,7 @@ class Capture:
             self._await_writers()
 
     def _consistent_reader(self, *, creates_slot: bool = False) -> tuple[Connection, int]:
+        """Open a transaction with a consistent snapshot, and return its connection and the snapshot's LSN."""
         if self._streams:
             return create_slot(self.connections, self._settings, temporary=not creates_slot)
         reader = self.connections.open()
@@ -177,13 +181,21 @@ class Capture:
                 self._pending.append(PendingTable(table))
 
     def _await_writers(self) -> None:
-        """What a running transaction wrote before its table was published is never streamed, so a chunk must see it."""
+        """Hold snapshot chunks back until the transactions that are running now have ended.
+
+        Rows that such a transaction wrote before their table was published are never streamed, so a chunk must see
+        them.
+        """
         self._history.mark()
         if not self._publication.has_all_tables:
             query = "SELECT CASE WHEN pg_is_in_recovery() THEN NULL ELSE txid_current() END"
             [(self._writers_before,)] = self._connection.execute(query).fetchall()
 
     def poll(self, wait_s: float) -> SourceBatch | None:
+        """Return the next batch, or None if there is nothing new within `wait_s`.
+
+        While the captured tables are quiet, empty batches let the stored offset follow the log.
+        """
         settings, deadline = self._settings, time.monotonic() + wait_s
         if self._has_ended:
             return None
@@ -205,12 +217,13 @@ class Capture:
                 return None
 
     def _queue_blocking(self) -> None:
-        """Take over the tables that cannot be read again in chunks."""
+        """Queue a blocking snapshot for the tables that the incremental snapshot cannot read in chunks."""
         if self._decoder.snapshot is None and (tables := self._decoder.incremental.take_blocking()):
             self._pending[:] = [pending for pending in self._pending if pending.table not in tables]
             self._pending += [PendingTable(table, False) for table in tables if table in self._captured]
 
     def _is_at_end(self) -> bool:
+        """Return whether a one-time run has finished its snapshots, and streamed the log that existed at its start."""
         decoder = self._decoder
         if not self._streams:
             return not self._pending
@@ -220,12 +233,13 @@ class Capture:
 
     def _position(self) -> Position:
         assert self._signal_topic is not None
-        own = to_position(self._decoder.place, self._pending, self._lists)
-        own |= {**self._owner, **self._history.position(self._decoder.place)}
-        own |= self._decoder.hidden_keys.position
-        return {**own, **self._watch.position, **self._decoder.incremental.position, **self._signal_topic.position}
+        fields = to_position(self._decoder.place, self._pending, self._lists)
+        fields |= {**self._owner, **self._history.position(self._decoder.place)}
+        fields |= self._decoder.hidden_keys.position
+        return {**fields, **self._watch.position, **self._decoder.incremental.position, **self._signal_topic.position}
 
     def _step(self, wait_s: float) -> list[SourceRecord]:
+        """Return the next records: from the snapshot if the stream has reached its LSN, and else from the stream."""
         decoder = self._decoder
         self._open_snapshot()
         snapshot = decoder.snapshot
@@ -257,6 +271,7 @@ class Capture:
             self._history.mark()
 
     def _refresh(self) -> None:
+        """Update the publication and the list of captured tables, and check the catalog for migrations."""
         self._refresh_due_s = time.monotonic() + self._settings.refresh_ms / 1000
         self._captured = self._publication.prepare(self._watch.oids, strict=False)
         self._warn_of_synchronous_standby()
@@ -264,7 +279,7 @@ class Capture:
         self._watch.look(self._captured, self._decoder.chunks.log_end)
 
     def _compare_tables(self) -> None:
-        """Read the tables again whose rows may have changed without events."""
+        """Queue snapshots of the tables whose rows may have changed without events."""
         decoder = self._decoder
         if decoder.has_stale_routes and self._watch.is_due(decoder.place.lsn):
             self._close_stream()
@@ -280,7 +295,10 @@ class Capture:
             self._await_writers()
 
     def _with_hidden_keys(self) -> Iterator[TableId]:
-        """The tables that are due for a read, in case a key has changed. Most never do, so this stops no job."""
+        """Yield the tables that are due to be read again, because an update may have changed a key unnoticed.
+
+        An unreadable table causes only a warning, because keys rarely change.
+        """
         if is_once := self._settings.once:
             if self._has_taken_last_reads or self._decoder.place.lsn < self._end:
                 return
@@ -295,7 +313,11 @@ class Capture:
                 yield table
 
     def _announced(self, table: TableId, lacks_key: bool) -> None:
-        """Somebody else may have published it. Without a key, rows that are streamed now would also be read later."""
+        """Refresh the captured tables if the stream is about to deliver an unknown table, or changes without their key.
+
+        Somebody else may have added the table to the publication. Its snapshot must open at once: if the table has no
+        key, rows that are streamed now and read again later would be duplicates.
+        """
         if lacks_key or (table not in self._captured and not self._publication.has_all_tables):
             self._refresh()
             self._open_snapshot()
@@ -303,7 +325,8 @@ class Capture:
                 self._decoder.snapshot.note_pending()
 
     def _read_snapshot(self, snapshot: Snapshot) -> list[SourceRecord]:
-        self._close_stream()  # it may have sent changes after the snapshot's LSN, which were not decoded
+        """Return the next records of the blocking snapshot, and close it when it is finished or outdated."""
+        self._close_stream()  # the stream may have sent changes after the snapshot's LSN, which were not decoded
         try:
             records = snapshot.read()
             if self._pending:
@@ -317,7 +340,7 @@ class Capture:
         return records or []
 
     def close_snapshot(self) -> None:
-        """End the snapshot's transaction, and with it its locks. If rows are left, the next poll opens another."""
+        """End the snapshot's transaction to release its locks. If rows remain, the next poll opens a new snapshot."""
         snapshot, self._decoder.snapshot = self._decoder.snapshot, None
         if snapshot is not None:
             self._close_stream()
@@ -341,7 +364,7 @@ class Capture:
             self._context.warn_once(warning)
 
     def _housekeeping(self) -> list[SourceRecord]:
-        """Signals, new tables, heartbeats, and the incremental snapshot."""
+        """Handle signals, catalog checks, heartbeats and the incremental snapshot, and return their records."""
         assert self._signal_topic is not None
         decoder, settings = self._decoder, self._settings
         decoder.signals += self._signal_topic.poll()
@@ -374,16 +397,18 @@ class Capture:
         return records
 
     def _apply(self, signals: list[Signal]) -> None:
+        """Carry out snapshot signals, and clear the list."""
         for signal in signals:
             if signal.type == "execute-snapshot" and signal.blocking:
-                waiting = {each.table for each in self._pending}
-                tables = [each for each in self._captured if signal.names(each) and each not in waiting]
-                self._pending += [PendingTable(each, False, signal.condition(each)) for each in tables]
+                waiting = {pending.table for pending in self._pending}
+                tables = [table for table in self._captured if signal.names(table) and table not in waiting]
+                self._pending += [PendingTable(table, False, signal.condition(table)) for table in tables]
             else:
                 self._decoder.incremental.signal(signal, self._captured)
         signals.clear()
 
     def committed(self, position: Position | None) -> None:
+        """Confirm a stored position to the server, so that it can discard the log before that position."""
         lsn = (position or {}).get("lsn_commit")
         if isinstance(lsn, int) and lsn > self._confirmed:
             self._confirmed = lsn

@@ -1,4 +1,4 @@
-"""What PostgreSQL's catalog says about tables and types."""
+"""Reads the definitions of tables and types, and the visibility of transactions, from PostgreSQL's catalog."""
 
 from __future__ import annotations
 
@@ -12,7 +12,8 @@ from moldau.connect.cdc.postgresql.connections import Connection
 from moldau.connect.cdc.postgresql.pgoutput import Relation, RelationColumn
 
 FIRST_USER_OID = 16384
-GENERATED_SINCE = 180000  # the first version that can publish generated columns, and needs those of an identity
+# The first version that can publish generated columns, and requires that for the columns of a replica identity.
+GENERATED_SINCE = 180000
 UNIQUE_INDEX = "indisunique AND indisvalid AND indpred IS NULL AND indexprs IS NULL"
 KEY_ORDER = "indisprimary DESC, indisreplident DESC, relname"  # the first unique index is the key
 
@@ -61,7 +62,7 @@ WHERE pubname = %s AND schemaname = %s AND tablename = %s
 
 
 class Type(NamedTuple):
-    """A domain has the facts of its base type."""
+    """A PostgreSQL type. A domain is described as its base type, with its own name in `declared_name`."""
 
     name: str
     modifier: int
@@ -88,7 +89,7 @@ class ColumnFacts(NamedTuple):
 
 
 class TableFacts(NamedTuple):
-    """As the table is now. Empty if it was dropped."""
+    """A table's columns and keys according to the catalog. They are empty if the table was dropped."""
 
     columns: Mapping[str, ColumnFacts]
     key: Sequence[str]  # the primary key, or else a unique index, as in Debezium
@@ -99,21 +100,21 @@ class TableFacts(NamedTuple):
 
 
 class StoredTable(NamedTuple):
-    """A table to read, with the columns and rows that the publication has of it."""
+    """A table that a snapshot reads, limited to the columns and rows that the publication includes."""
 
     relation: Relation
     facts: TableFacts
     is_partitioned: bool
     row_filter: str | None
-    partitions: Sequence[int]  # the oids of those that have rows
+    partitions: Sequence[int]  # the oids of the leaf partitions
     unsent: Sequence[str]  # the generated columns of `relation` that changes lack
 
 
 class Visibility(NamedTuple):
-    """Which transactions a query sees. The ids have 32 bits, as in the stream."""
+    """Tells which transactions a query can see. The transaction ids have 32 bits, as in the stream."""
 
-    horizon: int  # all before it have ended
-    end: int  # none from here on has
+    horizon: int  # all transactions before this id have ended
+    end: int  # no transaction from this id on has ended
     running: frozenset[int]
 
     @classmethod
@@ -127,7 +128,7 @@ class Visibility(NamedTuple):
 
 
 def is_older(xid: int, other: int) -> bool:
-    """Compare transaction ids, which wrap around at 32 bits."""
+    """Return whether the transaction `xid` is older than `other`. The ids wrap around at 32 bits."""
     return (xid - other) & 0xFFFFFFFF >= 1 << 31
 
 
@@ -142,7 +143,10 @@ def await_visible(connection: Connection, xid: int) -> bool:
 
 
 def sent_condition(connection: Connection) -> str:
-    """Return SQL for whether the changes of the `publication` have the column in a row of pg_attribute."""
+    """Return a SQL condition on pg_attribute that is true for the columns which the stream sends.
+
+    The query must pass the publication's name as the parameter `publication`.
+    """
     version = connection.info.server_version
     if version >= GENERATED_SINCE:
         return f"coalesce(({_COLUMN_LIST}), attgenerated = '' OR ({_SENDS_GENERATED}), false)"
@@ -150,25 +154,29 @@ def sent_condition(connection: Connection) -> str:
 
 
 def record_key(relation: Relation, facts: TableFacts) -> Sequence[str]:
-    """Return the table's key at the time of `relation`, which shows a primary key that is the replica identity."""
+    """Return the key columns that a table had when the stream sent `relation`.
+
+    With the default replica identity, that message marks the primary key. Otherwise the catalog's key is used.
+    """
     identity = [column.name for column in relation.columns if column.in_identity]
     return identity if relation.identity == "d" and identity and {*identity} != {*facts.key} else facts.key
 
 
 def read_type(connection: Connection, oid: int, modifier: int) -> Type | None:
-    """None if the type was dropped."""
+    """Read a type from the catalog, resolving domains and array elements. Return None if it was dropped."""
     row = connection.execute(_TYPE, [oid]).fetchone()
     if row is None:
         return None
     name, kind, base, base_modifier, element, labels = row
     if kind == "d":
-        found = read_type(connection, base, base_modifier if modifier < 0 else modifier)
-        return found and found._replace(declared_name=name)
+        base_type = read_type(connection, base, base_modifier if modifier < 0 else modifier)
+        return base_type and base_type._replace(declared_name=name)
     inner = read_type(connection, element, modifier) if element else None
     return Type(name, modifier, inner, labels if kind == "e" else None, name)
 
 
 def read_facts(connection: Connection, oid: int) -> TableFacts:
+    """Read a table's current columns, keys and replica identity from the catalog."""
     columns = {name: ColumnFacts(name, *facts) for name, *facts in connection.execute(_COLUMNS, [oid])}
     indexes = connection.execute(_UNIQUE_INDEXES, [oid]).fetchall()
     identity = next((names for _, is_identity, names, _ in indexes if is_identity), None)
@@ -181,7 +189,11 @@ def read_facts(connection: Connection, oid: int) -> TableFacts:
 def read_table(
     connection: Connection, table: TableId, publication: str, *, with_generated: bool | Collection[str] = False
 ) -> StoredTable | None:
-    """None if it does not exist. Without generated columns, all or those named, a row is as pgoutput sends it."""
+    """Describe a table for a snapshot, or return None if it does not exist.
+
+    The result has the columns that pgoutput sends. `with_generated` adds the generated columns that pgoutput leaves
+    out: either all of them, or the named columns.
+    """
     row = connection.execute(_TABLE, table).fetchone()
     if row is None:
         return None
@@ -190,7 +202,7 @@ def read_table(
     while facts != earlier:  # a column that is renamed between the queries would seem not to be published
         published, row_filter = connection.execute(_PUBLISHED_PART, [publication, *table]).fetchone() or (None, None)
         earlier, facts = facts, read_facts(connection, oid)
-    logged = {name for name, each in facts.columns.items() if not each.is_generated}
+    logged = {name for name, column in facts.columns.items() if not column.is_generated}
     if published is None:
         sent = logged
     else:  # earlier servers list generated columns although they never send them
@@ -199,8 +211,8 @@ def read_table(
     if not isinstance(with_generated, bool):
         unsent = [name for name in unsent if name in with_generated]
     columns = tuple(
-        RelationColumn(name, each.type_oid, each.modifier, identity == "f" or name in facts.row_key)
-        for name, each in facts.columns.items()
+        RelationColumn(name, column.type_oid, column.modifier, identity == "f" or name in facts.row_key)
+        for name, column in facts.columns.items()
         if name in sent or name in unsent
     )
     partitions = [leaf for (leaf,) in connection.execute(_PARTITIONS, [oid])] if is_partitioned else []
@@ -208,9 +220,10 @@ def read_table(
 
 
 def may_be_renamed(connection: Connection, table: TableId) -> bool:
-    """Whether it got another name, schema or owner after it was created.
+    """Return whether a table got another name, schema or owner after it was created.
 
-    These update the catalog's row for the table's row type, while nothing updates the one for its column `ctid`.
+    Each of these changes updates the table's row in pg_type, while nothing updates the row of its `ctid` column in
+    pg_attribute. So the two rows are compared.
     """
     query = """
     SELECT FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace JOIN pg_type t ON t.oid = reltype

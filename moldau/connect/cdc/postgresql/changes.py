@@ -1,4 +1,4 @@
-"""Turns the messages of the replication stream into records, and keeps the stream's place."""
+"""Turns the messages of PostgreSQL's replication stream into records, and tracks how far the stream is read."""
 
 from __future__ import annotations
 
@@ -43,18 +43,19 @@ from moldau.core.base.errors import ConfigError
 
 logger = logging.getLogger("moldau.connect")
 
-_RECENT_TRANSACTIONS = 2048  # more than can wait for their commits to become visible
+_RECENT_TRANSACTIONS = 2048  # more than the number of commits that can be streamed but not yet visible
 _ROUTES_UPDATED_SINCE = 150000
 _KEY_NOT_LOGGED = "its replica identity lacked columns of its key"
 _HIDDEN_KEYS = "moldau_hidden_keys"
 _OPS = {INSERT: "c", UPDATE: "u", DELETE: "d"}
 
-# Called before the first change of a captured table is decoded, with whether it lacks key columns. May set `snapshot`.
+# Called before the first change of a captured table is decoded. The flag says whether the change lacks key columns. The
+# callback may set `ChangeDecoder.snapshot`.
 Announce = Callable[[TableId, bool], None]
 
 
 class ChangeDecoder:
-    """`place` is always the place after the records that were returned."""
+    """Decodes pgoutput messages into records. `place` is always the position after the last returned record."""
 
     def __init__(
         self, context: TableContext, place: StreamPlace, position: Position | None, announce: Announce
@@ -74,8 +75,9 @@ class ChangeDecoder:
         self.snapshot: Snapshot | None = None  # the stream stops at its LSN
         self.signals: list[Signal] = []  # for the caller to take
         self.wants_status = False
-        # Older servers decide once for each session whether, and under which name, they send a table's changes. So
-        # after ATTACH or DETACH PARTITION, the stream stops where the tables are compared, and must be opened again.
+        # Before PostgreSQL 15, the server decides once per session whether it sends a table's changes, and under which
+        # name. ATTACH and DETACH PARTITION do not update that decision. The stream therefore stops at the LSN where a
+        # catalog change is evaluated, and is opened again.
         self.has_stale_routes = context.connection.info.server_version < _ROUTES_UPDATED_SINCE
         self._tables: dict[int, CapturedTable | None] = {}
         self._described: dict[int, pgoutput.Relation] = {}  # the tables to prepare at their next change
@@ -88,14 +90,15 @@ class ChangeDecoder:
         self._origin: tuple[str, int] | None = None
         self._source_parts = (b"", b"", b"")
         self._endings: dict[int, bytes] = {}
-        self._resumed: StreamPlace | None = None  # while changes come that are in the topics already
+        # The stored place, while the stream repeats changes that are in the topics.
+        self._resumed: StreamPlace | None = None
         self._live = StreamPlace(0)
-        # Debezium's offset does not say where its transaction commits, but it is before this.
+        # Debezium's offset does not say where its transaction commits, but the commit is before this LSN.
         self._takeover_end = 0 if place.is_ours else self.chunks.log_end()
         self.rewind()
 
     def rewind(self) -> None:
-        """The stream starts at `place.lsn`, so it sends the open transaction from its beginning."""
+        """Prepare for a new stream from `place.lsn`, which repeats an unfinished transaction from its beginning."""
         place = self.place
         self._resumed = place if place.commit or not place.is_ours else None
         self._live = StreamPlace(place.lsn, xid=place.xid, time_us=place.time_us, last=place.last)
@@ -105,6 +108,10 @@ class ChangeDecoder:
             self.place = self._live
 
     def decode(self, messages: Sequence[bytes]) -> list[SourceRecord]:
+        """Decode a batch of replication messages into records.
+
+        Decoding stops early at the LSN of a blocking snapshot, or where the stream must be opened again.
+        """
         records = self._context.new_batch()
         if self._context.converters:
             self._endings = {kind: ending(op.encode()) for kind, op in _OPS.items()}
@@ -136,13 +143,18 @@ class ChangeDecoder:
         return records
 
     def _stops_for_comparison(self, commit: int) -> bool:
+        """Return whether decoding must stop before this commit, so that a catalog change can be evaluated first."""
         if self.snapshot is not None or not self._context.watch.is_due(commit):
             return False
         self._advance(commit)
         return True
 
     def _encode_run(self, messages: Sequence[bytes], begin: int, records: list[SourceRecord]) -> int:
-        """Take the changes of one kind and table that need nothing of `_change`. Returns the index after them."""
+        """Encode consecutive inserts or updates of one table on the fast path, and append them to `records`.
+
+        Return the index of the first message that was not encoded. The result is `begin` if the fast path does not
+        apply.
+        """
         data = messages[begin]
         if data[TUPLE_KIND_AT] != pgoutput.NEW_ROW or self._resumed or self.snapshot or self._origin:
             return begin
@@ -167,7 +179,7 @@ class ChangeDecoder:
             self._advance(lsn)
 
     def _advance(self, lsn: int) -> None:
-        """Every commit before `lsn` has been decoded."""
+        """Advance the position, now that every commit before `lsn` is decoded. Never go past an open snapshot."""
         if self.snapshot is not None:
             lsn = min(lsn, self.snapshot.lsn)
         self._live.lsn = max(self._live.lsn, lsn)
@@ -176,10 +188,11 @@ class ChangeDecoder:
             self._end_replay()
 
     def _end_replay(self) -> None:
+        """Stop skipping changes, because the stream has passed the stored offset."""
         self._resumed, self.place = None, self._live
 
     def _is_repeated(self, lsn: int) -> bool:
-        """Count a change. Returns whether it is in the topics already."""
+        """Count a change of the current transaction, and return whether it is in the topics already."""
         live, resumed = self._live, self._resumed
         live.changes += 1
         live.change_lsn = lsn
@@ -197,6 +210,7 @@ class ChangeDecoder:
         return is_repeated
 
     def _begin(self, data: bytes) -> list[SourceRecord]:
+        """Handle a BEGIN message. Return a transaction metadata record if those are enabled."""
         lsn, commit, time_us, xid = pgoutput.read_begin(data)
         live, resumed, context = self._live, self._resumed, self._context
         live.commit, live.changes, live.change_lsn = commit, 0, lsn
@@ -218,6 +232,7 @@ class ChangeDecoder:
         return [] if self._resumed else [record]
 
     def _commit(self, data: bytes) -> list[SourceRecord]:
+        """Handle a COMMIT message. Return a transaction metadata record if those are enabled."""
         live, transactions = self._live, self._context.transactions
         (end,) = pgoutput.read_commit(data)
         if self._deferrable.tables:
@@ -244,12 +259,20 @@ class ChangeDecoder:
         return []
 
     def _describe(self, relation: pgoutput.Relation) -> None:
-        """A partition that is published under its root is described after the root, and has no changes of its own."""
+        """Remember a RELATION message until the table's next change.
+
+        For a partition that is published under its root, the stream describes the root and then the partition. The
+        changes name only the root.
+        """
         self._described[relation.oid], self._tables[relation.oid] = relation, None
         self._last_described = relation.oid
 
     def _prepare(self, oid: int, lsn: int, *, is_repeated: bool, partition: int) -> None:
-        """Call it at the first change after a table's description. `partition` is where that change was made."""
+        """Build a table's decoder from its latest RELATION message and the catalog, and check it for migrations.
+
+        Call this at the first change after that message. `partition` is the oid of the table or partition that has the
+        changed row.
+        """
         settings, context, relation = self._settings, self._context, self._described.pop(oid)
         is_signal_table, is_captured = settings.is_signal_table(relation.table), settings.captures(relation.table)
         self._generated.pop(oid, None)
@@ -272,6 +295,7 @@ class ChangeDecoder:
             self._prepare_generated(table)
 
     def _prepare_generated(self, table: CapturedTable) -> None:
+        """Arrange to fetch the generated columns that a table's changes lack. Warn of those that are not fetched."""
         settings, context = self._settings, self._context
         needed = context.watch.generated(table.id) if table.row_key else ()
         if columns := [column for column in table.facts.unsent if column.name in needed]:
@@ -282,7 +306,7 @@ class ChangeDecoder:
             context.warn_of_generated(table.id, lacking, FETCH_GENERATED)
 
     def chunk_records(self, table: TableId, rows: Sequence[RawRow]) -> list[SourceRecord]:
-        """The records of what the incremental snapshot has returned."""
+        """Return the records for the rows of an incremental snapshot's chunk, and record which columns they have."""
         stored: StoredTable | None = self.chunks.stored if rows else self.chunks.described
         if stored is not None and stored.relation.table == table and self._context.watch.read(stored, self.place.lsn):
             self.prepare_again(table)  # its next change may still have the earlier columns
@@ -290,7 +314,7 @@ class ChangeDecoder:
         return self.chunks.records(list(rows))
 
     def prepare_again(self, table: TableId) -> None:
-        """Look at a table's columns again at its next change."""
+        """Make the decoder check a table's columns again at the table's next change."""
         for oid, streamed in self._tables.items():
             if streamed is not None and streamed.id == table:
                 self._described[oid], self._tables[oid] = streamed.relation, None
@@ -301,6 +325,10 @@ class ChangeDecoder:
         return source_info(self._settings, table, provenance, lsn)
 
     def _change(self, kind: int, messages: Sequence[bytes], index: int) -> list[SourceRecord]:
+        """Return the records for the insert, update or delete in `messages[index]`.
+
+        The change is skipped if it is in the topics already, or if a running snapshot will still read its row.
+        """
         data = messages[index]
         lsn, oid = read_change(data)
         is_repeated = self._is_repeated(lsn)
@@ -364,7 +392,7 @@ class ChangeDecoder:
     def _encoded(
         self, table: CapturedTable, kind: int, old: RawRow | None, new: RawRow | None, lsn: int
     ) -> list[SourceRecord] | None:
-        """The fast path. None if it does not apply."""
+        """Encode one change directly as JSON records. Return None if this fast path does not apply."""
         encoder = table.encoder
         if encoder is None or self._origin or _OPS[kind] in self._skipped or (new is not None and UNCHANGED in new):
             return None
@@ -391,6 +419,7 @@ class ChangeDecoder:
     def _plain(
         self, table: CapturedTable, kind: int, old: RawRow | None, new: RawRow | None, lsn: int
     ) -> list[SourceRecord]:
+        """Build the records of one change as Python values, for the converters to encode."""
         source = self._source(table.id, lsn)
         if any(table.has_outdated_key(row) for row in (old if table.has_logged_key else None, new) if row):
             self._context.watch.doubt(table.id, "some of its changes have NULL in a column that is now in its key")
@@ -402,12 +431,18 @@ class ChangeDecoder:
         return table.events.create(after, source) if kind == INSERT else table.events.update(before, after, source)
 
     def _note_hidden_key(self, table: CapturedTable) -> None:
+        """Schedule a snapshot of a table, because an update may have changed a key without logging the old key."""
         if table.logs_key_now:
             self._context.watch.doubt(table.id, _KEY_NOT_LOGGED)
-        elif "d" not in self._settings.kept_operations:  # else copies are meant to keep the old key
+        # If the user skips deletes, copies are meant to keep the old key.
+        elif "d" not in self._settings.kept_operations:
             self.hidden_keys.waiting.add(table.id)
 
     def _skip_keyless_delete(self, table: CapturedTable) -> list[SourceRecord]:
+        """Skip a delete that was logged without its key, or raise ConfigError if the failure mode says so.
+
+        If the table's replica identity has been corrected since, the table is read again instead.
+        """
         if table.logs_key_now:
             self._context.watch.doubt(table.id, _KEY_NOT_LOGGED)
             return []
@@ -423,7 +458,7 @@ class ChangeDecoder:
         return []
 
     def _overtake_chunk(self, table: CapturedTable, old: RawRow | None, new: RawRow | None) -> None:
-        """Keep the waiting chunk from following this change with an older value."""
+        """Drop or update a changed row in the waiting snapshot chunk, so that the chunk sends no outdated value."""
         places, chunk_table = table.places(self.chunks.identity), self.chunks.table
         if places is None or chunk_table is None or chunk_table.names != table.names:
             self.incremental.discard_chunk()
@@ -437,6 +472,7 @@ class ChangeDecoder:
         self.incremental.changed(identities[-1], merge)
 
     def _signal(self, row: RawRow) -> None:
+        """Parse a row that was inserted into the signal table, and queue its signal."""
         kind, data = [*row, None, None, None][1:3]
         # Debezium writes its watermarks into the signal table.
         if not isinstance(kind, bytes) or kind.startswith(b"snapshot-window-"):
@@ -445,6 +481,7 @@ class ChangeDecoder:
             self.signals.append(signal)
 
     def _truncate(self, lsn: int, oids: Sequence[int]) -> list[SourceRecord]:
+        """Handle a TRUNCATE message, and return the records for the captured tables that it names."""
         is_repeated, records = self._is_repeated(lsn), []
         self._last_described = 0
         for oid in oids:
@@ -466,6 +503,7 @@ class ChangeDecoder:
         return records
 
     def _message(self, message: pgoutput.LogicalMessage) -> list[SourceRecord]:
+        """Return the record for a logical message, or nothing if the message is excluded or already in its topic."""
         settings, now_us = self._settings, time.time_ns() // 1000
         is_captured = message.prefix != WATERMARK and settings.messages.match(message.prefix)
         transactions, block = self._context.transactions, None
@@ -492,7 +530,7 @@ class ChangeDecoder:
 
 
 def _complete(table: CapturedTable, old: RawRow | None, new: RawRow, is_partial: bool, xid: int) -> None:
-    """Fill in what each row of an update lacks and the other has."""
+    """Fill in the missing values of an update's old and new row from each other, or else from the table."""
     if old is not None and is_partial and not table.has_logged_key:
         for at in table.key_places:
             old[at] = new[at] if old[at] is None else old[at]
@@ -503,8 +541,10 @@ def _complete(table: CapturedTable, old: RawRow | None, new: RawRow, is_partial:
 
 
 def _moves(table: CapturedTable, old: RawRow, new: RawRow) -> bool:
+    """Return whether an update changes the row's key."""
     return any(old[at] != new[at] for at in table.key_places)
 
 
 def _merged(change: RawRow, row: RawRow) -> RawRow:
+    """Return the new row of a change, with each UNCHANGED value taken from `row`."""
     return [was if now is UNCHANGED else now for was, now in zip(row, change, strict=True)]

@@ -1,4 +1,4 @@
-"""Reads the chunks of incremental snapshots."""
+"""Reads the chunks of incremental snapshots from PostgreSQL."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ _IS_FLUSHED = (
 
 
 class PostgresChunks:
-    """`streamed` has the transaction ids that the stream delivered last."""
+    """Runs the queries of an incremental snapshot. `streamed` holds the ids of recently streamed transactions."""
 
     def __init__(self, context: TableContext, streamed: Collection[int]) -> None:
         self._context = context
@@ -48,10 +48,14 @@ class PostgresChunks:
 
     @contextmanager
     def _scanning(self, scan: TableScan) -> Iterator[tuple[StoredTable, RowOrder]]:
+        """Open a read-only transaction for a scan, and yield the table and the order in which to read it.
+
+        Raise CannotScan if the table has no usable key, or if a query in the transaction is invalid.
+        """
         try:
             stored = self._read_table(scan.table)
             key = [scan.surrogate_key] if scan.surrogate_key else stored.facts.row_key
-            if not key or not {*key} <= {each.name for each in stored.relation.columns}:
+            if not key or not {*key} <= {column.name for column in stored.relation.columns}:
                 raise CannotScan("it has no primary key; give a surrogate-key column, or use a blocking snapshot")
             if scan.last is not None and len(scan.last) != len(key):
                 raise CannotScan("its key has changed while it was read")
@@ -63,6 +67,7 @@ class PostgresChunks:
             raise CannotScan(" ".join(str(error).split())) from None
 
     def _use(self, stored: StoredTable) -> CapturedTable:
+        """Return the record builder for a table, reusing the previous builder if the table has not changed."""
         if self.table is None or stored != self.stored:
             self.stored, self.table = stored, CapturedTable(self._context, stored.relation, stored.facts)
         return self.table
@@ -75,11 +80,12 @@ class PostgresChunks:
         return events, source_info(settings, table, _provenance(), None)
 
     def visible_end(self) -> int | None:
+        """Return the end of the log, or None while a streamed transaction is not yet visible to queries."""
         return None if self._hides_streamed() else self.log_end()
 
     def last_key(self, scan: TableScan) -> Key | None:
         with self._scanning(scan) as (stored, order):
-            descending = sql.SQL(", ").join(sql.SQL("{} DESC").format(sql.Identifier(each)) for each in order.columns)
+            descending = sql.SQL(", ").join(sql.SQL("{} DESC").format(sql.Identifier(name)) for name in order.columns)
             query = sql.SQL("SELECT {} FROM {} {} ORDER BY {} LIMIT 1").format(
                 order.expression, relation_sql(stored), where(scan.condition), descending
             )
@@ -89,9 +95,13 @@ class PostgresChunks:
             return order.place(rows[0], range(len(rows[0]))) if rows else None
 
     def read_chunk(self, scan: TableScan, limit: int) -> Chunk | None:
+        """Read a scan's next rows in key order, fewer than `limit` if they are large.
+
+        Return None to ask for a retry.
+        """
         limit = min(limit, self._limit)
         with self._scanning(scan) as (stored, order):
-            # Before the transaction's snapshot is taken: a table that is rewritten after that looks empty.
+            # Lock before the transaction takes its snapshot, because a table that is rewritten afterwards looks empty.
             self._connection.execute(sql.SQL("LOCK {} IN ACCESS SHARE MODE").format(relation_sql(stored)))
             if self._hides_streamed() or read_facts(self._connection, stored.relation.oid) != stored.facts:
                 return None
@@ -116,11 +126,14 @@ class PostgresChunks:
         return Chunk(dict(by_identity.items()), None if last == scan.last else last, self.log_end())
 
     def _hides_streamed(self) -> bool:
-        """A commit is streamed a moment before it becomes visible; with synchronous standbys, a long moment."""
+        """Return whether a transaction that was already streamed is not yet visible to queries.
+
+        The delay is usually short, but can be long with synchronous standbys.
+        """
         return any(map(Visibility.read(self._connection).hides, self._streamed))
 
     def log_end(self) -> int:
-        """An LSN after all visible commits. The stream reaches it without waiting for more writes."""
+        """Return an LSN after all visible commits. Flush the log if needed, so that the stream can reach that LSN."""
         connection = self._connection
         if not connection.execute(_IS_FLUSHED).fetchall()[0][0]:
             with connection.transaction():

@@ -1,4 +1,4 @@
-"""The connector's connections. In all of them, values have the text form that the parsers expect."""
+"""Opens the connector's PostgreSQL sessions, configured so that values have the text form that the parsers expect."""
 
 from __future__ import annotations
 
@@ -32,7 +32,8 @@ _TIMEOUTS: dict[str, Any] = {
     "keepalives_count": 3,
     "tcp_user_timeout": 60_000,
 }
-# Each with the first version that has it. Creating a slot waits for the locks of running transactions.
+# The timeouts to turn off, each with the first version that has it. `lock_timeout` is among them because creating a
+# slot waits for the locks of running transactions.
 _TIME_LIMITS = {
     "transaction_timeout": 170000,
     "statement_timeout": 0,
@@ -40,12 +41,14 @@ _TIME_LIMITS = {
     "idle_in_transaction_session_timeout": 0,
     "lock_timeout": 0,
 }
-# A task that is paused or blocked reports only every few seconds. The limit still ends the session of a dead one.
+# Raises a short wal_sender_timeout to 60 s, because a paused or blocked task reports only every few seconds. The
+# timeout still ends the session of a dead task.
 _SENDER_LIMIT = """
 SELECT set_config(name, '60s', false) FROM pg_settings
 WHERE name = 'wal_sender_timeout' AND setting::int BETWEEN 1 AND 60000
 """
-# Without its schema on the path, the keys of a type such as citext would be sorted one way and compared another.
+# Adds the schemas of extensions to the search path. Otherwise keys of a type such as citext would be compared in a
+# different order than they are sorted.
 _FIND_OPERATORS = """
 SELECT set_config('search_path', concat_ws(',', nullif(current_setting('search_path'), ''),
     (SELECT string_agg(DISTINCT extnamespace::regnamespace::text, ',') FROM pg_extension
@@ -69,13 +72,13 @@ class Connections:
         self._lock = threading.Lock()  # the slot's monitor opens one too
 
     def open(self, *, replication: bool = False) -> Connection:
-        """A connection in autocommit mode. Raises ConfigError, ConnectionError."""
+        """Open and configure a connection in autocommit mode. Raise ConfigError or ConnectionError if that fails."""
         connection = self.connect(replication=replication)
         self.configure(connection, replication=replication)
         return connection
 
     def connect(self, *, replication: bool = False) -> Connection:
-        """As `open`, but the caller has to `configure` it."""
+        """Open a connection without changing its session settings. The caller has to call `configure`."""
         settings = self._settings
         try:
             connection = psycopg.connect(
@@ -99,11 +102,11 @@ class Connections:
         except psycopg.OperationalError as error:
             raise self._explained(" ".join(str(error).split())) from None
         with self._lock:
-            self._open = [*(each for each in self._open if not each.closed), connection]
+            self._open = [*(other for other in self._open if not other.closed), connection]
         return connection
 
     def configure(self, connection: Connection, *, replication: bool = False) -> None:
-        """Change the session's settings. In a transaction, its rollback undoes this."""
+        """Turn off the session's timeouts and set its text formats. Inside a transaction, a rollback undoes this."""
         settings, version = self._settings, connection.info.server_version
         connection.execute("".join(f"SET {name} = 0;" for name, since in _TIME_LIMITS.items() if version >= since))
         if replication:
@@ -115,10 +118,11 @@ class Connections:
         connection.execute(_SESSION)
 
     def _explained(self, why: str) -> Exception:
+        """Return the exception for a failed connection attempt, with advice if the cause is known."""
         settings = self._settings
         problem = f"cannot connect to PostgreSQL at {settings.hostname}:{settings.port}: {why}"
-        if found := re.search(r'no pg_hba.conf entry for (?:replication connection from )?host "([^"]+)"', why):
-            address = f"{found[1]}/{128 if ':' in found[1] else 32}"
+        if match := re.search(r'no pg_hba.conf entry for (?:replication connection from )?host "([^"]+)"', why):
+            address = f"{match[1]}/{128 if ':' in match[1] else 32}"
             line = f'host "{settings.database}" "{settings.user}" {address} scram-sha-256'
             return ConfigError(
                 f"{problem}. Add this line to pg_hba.conf:\n  {line}\nand run:\n  SELECT pg_reload_conf();\n"
@@ -151,19 +155,19 @@ def wait_readable(connection: Connection, wait_s: float) -> bool:
 
 
 def split_copy_line(line: bytes) -> RawRow:
-    """The values in a line of COPY's text format."""
+    """Split a line of COPY's text format into unescaped values, with None for NULL."""
     values: RawRow = line[:-1].split(b"\t")
     if b"\\" not in line:
         return values
-    return [None if each == b"\\N" else _ESCAPE.sub(_unescaped, each) if b"\\" in each else each for each in values]
+    return [None if text == b"\\N" else _ESCAPE.sub(_unescaped, text) if b"\\" in text else text for text in values]
 
 
-def _unescaped(found: re.Match[bytes]) -> bytes:
-    return _ESCAPED.get(found[1], found[1])
+def _unescaped(match: re.Match[bytes]) -> bytes:
+    return _ESCAPED.get(match[1], match[1])
 
 
 def raw_rows(connection: Connection, query: sql.Composable) -> Iterator[RawRow]:
-    """The rows of a query, in the text that pgoutput would send for them."""
+    """Run a query with COPY, and yield its rows in the text form that pgoutput would send."""
     with connection.cursor().copy(sql.SQL("COPY ({}\n) TO STDOUT").format(query)) as copy:
         for line in copy:
             yield split_copy_line(bytes(line))

@@ -1,4 +1,4 @@
-"""With a deferrable key, two rows may have the same key inside a transaction.
+"""Keeps copies correct for tables with a deferrable key, which two rows may share inside a transaction.
 
 For example, `SET id = id + 1` moves row 1 to key 2 before row 2 leaves it. A delete of key 2 would then remove the row
 that has just arrived, so the connector leaves that delete out.
@@ -15,7 +15,7 @@ from moldau.connect.cdc.postgresql.tables import CapturedTable, Key, TableContex
 
 
 class DeferrableKeys:
-    """Follows the rows of the open transaction."""
+    """Tracks the changed rows of the open transaction, for each table with a deferrable key."""
 
     def __init__(self, context: TableContext) -> None:
         self._context = context
@@ -37,13 +37,14 @@ class DeferrableKeys:
         return is_deleted
 
     def commit(self) -> None:
-        """End the transaction, and have the tables read again whose records may be wrong."""
+        """End the transaction, and request a snapshot of each table whose copies may now be wrong."""
         for table, keys in self.tables.values():
             if keys.is_wrong or self._has_any(table, keys.passed_keys()):
                 self._context.watch.doubt(table.id, "rows have shared values of its deferrable key in a transaction")
         self.tables.clear()
 
     def _has_any(self, table: CapturedTable, keys: list[Key]) -> bool:
+        """Return whether the table has a row with any of these keys. Also return True if the query fails."""
         connection = self._context.connection
         try:
             return any(
@@ -54,14 +55,17 @@ class DeferrableKeys:
 
 
 class SharedKeys:
-    """The keys to which one transaction has written rows of one table. A row is given as a hash of all its values."""
+    """Tracks which rows one transaction has written under each key of a table.
+
+    A row is represented by a hash of all its values.
+    """
 
     def __init__(self, keys_max: int) -> None:
         self._keys_max = keys_max
-        self._rows: dict[Key, list[int]] = {}  # readers have the last of each list
-        self._vacated: set[Key] = set()  # the row that had the key before the transaction has left it
+        self._rows: dict[Key, list[int]] = {}  # a copy of the table has the last row of each list
+        self._vacated: set[Key] = set()  # keys whose row from before the transaction has moved away
         self._is_complete = True
-        self.is_wrong = False  # whether readers may end up with another row than the table has
+        self.is_wrong = False  # whether a copy may end up with a different row than the table
 
     def forget(self) -> None:
         """Stop following the rows, because there are too many, or their columns have changed."""
@@ -95,11 +99,15 @@ class SharedKeys:
         return not rows
 
     def _remove(self, key: Key, rows: list[int], row: int) -> None:
+        """Remove a row from a key's list. If it is not listed, record that the key's original row has left."""
         if row in rows:
             rows.remove(row)
-        elif len(self._vacated) < self._keys_max:  # it only saves looking the key up
+        elif len(self._vacated) < self._keys_max:  # the set may be incomplete, because it only saves lookups
             self._vacated.add(key)
 
     def passed_keys(self) -> list[Key]:
-        """Return the keys that were deleted after a row had passed through. An older row may still have one."""
+        """Return the keys that a row took and left again in this transaction.
+
+        Copies have deleted these keys, although an older row of the table may still have one of them.
+        """
         return [key for key, rows in self._rows.items() if not rows and key not in self._vacated]

@@ -1,17 +1,11 @@
-"""PostgreSQL sends stored generated columns only from version 18 on, and never sends virtual ones.
+"""Adds to changes the generated columns that a snapshot had, but that PostgreSQL's stream leaves out.
 
-Once a blocking snapshot has sent such a column, the connector reads its values from the table, with one query for every
-500 changed rows. Debezium does not. A change lacks the column if its row has changed again since.
+PostgreSQL sends stored generated columns only from version 18 on, and never sends virtual columns. Their values are
+therefore read from the current table, with one query for many changes.
 
-A generated column that is added or renamed later is fetched too, and its table is read again. A rename is noticed at
-the table's next change, and is reported as a dropped and an added column. Without a key or a blocking snapshot, all
-changes lack the column. The connector then warns, and the gauge `outdated_generated_columns` counts such columns.
-
-Implementation:
-Gives changes the generated columns that the snapshot had, and that PostgreSQL does not send.
-
-The values come from the table as it is now, with one query for many changes. Such a column is a function of others in
-its row, so its value is that of the change if these are the same. If they are not, a later change of the row follows.
+A generated column is a function of other columns in its row. If these inputs are still the same as in the change, the
+fetched value is correct for the change. If they differ, the change lacks the column, and a later change of the row
+follows.
 """
 
 from __future__ import annotations
@@ -32,9 +26,13 @@ _UNFETCHED = "the generated columns of some changes could not be fetched"
 
 
 class GeneratedColumns:
-    """For the changes of one version of a table with a key. `table` is that version with these columns."""
+    """Fetches generated columns for the changes of a table that has a key.
+
+    An instance is valid for one definition of the table. `table` is that definition plus the generated columns.
+    """
 
     def __init__(self, context: TableContext, streamed: CapturedTable, columns: Sequence[ColumnFacts]) -> None:
+        """Find the inputs of the generated columns, and build the table definition that includes these columns."""
         self._context = context
         self._streamed = streamed
         self._names = [column.name for column in columns]
@@ -58,7 +56,10 @@ class GeneratedColumns:
         self._may_read = True
 
     def fetch(self, messages: Sequence[bytes], xid: int) -> None:
-        """Read the rows that `messages` change, of which the first belongs to the transaction `xid`."""
+        """Fetch the generated values of all rows that `messages` change. `xid` is the first message's transaction.
+
+        If the values are temporarily unavailable, request a snapshot of the table.
+        """
         context, table = self._context, self._streamed
         keys, xids = self._changed_keys(messages, xid)
         hidden = filter(Visibility.read(context.connection).hides, xids)
@@ -77,6 +78,10 @@ class GeneratedColumns:
         self._fetched = {}
 
     def _changed_keys(self, messages: Iterable[bytes], xid: int) -> tuple[list[Key], list[int]]:
+        """Return the keys that the messages insert or update in this table, and the ids of their transactions.
+
+        Stop at the table's next RELATION message, because its columns may change there.
+        """
         table, keys, xids = self._streamed, set(), [xid]
         for data in messages:
             kind = data[KIND_AT] if data[0] == DATA else None
@@ -91,6 +96,7 @@ class GeneratedColumns:
         return [key for key in keys if UNCHANGED not in key], xids
 
     def _read(self, keys: Sequence[Key]) -> dict[Key, list[RawRow]]:
+        """Select the input columns and generated columns of the rows with these keys, and return them by key."""
         connection, table = self._context.connection, self._streamed
         columns = sql.SQL("{}, {}").format(
             table.present_names([*table.row_key, *self._inputs]), identifiers(self._names)
@@ -113,7 +119,10 @@ class GeneratedColumns:
     def widened(
         self, old: RawRow | None, new: RawRow | None, values: RawRow | None
     ) -> tuple[RawRow | None, RawRow | None]:
-        """Return the rows of a change as rows of `table`. The old one has the values only if they are the same."""
+        """Return a change's old and new row with the generated `values` inserted.
+
+        The old row gets these values only if the change has left their inputs the same. Otherwise it gets NULLs.
+        """
         is_same = old is not None and new is not None and all(old[at] == new[at] for at in self._inputs)
         return (
             old and self._with(old, values if values and is_same else [None] * len(self._places)),
@@ -121,6 +130,7 @@ class GeneratedColumns:
         )
 
     def _with(self, row: RawRow, values: RawRow) -> RawRow:
+        """Return a copy of a row with the values of the generated columns inserted at their positions."""
         row = row.copy()
         for at, text in zip(self._places, values, strict=True):
             row.insert(at, text)

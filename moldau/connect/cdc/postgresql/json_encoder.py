@@ -1,9 +1,9 @@
-"""Capture is fastest with `JsonConverter` for keys and values, no transforms and no transaction metadata.
+"""Generates functions that turn a row's text directly into the bytes that JsonConverter would write.
 
-Implementation:
-The fast path for JsonConverter: generated functions turn a row's text into the bytes that it would write.
+This fast path needs JsonConverter for keys and values, no transforms and no transaction metadata.
 
-They raise one of `DECLINED` for anything unusual, such as NaN in a decimal; the caller then takes the plain path.
+The functions raise one of `DECLINED` for anything unusual, such as NaN in a decimal. The caller then builds the record
+in the ordinary way.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ _GLOBALS: dict[str, Any] = {
     "Record": SourceRecord,
     "DECLINED": DECLINED,
 }
-# The rows of consecutive messages that insert into the table, or update it without an old row.
+# The template of a function that encodes consecutive inserts into one table, or updates without an old row.
 _RUN = """
 def encode(messages, begin, append, parts, ending, headers):
  first, second, third = parts
@@ -83,7 +83,7 @@ RunEncoder = Callable[
 
 
 def json_converters(settings: PostgresSettings) -> tuple[JsonConverter, JsonConverter] | None:
-    """The key and value converters, if the fast path writes the same bytes as they do."""
+    """Return the key and value converters if the fast JSON path can replace them, and None otherwise."""
     key, value = settings.converters or (None, None)
     if isinstance(key, JsonConverter) and isinstance(value, JsonConverter) and not settings.transaction_metadata:
         return key, value
@@ -91,9 +91,9 @@ def json_converters(settings: PostgresSettings) -> tuple[JsonConverter, JsonConv
 
 
 class _RowSource:
-    """Source that builds the JSON object of `fields` from the texts v0, v1 and so on.
+    """Generates Python source that builds the JSON object of `fields` from the column texts v0, v1 and so on.
 
-    Only numbers get into generated source; names and values are passed as globals.
+    Column names and values never appear in the source. They are passed as globals.
     """
 
     def __init__(
@@ -104,33 +104,38 @@ class _RowSource:
         converter: JsonConverter,
         frame: tuple[bytes, bytes] = (b"", b""),
     ) -> None:
-        """`label` is key, new or old. An old row has NULL for the columns outside the replica identity."""
+        """Generate the statements that encode each field.
+
+        `label` is "key", "new" or "old". An old row has NULL in the columns that are not in the replica identity.
+        """
         self.globals: dict[str, Any] = {f"end_{label}": (b"}" if fields else b"{}") + frame[1]}
         self.statements: list[str] = []
-        self._places = [each.at for each in fields]
+        self._places = [field.at for field in fields]
         parts = []
         for index, field in enumerate(fields):
-            kind, own, v = types[field.at], f"{label}{field.at}", f"v{field.at}"
+            kind, variable, v = types[field.at], f"{label}{field.at}", f"v{field.at}"
             absent = field.stand_in if field.mask is None else field.mask(field.stand_in)
             self.globals |= {
-                f"parse_{own}": kind.parse,
-                f"write_{own}": _writer(field, kind, converter),
-                f"name_{own}": (b"," if index else frame[0] + b"{") + _json(field.name) + b":",
+                f"parse_{variable}": kind.parse,
+                f"write_{variable}": _writer(field, kind, converter),
+                f"name_{variable}": (b"," if index else frame[0] + b"{") + _json(field.name) + b":",
             }
             is_nullable = label == "old" or (label == "new" and field.schema.optional)
             if is_nullable:
-                self.globals[f"null_{own}"] = converter.payload(absent, field.schema)
+                self.globals[f"null_{variable}"] = converter.payload(absent, field.schema)
             is_special = (
                 field.mask is not None
                 or (kind.form == "decimal" and converter.decimals == "NUMERIC")
                 or (kind.form == "zoned" and not kind.scale)
             )
-            statement = _STATEMENTS["" if is_special else kind.form].format(out=own, id=own, v=v, scale=kind.scale)
+            statement = _STATEMENTS["" if is_special else kind.form].format(
+                out=variable, id=variable, v=v, scale=kind.scale
+            )
             self.statements += [
-                f"if {v} is None: " + (f"{own} = null_{own}" if is_nullable else "raise ValueError"),
+                f"if {v} is None: " + (f"{variable} = null_{variable}" if is_nullable else "raise ValueError"),
                 f"else: {statement}",
             ]
-            parts += [f"name_{own}", own]
+            parts += [f"name_{variable}", variable]
         self.parts = ", ".join([*parts, f"end_{label}"])
 
     def compiled(self) -> Callable[[RawRow], bytes]:
@@ -140,13 +145,17 @@ class _RowSource:
 
 
 def _compiled(source: str, more: Mapping[str, Any]) -> Any:
+    """Execute generated source with `more` as extra globals, and return the `encode` function that it defines."""
     names = {**_GLOBALS, **more}
     exec(source, names)
     return names["encode"]
 
 
 class TableEncoder:
-    """A value is `head`, before, `,"after":`, after, the parts of `SourceEncoder` around `names`, `ending`, `end`.
+    """Holds the generated JSON encoders of one table, and the constant parts of its records.
+
+    A record's value is the concatenation of `head`, the old row, `,"after":`, the new row, the source block (see
+    `SourceEncoder`), `ending()` and `end`.
 
     The functions are compiled on first use.
     """
@@ -184,20 +193,25 @@ class TableEncoder:
 
     @cached_property
     def run(self) -> RunEncoder:
-        """Appends records from the message `begin` on, and returns the index of the first that it did not take."""
+        """The generated function that encodes consecutive changes of this table.
+
+        It appends a record for each message from the index `begin` on, and returns the index of the first message that
+        it cannot encode.
+        """
         key, new = self._key, self._new
         # Only values of variable length can be UNCHANGED, and their statements raise for it.
         statements = [*tuple_statements(self._width), *new.statements, *(key.statements if key else ())]
         source = _RUN.format(
             statements="\n   ".join(statements), value=new.parts, key=f"join(({key.parts},))" if key else "None"
         )
-        own: dict[str, Any] = {"topic": self._events.topic, "table_names": self.names}
-        own |= {"value_schema": self._events.value_schema, "key_schema": self._events.key_schema}
-        own |= {"value_head": self.head_without_before, "value_end": self.end}
-        return _compiled(source, own | new.globals | (key.globals if key else {}))  # type: ignore[no-any-return]
+        names: dict[str, Any] = {"topic": self._events.topic, "table_names": self.names}
+        names |= {"value_schema": self._events.value_schema, "key_schema": self._events.key_schema}
+        names |= {"value_head": self.head_without_before, "value_end": self.end}
+        return _compiled(source, names | new.globals | (key.globals if key else {}))  # type: ignore[no-any-return]
 
 
 def _writer(field: Field, kind: ColumnType, converter: JsonConverter) -> Callable[[bytes], bytes]:
+    """Return a function that encodes a column's text as JSON, or raises ValueError if it needs the slow path."""
     mask, payload, exact_prefix = field.mask, converter.payload, kind.exact_prefix
 
     def parse(text: bytes) -> Any:
@@ -222,7 +236,7 @@ def _without_nulls(elements: list[Any]) -> list[Any]:
 
 
 class SourceEncoder:
-    """The `source` block in three parts: first, LSN, second, the table's names, third, LSN."""
+    """Encodes the constant parts of an event's `source` block as JSON."""
 
     def __init__(self, settings: PostgresSettings) -> None:
         fixed = {"version": DEBEZIUM_VERSION, "connector": settings.connector_name, "name": settings.prefix}
@@ -230,6 +244,10 @@ class SourceEncoder:
         self._database = _json(settings.database)
 
     def parts(self, time_us: int, xid: int | None, previous: int | None, snapshot: bytes) -> tuple[bytes, bytes, bytes]:
+        """Return the three JSON fragments of the `source` block that all changes of a transaction share.
+
+        The caller joins them in this order: first fragment, LSN, second fragment, table names, third fragment, LSN.
+        """
         commit = b"null" if previous is None else b'\\"%d\\"' % previous
         return (
             b'%b%d,"snapshot":"%b","db":%b,"sequence":"[%b,\\"'
@@ -240,7 +258,7 @@ class SourceEncoder:
 
 
 def ending(op: bytes) -> bytes:
-    """The rest of an envelope after the LSN, with the current time."""
+    """Return the JSON of an envelope from after the LSN to its end, with the operation and the current time."""
     now_ns = time.time_ns()
     return (
         b',"xmin":null,"origin":null,"origin_lsn":null},"transaction":null,"op":"%b","ts_ms":%d,"ts_us":%d,"ts_ns":%d}'

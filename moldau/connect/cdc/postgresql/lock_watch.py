@@ -13,7 +13,7 @@ _WAITING = "SELECT pid FROM pg_locks WHERE NOT granted AND locktype = 'relation'
 
 
 class LockWatch:
-    """Watches the session `reader` through `connection`. With a `timeout_ms` of 0 it never gives way."""
+    """Terminates a snapshot's session, `reader`, if it blocks another session. A `timeout_ms` of 0 turns this off."""
 
     def __init__(self, connection: Connection, reader: Connection, timeout_ms: int) -> None:
         self._connection = connection
@@ -23,7 +23,10 @@ class LockWatch:
         self._waiting: set[int] = set()
 
     def gives_way(self) -> bool:
-        """End the reader's session if another has waited for it since the last check, and return whether it did."""
+        """Terminate the snapshot's session if another session has been waiting for it since the previous check.
+
+        Return whether the session was terminated.
+        """
         if not self._interval_s or time.monotonic() < self._due_s:
             return False
         before, self._waiting = self._waiting, {pid for (pid,) in self._connection.execute(_WAITING, [self._reader])}

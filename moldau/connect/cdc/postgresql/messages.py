@@ -1,4 +1,4 @@
-"""The records of logical messages, which applications write with pg_logical_emit_message()."""
+"""Builds records from logical messages, which applications write with pg_logical_emit_message()."""
 
 from __future__ import annotations
 

@@ -1,26 +1,16 @@
-"""At each start, the connector checks that its offset belongs to the server's history.
+"""Checks that the stored offset belongs to this server's log, and stores the evidence for that check in the offset.
 
-The task continues after a crash or restart of the server, and after a failover with `slot.failover` that lost no
-captured change. It stops after:
+A different cluster or timeline is easy to detect. A restored disk snapshot is harder: it has the same timeline, and its
+slot is before the offset, exactly as after a crash. But the slot still has the log from there on. That part is read
+again, and must look like this:
 
-- a restored backup or disk snapshot, the promotion of a lagging standby, `pg_upgrade`, or a dump and restore
-- the slot or the publication was dropped
-- the slot was invalidated, created again, or read by another program
+    slot ... last captured transaction ... (no transaction) ... offset
 
-With `snapshot.mode=when_needed`, the task reads all tables again instead. From then on, any new column of those tables
-causes a read, because copies may still have that column from the lost history. After a restore, do not create the slot
-by hand: the connector may mistake it for its own.
+Invariant: the connector confirms only what is in the topics. If the slot is past a transaction, the server's files must
+therefore be newer than that transaction.
 
-Implementation:
-Decides whether the stored offset belongs to the server's history, and keeps the evidence for that in the offset.
-
-Another cluster or timeline is easy to tell. A disk snapshot that was put back has the same timeline, and its slot is
-before the offset, exactly as after a crash. But the slot still has the log from there, so that part is read again:
-
-    slot ... last transaction ... (no transaction) ... offset
-
-Invariant: only what is in the topics is confirmed. So a slot that is after a transaction proves that the server's files
-were copied after it. Rows that a snapshot reads are in no transaction of the stream; a logical message stands for them.
+The rows of a snapshot belong to no streamed transaction. The connector writes a logical message, the *mark*, before it
+reads them, and looks for that message in the same way.
 """
 
 from __future__ import annotations
@@ -58,7 +48,7 @@ _RESTORED = "the server was restored from a backup, or replaced by a standby tha
 
 
 class Mark(msgspec.Struct, array_like=True):
-    """A logical message between two LSNs."""
+    """A logical message that the connector wrote before a snapshot, and the LSNs before and after it."""
 
     start: int
     end: int
@@ -66,7 +56,10 @@ class Mark(msgspec.Struct, array_like=True):
 
 
 class Evidence(msgspec.Struct, omit_defaults=True):
-    """The stream of `publication` was read from `since` to `offset`, and had no transaction after `last`."""
+    """What the connector has seen of the server's log. It is stored in the offset to detect a restore.
+
+    The stream of `publication` was read from `since` to `offset`, and had no transaction after `last`.
+    """
 
     system: str
     publication: str
@@ -78,12 +71,15 @@ class Evidence(msgspec.Struct, omit_defaults=True):
 
     @property
     def relied_on(self) -> int:
-        """The records in the topics depend on the log before this LSN."""
+        """The LSN up to which the records in the topics depend on the server's log."""
         return max(self.since, self.last[0] + 1 if self.last else 0, self.mark.end if self.mark else 0)
 
 
 class History:
-    """Call `can_resume` if there is an offset, and `start_anew` if there is none or it cannot be resumed."""
+    """Checks that the server's log continues the stored offset, and opens the stream from there.
+
+    Call `can_resume` if there is an offset. Call `start_anew` if there is none, or if it cannot be resumed.
+    """
 
     def __init__(self, connections: Connections, connection: Connection, settings: PostgresSettings) -> None:
         self._connections = connections
@@ -92,16 +88,17 @@ class History:
         self._evidence: Evidence | None = None  # None if nothing is streamed
 
     def can_resume(self, place: StreamPlace, position: Position, *, has_publication: bool) -> bool:
-        """May move `place` to where the stream must start.
+        """Return whether the stream can continue from the stored offset without losing changes.
 
-        Raises StoredStop or ConfigError if changes were lost, unless a new snapshot is the configured response.
+        If changes were lost and `snapshot.mode` allows no new snapshot, raise StoredStop or ConfigError instead of
+        returning False. This method may move `place` to where the stream must start.
         """
         settings, log = self._settings, self._identify()
         slot = find_slot(self._connection, settings)
         evidence = self._stored_evidence(place, position, log)
         why, is_stored = _why_diverged(log, evidence, place), True
         if why is None and (lost := why_lost(slot, _reached(place), is_ours=place.is_ours)):
-            # A later start sees this too, unless the right slot is back, as some failover tools bring it.
+            # Do not store this stop: a later start detects the problem again, and some failover tools restore the slot.
             why, is_stored = f"replication slot {settings.slot} {lost}", False
         if why is None and not has_publication:
             why = f"publication {settings.publication} does not exist, and a new one would not apply to earlier changes"
@@ -126,7 +123,10 @@ class History:
         return False
 
     def _stored_evidence(self, place: StreamPlace, position: Position, log: ServerLog) -> Evidence:
-        """Offsets of Debezium and of older versions have none, and are taken to be of this server."""
+        """Return the evidence stored in the offset, without the parts that no longer apply.
+
+        Offsets of Debezium and of older releases have no evidence, and are assumed to belong to this server.
+        """
         fresh = Evidence(log.system, self._settings.publication, place.lsn, place.lsn)
         if _FIELD not in position:
             return fresh
@@ -140,7 +140,7 @@ class History:
         return fresh
 
     def _why_rewritten(self, slot: Slot, evidence: Evidence, place: StreamPlace) -> str | None:
-        """Compare the log that the slot still has with what was read from it."""
+        """Read the log again from the slot's position. Return how it differs from what was captured, or None."""
         mark, last = evidence.mark, evidence.last
         if mark is not None and mark.start >= slot.confirmed and not self._has_mark(mark):
             return f"the log lacks the point {format_lsn(mark.end)} at which rows were last read: {_RESTORED}"
@@ -163,12 +163,13 @@ class History:
         return None
 
     def _has_mark(self, mark: Mark) -> bool:
+        """Return whether the server's log still has a logical message that the connector wrote."""
         with closing(self._reread(mark.start, mark.end)) as messages:
             contents = (pgoutput.read_message(data).content for data in messages if data[KIND_AT] == MESSAGE)
             return mark.content.encode() in contents
 
     def _reread(self, start: int, end: int) -> Generator[bytes]:
-        """The messages of the transactions that commit between these LSNs. Nothing is confirmed."""
+        """Yield the messages of the transactions that commit between two LSNs, without advancing the slot."""
         with closing(ReplicationStream(self._connections.open(replication=True), self._settings, start)) as stream:
             while True:
                 stream.send_status(wants_reply=True)
@@ -186,7 +187,10 @@ class History:
             return identify(replication)
 
     def usable_slot(self) -> Slot | None:
-        """The slot for a start without an offset, if there is one. Raises ConfigError."""
+        """Return the existing slot for a start without an offset, or None if a slot must be created.
+
+        An invalidated slot is dropped if `snapshot.mode` allows a new snapshot. Otherwise it causes a ConfigError.
+        """
         settings = self._settings
         slot = find_slot(self._connection, settings)
         if slot is None or not slot.is_invalidated:
@@ -198,24 +202,32 @@ class History:
         return None
 
     def start_anew(self, lsn: int) -> None:
-        """The stream will start at `lsn`."""
+        """Record the server's identity for a stream that begins anew at `lsn`."""
         log = self._identify()
         self._evidence = Evidence(log.system, self._settings.publication, lsn, lsn, _current_timeline(log))
         self.mark()
 
     def mark(self) -> None:
-        """Rows are about to be read outside the stream, so a restore to before this moment must be noticed."""
+        """Write a logical message into the log, so that a later restore to before this moment can be detected.
+
+        Call this before a snapshot reads rows.
+        """
         evidence = self._evidence
         if evidence is None or self._connection.info.server_version < MESSAGES_SINCE:
             return
         content = uuid.uuid4().hex[:16]
-        # Its commit flushes the message. Where it cannot be written, as on a standby, the transactions must suffice.
+        # The statement's commit flushes the message. If it cannot be written, as on a standby, the check relies on the
+        # transactions alone.
         with suppress(psycopg.errors.ObjectNotInPrerequisiteState, psycopg.ProgrammingError, psycopg.InternalError):
             [(start, end, *_)] = self._connection.execute(_MARK, [WATERMARK, content]).fetchall()
             evidence.mark = Mark(parse_lsn(start), parse_lsn(end), content)
 
     def open_stream(self, place: StreamPlace) -> ReplicationStream:
-        """The stream from `place`. Raises ConfigError, ConnectionError, psycopg.Error."""
+        """Open the replication stream at `place`.
+
+        Raise ConnectionError if the server was replaced since the task started, and ConfigError if the slot no longer
+        has the needed changes.
+        """
         settings, evidence = self._settings, self._evidence
         assert evidence is not None
         replication = self._connections.open(replication=True)
@@ -224,14 +236,14 @@ class History:
             raise ConnectionError(f"{settings.hostname} has become another server since the task started")
         enable_failover(self._connection, replication, settings)
         stream = ReplicationStream(replication, settings, place.lsn)
-        # Only now can nobody else move the slot.
+        # Check the slot again, now that the open stream keeps others from moving it.
         slot = find_slot(self._connection, settings)
         if place.is_ours and (lost := why_lost(slot, place.lsn, is_ours=True)):
             raise ConfigError(changes_lost(settings, f"replication slot {settings.slot} {lost}"))
         return stream
 
     def position(self, place: StreamPlace) -> dict[str, Scalar]:
-        """The fields that tie the offset of `place` to this history."""
+        """Return the offset entry with the evidence that ties `place` to this server's log."""
         evidence = self._evidence
         if evidence is None:
             return {}
@@ -242,6 +254,7 @@ class History:
 
 
 def _reached(place: StreamPlace) -> int:
+    """Return the LSN up to which an offset has read the log. For Debezium's offsets, this includes the last change."""
     return max(place.lsn, 0 if place.is_ours else place.change_lsn)
 
 
@@ -250,7 +263,11 @@ def _current_timeline(log: ServerLog) -> Timeline | None:
 
 
 def _why_diverged(log: ServerLog, evidence: Evidence, place: StreamPlace) -> str | None:
-    """Moves `place` back to the start of a new timeline, if no record came from the part that the old one has more."""
+    """Return why the server's cluster, timeline or log end does not fit the stored offset, or None if they fit.
+
+    After a failover, the offset may lie in the abandoned part of the old timeline. If no record came from that part,
+    `place` is moved back to the start of the new timeline.
+    """
     if log.system != evidence.system:
         return (
             f"the stored offset is of the database cluster {evidence.system}, but this is {log.system}: "

@@ -1,4 +1,4 @@
-"""The messages of logical replication with pgoutput, protocol version 1. Pure.
+"""Parses the messages of logical replication with pgoutput, protocol version 1. It does no I/O.
 
     keepalive  k  end of the decoded log (8)  time (8)  reply requested (1)
     data       w  the change's LSN (8)  end of the log (8)  time (8)  message
@@ -57,6 +57,7 @@ class LogicalMessage(NamedTuple):
 
 
 def _text(data: bytes, at: int) -> tuple[str, int]:
+    """Read a zero-terminated string, and return it with the offset after it."""
     end = data.index(0, at)
     return data[at:end].decode(), end + 1
 
@@ -77,13 +78,13 @@ def read_relation(data: bytes) -> Relation:
 
 
 def read_truncate(data: bytes) -> tuple[int, tuple[int, ...]]:
-    """Its LSN and relations."""
+    """Return the LSN of a TRUNCATE message, and the oids of its tables."""
     lsn, count = read_change(data)
     return lsn, struct.unpack_from(f">{count}I", data, KIND_AT + 6)
 
 
 def read_origin(data: bytes) -> tuple[str, int]:
-    """The name of the server where the transaction was first made, and its LSN there."""
+    """Parse an ORIGIN message into the name of the server where the transaction began, and its LSN there."""
     return _text(data, KIND_AT + 9)[0], int.from_bytes(data[KIND_AT + 1 : KIND_AT + 9])
 
 
@@ -94,7 +95,10 @@ def read_message(data: bytes) -> LogicalMessage:
 
 
 def tuple_statements(width: int) -> list[str]:
-    """Source that reads the tuple whose values begin at `data[at]` into v0, v1 and so on. It needs `TUPLE_GLOBALS`."""
+    """Return Python source lines that read a tuple's values from `data[at]` on into v0, v1 and so on.
+
+    The source needs the names in `TUPLE_GLOBALS`.
+    """
     lines = []
     for index in range(width):
         lines += [
@@ -108,7 +112,11 @@ def tuple_statements(width: int) -> list[str]:
 
 @lru_cache(maxsize=256)
 def tuple_reader(width: int) -> Callable[[bytes, int], tuple[list[Any], int]]:
-    """A function that takes a message and the place of a tuple's kind, and returns the values and their end."""
+    """Generate a function that reads a tuple of `width` columns.
+
+    The function takes a message and the offset of the tuple's kind byte. It returns the values and the offset after
+    them.
+    """
     values = ", ".join(f"v{index}" for index in range(width))
     lines = ["def read(data, at):", "at += 3", *tuple_statements(width), f"return [{values}], at"]
     names = dict(TUPLE_GLOBALS)

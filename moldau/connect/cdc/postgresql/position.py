@@ -1,13 +1,17 @@
-"""The connector's source offset. It has Debezium's fields, so each can continue from the other's.
+"""Encodes and decodes the PostgreSQL connector's source offset.
 
-lsn_commit      every transaction that committed before this LSN is in the topics
-moldau_commit   inside a transaction: the LSN of its commit, and
-moldau_changes  how many of its changes are in the topics
-lsn, lsn_proc   the last change; txId, ts_usec: its transaction
-moldau_snapshot the tables that a snapshot has yet to read, and the last key read
-moldau_hidden_keys  the tables that wait to be read again, because an update may have changed a key
-moldau_lists    a checksum of the lists that select tables; only Moldau's offsets have it
-moldau_log      which server's log it belongs to (offset_check.py); moldau_owner: the connector's id (takeover.py)
+The offset has Debezium's fields, so Moldau and Debezium can each continue from an offset of the other.
+
+    lsn_commit          every transaction that committed before this LSN is in the topics
+    moldau_commit       inside a transaction: the LSN of its commit
+    moldau_changes      inside a transaction: how many of its changes are in the topics
+    lsn, lsn_proc       the LSN of the last change
+    txId, ts_usec       the id and time of that change's transaction
+    moldau_snapshot     the tables that a snapshot has yet to read, and the last key read
+    moldau_hidden_keys  the tables that wait to be read again, because an update may have changed a key
+    moldau_lists        a checksum of the lists that select tables; only Moldau's offsets have it
+    moldau_log          which server's log the offset belongs to (offset_check.py)
+    moldau_owner        the connector's id (takeover.py)
 """
 
 from __future__ import annotations
@@ -25,7 +29,10 @@ Transaction = tuple[int, int, int]  # the LSN of its commit, its id, and the tim
 
 
 class Cursor(msgspec.Struct):
-    """The rows up to `after`, in the order of `columns` or of their hash, are in the topic."""
+    """A snapshot's progress in a table: all rows up to `after` are in the topic.
+
+    The rows are ordered by `columns`, or by a hash of these columns if `is_hashed` is true.
+    """
 
     columns: list[str]
     types: list[int]
@@ -37,7 +44,7 @@ class PendingTable(msgspec.Struct, omit_defaults=True):
     """A table that a snapshot has not finished."""
 
     table: TableId
-    is_new: bool = True  # no reader has its rows, so changes to those not read yet are left to the snapshot
+    is_new: bool = True  # no reader has its rows yet, so the stream skips changes of rows that the snapshot will read
     condition: str | None = None
     cursor: Cursor | None = None
 
@@ -52,13 +59,14 @@ class StreamPlace:
     change_lsn: int = 0
     xid: int | None = None
     time_us: int = 0
-    is_ours: bool = True  # False: Debezium's, which is inside transaction `xid` at `change_lsn`
-    last: Transaction | None = None  # the last one that this run has begun
+    is_ours: bool = True  # false for an offset of Debezium, which is inside transaction `xid` at `change_lsn`
+    last: Transaction | None = None  # the last transaction that this run has begun to read
 
 
 def to_position(place: StreamPlace, pending: list[PendingTable], lists: int) -> dict[str, Scalar]:
+    """Encode the stream's place and the unfinished snapshot tables as an offset with Debezium's fields."""
     last = place.change_lsn if place.commit else place.lsn
-    found: dict[str, Scalar] = {
+    position: dict[str, Scalar] = {
         "lsn": last,
         "lsn_proc": last,
         "lsn_commit": place.lsn,
@@ -67,19 +75,23 @@ def to_position(place: StreamPlace, pending: list[PendingTable], lists: int) -> 
         "moldau_lists": lists,
     }
     if not place.is_ours:
-        found |= {"lsn": place.change_lsn, "lsn_proc": place.change_lsn, "lsn_events_processed": place.changes}
-        del found["moldau_lists"]
+        position |= {"lsn": place.change_lsn, "lsn_proc": place.change_lsn, "lsn_events_processed": place.changes}
+        del position["moldau_lists"]
     elif place.commit:
-        found |= {"moldau_commit": place.commit, "moldau_changes": place.changes}
+        position |= {"moldau_commit": place.commit, "moldau_changes": place.changes}
     if pending:
-        found["moldau_snapshot"] = pack(pending)
-        if any(each.is_new for each in pending):
-            found |= {"snapshot": "INITIAL", "snapshot_completed": False}
-    return found
+        position["moldau_snapshot"] = pack(pending)
+        if any(table.is_new for table in pending):
+            position |= {"snapshot": "INITIAL", "snapshot_completed": False}
+    return position
 
 
 def from_position(position: Position | None) -> tuple[StreamPlace | None, list[PendingTable]]:
-    """No place: start from the beginning, as after an unfinished snapshot of Debezium's. Raises ConfigError."""
+    """Decode a stored offset into the stream's place and the unfinished snapshot tables.
+
+    The place is None if the connector must begin anew, for example because Debezium did not finish its snapshot. Raise
+    ConfigError if the offset is malformed.
+    """
     if position is None:
         return None, []
     pending = unpack(position["moldau_snapshot"], list[PendingTable]) if "moldau_snapshot" in position else []

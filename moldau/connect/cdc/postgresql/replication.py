@@ -1,4 +1,4 @@
-"""The replication connection: receives a slot's messages, and confirms what is committed."""
+"""Receives the messages of a replication slot, and confirms the committed position to the server."""
 
 from __future__ import annotations
 
@@ -22,10 +22,13 @@ _RELEASE_WAIT_S = 5.0  # the server needs a moment to notice that the slot's pre
 
 
 class ReplicationStream:
-    """`send_status` may be called from another thread."""
+    """A running logical replication stream. `send_status` may be called from another thread."""
 
     def __init__(self, connection: Connection, settings: PostgresSettings, start: int) -> None:
-        """Transactions that committed before `start` are skipped. Raises ConfigError, psycopg.Error."""
+        """Start streaming the transactions that commit from the LSN `start` on.
+
+        Raise ConfigError if another session keeps using the slot.
+        """
         self._connection = connection
         self._settings = settings
         self._lock = threading.Lock()
@@ -52,9 +55,10 @@ class ReplicationStream:
             time.sleep(0.05)
 
     def receive(self, most: int, wait_s: float) -> list[bytes]:
-        """The messages that have arrived; waits only for the first.
+        """Return up to `most` messages, waiting up to `wait_s` for the first.
 
-        Raises psycopg.Error, ConnectionError, StoredStop.
+        Raise StoredStop if the publication did not exist when a change was made. Raise ConnectionError or psycopg.Error
+        if the stream has ended.
         """
         try:
             messages = self._receive(most, wait_s)
@@ -68,7 +72,10 @@ class ReplicationStream:
         return messages
 
     def _notice(self, notice: psycopg.errors.Diagnostic) -> None:
-        """PostgreSQL 18 skips the changes that older versions fail at, and only warns."""
+        """Detect the warning that the publication is missing.
+
+        PostgreSQL 18 skips the affected changes and only warns, while older versions fail.
+        """
         if notice.sqlstate == psycopg.errors.ObjectNotInPrerequisiteState.sqlstate and self._names_publication(notice):
             self._lacks_publication = True
 
@@ -77,13 +84,13 @@ class ReplicationStream:
 
     def _receive(self, most: int, wait_s: float) -> list[bytes]:
         with self._lock:
-            found = read_copy_data(self._connection, most)
-        if found == [] and wait_readable(self._connection, wait_s):
+            messages = read_copy_data(self._connection, most)
+        if messages == [] and wait_readable(self._connection, wait_s):
             with self._lock:
-                found = read_copy_data(self._connection, most)
-        if found is None:
+                messages = read_copy_data(self._connection, most)
+        if messages is None:
             raise ConnectionError("PostgreSQL has ended the replication stream; it may be shutting down")
-        return found
+        return messages
 
     def send_status(self, *, wants_reply: bool = False) -> None:
         with self._lock:
@@ -98,19 +105,22 @@ class ReplicationStream:
 
 
 def require_copy(connection: Connection) -> None:
-    """Take the result with which a COPY begins. Raises psycopg.Error."""
+    """Read the first result of a COPY, and raise psycopg.Error if the COPY did not start."""
     result = connection.pgconn.get_result()
     if result is not None and result.status != pq.ExecStatus.COPY_OUT:
         raise psycopg.errors.error_from_result(result)
 
 
 def read_copy_data(connection: Connection, most: int) -> list[bytes] | None:
-    """Up to `most` messages of a running COPY, without waiting. None at its end. Raises psycopg.Error."""
+    """Return up to `most` messages of a running COPY without waiting, or None if the COPY has ended.
+
+    Raise psycopg.Error if the COPY has failed.
+    """
     pgconn = connection.pgconn
     if pgconn.transaction_status != pq.TransactionStatus.ACTIVE:
         return None
     get = pgconn.get_copy_data
-    found: list[bytes] = []
+    messages: list[bytes] = []
     room = BATCH_BYTES
     for _ in range(most):
         size, data = get(1)
@@ -120,13 +130,13 @@ def read_copy_data(connection: Connection, most: int) -> list[bytes] | None:
         if size <= 0:
             if size < 0:
                 _finish_copy(connection)
-                return found or None
+                return messages or None
             break
-        found.append(data.tobytes())
+        messages.append(data.tobytes())
         room -= size
         if room < 0:
             break
-    return found
+    return messages
 
 
 def _finish_copy(connection: Connection) -> None:

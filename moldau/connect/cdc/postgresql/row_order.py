@@ -1,4 +1,4 @@
-"""The order in which a snapshot reads a table, so that it can resume after any row."""
+"""Defines the order in which a snapshot reads a table, so that the snapshot can resume after any row."""
 
 from __future__ import annotations
 
@@ -17,7 +17,10 @@ _INTEGERS = frozenset({"smallint", "integer", "bigint"})
 
 
 class RowOrder:
-    """By key. Without one, by a hash of the whole row: the stream does not say where a row is stored."""
+    """The order of a table's rows: by key, or by a hash of the whole row if there is no key.
+
+    The physical order cannot be used, because the stream does not say where a changed row is stored.
+    """
 
     def __init__(self, table: StoredTable, columns: Sequence[str], *, is_hashed: bool) -> None:
         self.columns = list(columns)
@@ -26,6 +29,7 @@ class RowOrder:
 
     @classmethod
     def of(cls, table: StoredTable, available: Sequence[str]) -> RowOrder:
+        """Return the order by the table's key if its columns are `available`, and else the order by hash."""
         key = table.facts.row_key
         return (
             cls(table, key, is_hashed=False)
@@ -35,14 +39,15 @@ class RowOrder:
 
     @classmethod
     def resumed(cls, table: StoredTable, cursor: Cursor) -> RowOrder | None:
-        """None if the cursor's columns have changed."""
-        types = {each.name: each.type_oid for each in table.relation.columns}
+        """Return the order that a stored cursor uses, or None if the cursor's columns have changed."""
+        types = {column.name: column.type_oid for column in table.relation.columns}
         if [types.get(name) for name in cursor.columns] != cursor.types:
             return None
         return cls(table, cursor.columns, is_hashed=cursor.is_hashed)
 
     @property
     def expression(self) -> sql.Composable:
+        """The SQL expression to sort by: the key columns, or the SHA-256 of the row's text."""
         if not self.is_hashed:
             return identifiers(self.columns)
         groups = (self.columns[at : at + _ARGUMENTS_MAX] for at in range(0, len(self.columns), _ARGUMENTS_MAX))
@@ -50,41 +55,47 @@ class RowOrder:
         return sql.SQL("encode(sha256(convert_to({}, 'UTF8')), 'hex') COLLATE \"C\"").format(texts)
 
     def compared(self, operator: str, place: Sequence[str]) -> sql.Composable:
+        """Return a SQL condition that compares a row's sort key with `place`."""
         return sql.SQL("({}) {} ({})").format(self.expression, sql.SQL(operator), sql.SQL(", ").join(place))
 
     def place(self, row: RawRow, at: Sequence[int]) -> list[str]:
-        """A row's place in the order. `at` says where the row has the order's columns."""
+        """Return a row's sort key as texts. `at` has the indexes of the order's columns in the row."""
         if self.is_hashed:
-            return [hashlib.sha256(b"".join(row[each] or b"" for each in at)).hexdigest()]
-        return [row[each].decode() for each in at]
+            return [hashlib.sha256(b"".join(row[index] or b"" for index in at)).hexdigest()]
+        return [row[index].decode() for index in at]
 
     def cursor(self, place: list[str]) -> Cursor:
-        return Cursor(self.columns, [each.type_oid for each in self._facts], self.is_hashed, place)
+        return Cursor(self.columns, [column.type_oid for column in self._facts], self.is_hashed, place)
 
     def is_after(self, connection: Connection, place: list[str], other: list[str]) -> bool:
+        """Return whether the sort key `place` comes after `other` in this order."""
         if self.is_hashed:
             return place > other
-        if all(each.sql_type in _INTEGERS for each in self._facts):
+        if all(column.sql_type in _INTEGERS for column in self._facts):
             return list(map(int, place)) > list(map(int, other))
         # Only the server knows its collations.
         query = sql.SQL("SELECT ({}) > ({})").format(self._typed(place), self._typed(other))
         return bool(connection.execute(query).fetchall()[0][0])
 
     def _typed(self, place: Sequence[str]) -> sql.Composable:
+        """Return a sort key as SQL literals with the types and collations of its columns."""
         return sql.SQL(", ").join(
             sql.SQL("CAST({} AS {}){}").format(
-                text, sql.SQL(each.sql_type), sql.SQL(f" COLLATE {each.collation}" if each.collation else "")
+                text, sql.SQL(column.sql_type), sql.SQL(f" COLLATE {column.collation}" if column.collation else "")
             )
-            for text, each in zip(place, self._facts, strict=True)
+            for text, column in zip(place, self._facts, strict=True)
         )
 
 
 def relation_sql(table: StoredTable) -> sql.Composable:
-    """Tables that inherit from it are captured under their own names."""
+    """Return a table's name for a FROM clause, with ONLY if it is not partitioned.
+
+    ONLY leaves out inheriting tables, which are captured under their own names.
+    """
     return sql.SQL("{}" if table.is_partitioned else "ONLY {}").format(sql.Identifier(*table.relation.table))
 
 
 def where(*conditions: sql.Composable | str | None) -> sql.Composable:
-    """A str is SQL: the user's condition, or the publication's."""
-    parts = [sql.SQL(each) if isinstance(each, str) else each for each in conditions if each is not None]
-    return sql.SQL(" AND ").join([sql.SQL("WHERE true"), *(sql.SQL("({}\n)").format(each) for each in parts)])
+    """Join conditions into a WHERE clause, skipping None. A string is raw SQL from the user or the publication."""
+    parts = [sql.SQL(part) if isinstance(part, str) else part for part in conditions if part is not None]
+    return sql.SQL(" AND ").join([sql.SQL("WHERE true"), *(sql.SQL("({}\n)").format(part) for part in parts)])

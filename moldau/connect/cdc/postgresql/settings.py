@@ -1,4 +1,4 @@
-"""The settings of the PostgreSQL capture connector, beyond the common ones."""
+"""Declares and checks the settings that are specific to the PostgreSQL capture connector."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _IdentityRule = tuple[Patterns, str, str | None]  # tables, kind, index
 
 
 class PostgresSettings(CaptureSource):
-    """What the parts of the connector share: its settings, counters and gauges."""
+    """The settings of the PostgreSQL connector. Its parts also share their counters and gauges through this object."""
 
     connector_name = "postgresql"
     renamed: ClassVar[Mapping[str, str]] = {
@@ -30,7 +30,7 @@ class PostgresSettings(CaptureSource):
         *CaptureSource.without_effect,
         *("slot.max.retries", "slot.retry.delay.ms", "schema.refresh.mode", "snapshot.isolation.mode"),
         *("lsn.flush.timeout.ms", "lsn.flush.timeout.action", "database.query.timeout.ms"),
-        # MySQL's. Debezium ignores them here, and many files have them.
+        # Settings for MySQL. Debezium ignores them for PostgreSQL, and many configurations have them.
         *("include.schema.changes", "database.server.id", "database.include.list", "database.whitelist"),
         "database.allowPublicKeyRetrieval",
     )
@@ -224,15 +224,15 @@ class PostgresSettings(CaptureSource):
     def _identity_rules(self) -> list[_IdentityRule]:
         rules = []
         for rule in filter(str.strip, (self.identity_values or "").split(",")):
-            if not (found := _IDENTITY.fullmatch(rule.strip())):
+            if not (match := _IDENTITY.fullmatch(rule.strip())):
                 raise ValueError(
                     f"{rule.strip()!r} is not TABLE:DEFAULT, TABLE:FULL, TABLE:NOTHING or TABLE:INDEX NAME"
                 )
-            rules.append((Patterns([found[1]]), found[2].split()[0].upper(), found[3]))
+            rules.append((Patterns([match[1]]), match[2].split()[0].upper(), match[3]))
         return rules
 
     def wanted_identity(self, table: TableId) -> tuple[str, str | None] | None:
-        """The replica identity to set, and the name of its index."""
+        """Return the replica identity and index that `replica.identity.autoset.values` sets for a table, or None."""
         return next(((kind, index) for tables, kind, index in self._identities if tables.match(str(table))), None)
 
     @property
@@ -242,6 +242,6 @@ class PostgresSettings(CaptureSource):
 
     @property
     def lists_checksum(self) -> int:
-        """Changes when the lists that select tables do."""
+        """A checksum of the include and exclude lists for schemas and tables."""
         lists = (self.schema_include, self.schema_exclude, self.table_include, self.table_exclude)
         return zlib.crc32(repr(lists).encode())

@@ -1,7 +1,9 @@
-"""Readers of the cells in a row event. Each takes the bytes and an index, and returns a value and the next index.
+"""Decodes the cells of binlog row events.
 
-mysql-replication's own readers change values: the year 0 becomes 1900, negative times with a fraction are off, an
-empty SET becomes NULL, BINARY loses its padding, and latin1 is not the server's latin1.
+A *reader* is a function that takes the bytes and an offset, and returns a value and the offset after it.
+
+The decoders of mysql-replication are not used, because they change values: the year 0 becomes 1900, negative times with
+a fraction are wrong, an empty SET becomes NULL, BINARY loses its padding, and latin1 differs from the server's latin1.
 """
 
 from __future__ import annotations
@@ -19,7 +21,7 @@ _FIXED = {1: "b", 2: "h", 4: "i", 8: "q"}
 
 
 def packed_integer(data: bytes, at: int) -> tuple[int, int]:
-    """The protocol's length-encoded integer."""
+    """Read a length-encoded integer of MySQL's protocol, and return it with the offset after it."""
     first = data[at]
     if first < 251:
         return first, at + 1
@@ -28,6 +30,7 @@ def packed_integer(data: bytes, at: int) -> tuple[int, int]:
 
 
 def fixed(code: str) -> Reader:
+    """Return a reader for a little-endian number with this `struct` format code."""
     layout = struct.Struct(f"<{code}")
     unpack, size = layout.unpack_from, layout.size
     return lambda data, at: (unpack(data, at)[0], at + size)
@@ -49,7 +52,7 @@ def year(data: bytes, at: int) -> tuple[int, int]:
 
 
 def sized(prefix: int, convert: Callable[[bytes], Any]) -> Reader:
-    """Bytes after their length."""
+    """Return a reader for a value that follows its length. The length takes `prefix` bytes."""
 
     def read(data: bytes, at: int) -> tuple[Any, int]:
         start = at + prefix
@@ -60,7 +63,10 @@ def sized(prefix: int, convert: Callable[[bytes], Any]) -> Reader:
 
 
 def inflated(content: bytes) -> bytes:
-    """MariaDB's compressed columns and events: a header, the length in up to 4 bytes, and zlib, framed or raw."""
+    """Decompress a compressed column or event of MariaDB.
+
+    The layout is a header byte, the length in up to 4 bytes, and zlib data with or without framing.
+    """
     if not content or not content[0] & 0x80:
         return content[1:]
     return zlib.decompress(content[1 + (content[0] & 7) :], -15 if content[0] & 8 else 15)
@@ -72,6 +78,8 @@ def enum(size: int, members: Sequence[str]) -> Reader:
 
 
 def enum_set(size: int, members: Sequence[str]) -> Reader:
+    """Return a reader that turns the bit mask of a SET into its comma-separated members."""
+
     def read(data: bytes, at: int) -> tuple[str, int]:
         mask = int.from_bytes(data[at : at + size], "little")
         return ",".join(name for bit, name in enumerate(members) if mask >> bit & 1), at + size
@@ -80,14 +88,18 @@ def enum_set(size: int, members: Sequence[str]) -> Reader:
 
 
 def decimal(precision: int, scale: int) -> Reader:
-    """Groups of nine digits, big-endian, with the short groups outside. A negative number has all bits inverted."""
+    """Return a reader for a DECIMAL in MySQL's binary format.
+
+    The digits are stored in big-endian groups of nine. The first and the last group may be shorter. A negative number
+    has all bits inverted.
+    """
     whole = precision - scale
-    digits = [each for each in (whole % 9, *[9] * (whole // 9 + scale // 9), scale % 9) if each]
-    size = sum(_DIGIT_BYTES[each] for each in digits)
+    digits = [count for count in (whole % 9, *[9] * (whole // 9 + scale // 9), scale % 9) if count]
+    size = sum(_DIGIT_BYTES[count] for count in digits)
     groups, shift = [], size * 8
-    for each in digits:
-        shift -= _DIGIT_BYTES[each] * 8
-        groups.append((10**each, shift, (1 << _DIGIT_BYTES[each] * 8) - 1))
+    for count in digits:
+        shift -= _DIGIT_BYTES[count] * 8
+        groups.append((10**count, shift, (1 << _DIGIT_BYTES[count] * 8) - 1))
     sign_bit = 1 << size * 8 - 1
 
     def read(data: bytes, at: int) -> tuple[Decimal, int]:
@@ -109,17 +121,23 @@ def date(data: bytes, at: int) -> tuple[Any, int]:
 
 
 def clock_micros(packed: int) -> int:
-    """Of hours, minutes and seconds in 10, 6 and 6 bits."""
+    """Convert hours, minutes and seconds, packed in 10, 6 and 6 bits, to microseconds."""
     return ((packed >> 12) * 3600 + (packed >> 6 & 63) * 60 + (packed & 63)) * 1_000_000
 
 
 def moment(packed: int, micros: int) -> tuple[int, int, int, int]:
-    """Of year * 13 + month, day, hours, minutes and seconds in 17, 5, 5, 6 and 6 bits."""
+    """Unpack a DATETIME into year, month, day and microseconds since midnight.
+
+    `packed` has year * 13 + month in 17 bits, and then day, hours, minutes and seconds in 5, 5, 6 and 6 bits.
+    """
     return (packed >> 22) // 13, (packed >> 22) % 13, packed >> 17 & 31, clock_micros(packed & 0x1FFFF) + micros
 
 
 def _with_fraction(whole_bytes: int, digits: int, biased: bool, make: Callable[[int, int, int], Any]) -> Reader:
-    """A big-endian number with a fraction in its last bytes. `make` gets the sign, the whole part and microseconds."""
+    """Return a reader for a big-endian time value whose last bytes hold the fraction of a second.
+
+    `make` builds the result from the sign, the whole part and the microseconds.
+    """
     fraction_bytes = (digits + 1) // 2
     size, shift, factor = whole_bytes + fraction_bytes, fraction_bytes * 8, 100 ** (3 - fraction_bytes)
     bias, mask = 1 << size * 8 - 1 if biased else 0, (1 << shift) - 1
@@ -145,8 +163,8 @@ def timestamp(digits: int) -> Reader:
 
 
 def rows(readers: Sequence[Reader], data: bytes) -> list[list[Any]]:
-    """The row images of an event. Each begins with a bitmap of its NULLs."""
-    found = []
+    """Decode the rows of a row event. Each row begins with a bitmap of its NULL columns."""
+    images = []
     at, end, bitmap_bytes, used = 0, len(data), (len(readers) + 7) // 8, (1 << len(readers)) - 1
     while at < end:
         nulls = int.from_bytes(data[at : at + bitmap_bytes], "little") & used
@@ -159,7 +177,7 @@ def rows(readers: Sequence[Reader], data: bytes) -> list[list[Any]]:
                 value, at = read(data, at)
                 row.append(value)
             nulls >>= 1
-        found.append(row)
+        images.append(row)
     if at != end:
         raise ValueError("the rows do not end with the event")
-    return found
+    return images

@@ -1,4 +1,4 @@
-"""Decoders for the server's character sets, which give what the server itself gives for the same bytes."""
+"""Decodes text in MySQL's character sets exactly as the server itself would."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ _UNICODE = {
     "utf16le": "utf-16-le",
     "utf32": "utf-32-be",
 }
-# These only find the boundaries of characters: Python's tables differ from the server's in some places.
+# These codecs are used only to split bytes into characters, because Python's tables differ from the server's.
 _MULTIBYTE = {
     "big5": "big5", "cp932": "cp932", "sjis": "cp932", "eucjpms": "euc_jp", "ujis": "euc_jp",
     "euckr": "cp949", "gb2312": "gbk", "gbk": "gbk", "gb18030": "gb18030",
@@ -44,7 +44,7 @@ class Charsets:
         return bytes.decode if codec == "utf-8" else partial(bytes.decode, encoding=codec)
 
     def _translated(self, charset: str, known: dict[int, str], content: bytes) -> str:
-        """The server is asked once for each character."""
+        """Decode text in a non-Unicode character set. The server converts each new character, and `known` caches it."""
         codec = _MULTIBYTE.get(charset, "latin-1")
         try:
             text = content.decode(codec)
@@ -52,14 +52,15 @@ class Charsets:
                 raise ValueError("the codec has one character for two codes")
         except ValueError:
             return self._ask(charset, [content])[0]
-        new = [each for each in set(text) if ord(each) not in known]
+        new = [character for character in set(text) if ord(character) not in known]
         for start in range(0, len(new), _ASKED_AT_ONCE):
-            some = new[start : start + _ASKED_AT_ONCE]
-            known.update(zip(map(ord, some), self._ask(charset, [each.encode(codec) for each in some]), strict=True))
+            batch = new[start : start + _ASKED_AT_ONCE]
+            known.update(zip(map(ord, batch), self._ask(charset, [char.encode(codec) for char in batch]), strict=True))
         return text.translate(known)
 
     def _ask(self, charset: str, values: list[bytes]) -> tuple[str, ...]:
-        texts = (f"CONVERT(CONVERT(x'{each.hex()}' USING {quoted(charset)}) USING utf8mb4)" for each in values)
+        """Let the server convert byte strings from a character set to Unicode. An invalid string gives "?"."""
+        texts = (f"CONVERT(CONVERT(x'{value.hex()}' USING {quoted(charset)}) USING utf8mb4)" for value in values)
         return tuple(
-            "?" if each is None else each for each in self._server.control.rows(f"SELECT {', '.join(texts)}")[0]
+            "?" if text is None else text for text in self._server.control.rows(f"SELECT {', '.join(texts)}")[0]
         )

@@ -1,30 +1,7 @@
-r"""Each column type becomes a field with Debezium's schema.
+r"""Maps each MySQL column type to Debezium's field schema, and to a function that converts its values.
 
-| Column | Field |
-|---|---|
-| TINYINT and BOOLEAN; SMALLINT | int8; int16. UNSIGNED: int16; int32 |
-| MEDIUMINT; INT; BIGINT | int32; int32; int64. UNSIGNED: int32; int64; int64 |
-| FLOAT | float |
-| FLOAT(M,D), DOUBLE, REAL | double |
-| DECIMAL | by `decimal.handling.mode` |
-| BIT(1); BIT(N) | boolean; `Bits`, little-endian |
-| CHAR, VARCHAR, TEXT, INET4, INET6 | string, from any character set |
-| BINARY, VARBINARY, BLOB | by `binary.handling.mode` |
-| ENUM; SET; UUID; YEAR; VECTOR | `Enum`; `EnumSet`; `Uuid`; `Year`; `FloatVector` |
-| JSON | `Json`, or a plain string on MariaDB |
-| DATE; TIME | `Date`; `MicroTime` from -838 to 838 hours |
-| DATETIME(0-3); DATETIME(4-6); TIMESTAMP | `Timestamp`; `MicroTimestamp`; `ZonedTimestamp` in UTC |
-| POINT; other spatial types | `Point`; `Geometry` |
-
-An ENUM or SET in the character set `binary` is UTF-8 text, with `\xNN` for each other byte. MySQL's generated invisible
-primary keys are captured, also if the catalog hides them.
-
-- JSON is captured as text, so a DECIMAL inside a JSON value becomes a double in a MySQL copy. `moldau connect verify`
-  reports lost digits.
-- Defaults, `FLOAT(M,D)` and `TINYINT(1)` come from the current catalog. A connector that lags behind a change of these
-  uses the newer definition; a column that was dropped since is mapped without them.
-- Unlike in Debezium, BOOLEAN and REAL have the same types after live DDL as after a snapshot. Snapshots have all digits
-  of a FLOAT, the YEAR 0000 is 0, and a large BIGINT UNSIGNED never wraps around.
+Some results differ from Debezium's on purpose. BOOLEAN and REAL have the same types after live DDL as after a snapshot.
+Snapshots have all digits of a FLOAT, the YEAR 0000 is 0, and a large BIGINT UNSIGNED never wraps around.
 """
 
 from __future__ import annotations
@@ -56,7 +33,10 @@ _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 class Inexact(Exception):
-    """A record has `value` instead of a cell's date, as in Debezium. None stands for a zero date."""
+    """Raised when a date cannot be converted exactly. The record gets `value` instead, as in Debezium.
+
+    For a zero date, `value` may be None.
+    """
 
     def __init__(self, value: Any) -> None:
         self.value = value
@@ -76,12 +56,17 @@ def cell_text(column: Column, cell: Any) -> str | None:
 
 
 def mapped(settings: BinlogSettings, table: TableId, column: Column, *, padded: bool) -> Mapped:
-    """`padded`: whether a TIMESTAMP has all digits of its fraction, as in Debezium's changes but not its snapshots."""
+    """Return a column's field schema, and the function that converts its values (None if they need no conversion).
+
+    With `padded`, a TIMESTAMP keeps the trailing zeros of its fraction. Debezium keeps them in changes, but not in
+    snapshots.
+    """
     schema, convert = _mapped(settings, table, column, padded)
     return structs.replace(schema, optional=column.nullable, default=_default(column, schema, convert)), convert
 
 
 def _default(column: Column, schema: Schema, convert: Convert | None) -> Any:
+    """Convert a column's default into the default of its field. Return None if it has none or cannot be converted."""
     if column.default is None or convert is None:
         return column.default
     is_zero_date = (column.default_text or "").startswith("0000-") and column.type in ("date", "datetime", "timestamp")
@@ -98,6 +83,7 @@ def _default(column: Column, schema: Schema, convert: Convert | None) -> Any:
 
 
 def _mapped(settings: BinlogSettings, table: TableId, column: Column, padded: bool) -> Mapped:
+    """Choose the field schema and the conversion function for a column's type."""
     kind = column.type
     if kind in columns.INTEGERS:
         return (schemas.BOOLEAN, bool) if _is_boolean(settings, table, column) else _integer(settings, column)
@@ -113,7 +99,7 @@ def _mapped(settings: BinlogSettings, table: TableId, column: Column, padded: bo
     if kind in columns.BINARIES:
         return schemas.binary(settings.binary_mode)
     if kind in ("enum", "set"):
-        allowed = (each.replace(",", "\\,") for each in column.members)
+        allowed = (member.replace(",", "\\,") for member in column.members)
         return (schemas.enum if kind == "enum" else schemas.enum_set)(allowed), None
     if kind in columns.SPATIAL:
         return (schemas.POINT, _point) if kind == "point" else (schemas.GEOMETRY, _geometry)
@@ -129,10 +115,12 @@ def _mapped(settings: BinlogSettings, table: TableId, column: Column, padded: bo
 
 
 def _replace(value: Any) -> NoReturn:
+    """Raise Inexact, so that the record gets `value` as a substitute."""
     raise Inexact(value)
 
 
 def _is_boolean(settings: BinlogSettings, table: TableId, column: Column) -> bool:
+    """Return whether TinyIntOneToBooleanConverter is configured for this column."""
     selected = settings.boolean_columns
     if selected is None or column.type != "tinyint" or (settings.booleans_need_width and column.length != 1):
         return False
@@ -165,7 +153,7 @@ def _point(value: bytes) -> dict[str, Any]:
 
 
 def _vector(value: bytes) -> list[float]:
-    return [mysql_float(each) for (each,) in _FLOAT.iter_unpack(value)]
+    return [mysql_float(number) for (number,) in _FLOAT.iter_unpack(value)]
 
 
 def _iso_clock(micros: int, digits: int | None = None) -> str:
@@ -175,6 +163,7 @@ def _iso_clock(micros: int, digits: int | None = None) -> str:
 
 
 def _instant(micros: int, digits: int | None = None) -> str:
+    """Format microseconds since 1970 as an ISO 8601 timestamp in UTC."""
     days, clock = divmod(micros, DAY_US)
     return f"{date_of(days).isoformat()}T{_iso_clock(clock, digits)}"
 
@@ -196,6 +185,7 @@ def _datetime(micros: int) -> datetime:
 
 
 def _time(mode: str) -> Mapped:
+    """Return the field schema and conversion function of a TIME column for a `time.precision.mode`."""
     if mode == "connect":
         return Schema("time"), lambda value: _datetime(_of_day(value)).time()
     if mode == "isostring":
@@ -225,6 +215,7 @@ _PLAIN: dict[str, Mapped] = {
 
 
 def _dated(settings: BinlogSettings, column: Column) -> Mapped:
+    """Return the field schema and conversion function of a DATE or DATETIME column."""
     mode, adjusts = settings.time_mode, settings.adjusts_years
     finish: Convert
     if column.type == "date":

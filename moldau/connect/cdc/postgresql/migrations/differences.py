@@ -1,24 +1,7 @@
-"""A table is read again if a migration may have changed its rows without change events.
+"""Compares two catalog states of a table, to decide whether a migration may have changed rows without events.
 
-The connector checks the catalog at each start and every `table.poll.interval.ms`. It reads the table again after:
-
-- a new column with a default, a column that was dropped and added again, or a new key
-- `ALTER COLUMN TYPE`, `SET EXPRESSION`, or a renamed enum label
-- attaching, detaching, dropping or truncating a partition
-- another table took the name, or the table was unlogged for a time
-- the table left the publication or the include lists and returned, or the publication's options or owner changed
-- a rename that the log cannot tell from a dropped and an added column
-
-It does not read the table again after:
-
-- a new column without a default, or a renamed or dropped column
-- a longer `varchar` or `numeric`, a change from `varchar` to `text`, or a new enum label
-- `CREATE INDEX`, `REINDEX`, `ANALYZE`, or `TRUNCATE` of the table itself
-- creating a partition, or attaching an empty one
-- `VACUUM FULL` or `CLUSTER`, if one of the table's first 1,000 rows is older than the last check
-
-Implementation:
-This module does no I/O.
+Such a table must be read again. Examples are a new column with a default, a changed column type, and a detached
+partition. Renaming or dropping a column needs no read. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -38,7 +21,10 @@ _TEXT_TYPES = {25, 1043}  # text and varchar give the same records
 
 
 def as_created(observed: Observation, horizon: int) -> TableState:
-    """Return a state for a table that was created after the transaction `horizon`, when it had no rows yet."""
+    """Reconstruct the state that a new table had when it was created and still empty.
+
+    The table must have been created after the transaction id `horizon`.
+    """
     state = observed.state
     filled = {name for leaf in observed.leaves.values() for name in leaf.filled}
     return structs.replace(
@@ -50,7 +36,7 @@ def as_created(observed: Observation, horizon: int) -> TableState:
 
 
 def with_exclusions(state: TableState, numbers: Collection[int]) -> TableState:
-    """Return `state` without the selection of the columns with these numbers, which records lack now."""
+    """Return a copy of `state` in which the columns with these numbers are marked as not captured."""
     columns = [
         structs.replace(column, is_selected=False) if column.number in numbers else column
         for column in state.shape.columns
@@ -72,7 +58,7 @@ def difference(
         observed: The table now.
         layout: The columns of its latest records.
         is_empty: Tells whether the partition with an oid has no pages.
-        has_streamed_rows: Tells whether a table or partition with a new file has just the rows that the stream implies.
+        has_streamed_rows: Tells whether the stream explains all rows of a table or partition that has a new file.
     """
     new = observed.state
     if new.oid != old.oid:
@@ -98,6 +84,7 @@ def has_unreported_columns(old: Shape, new: Shape, layout: Layout) -> bool:
 
 
 def _column_difference(old: TableState, observed: Observation, layout: Layout | None) -> str | None:
+    """Return why a change of the table's columns requires reading it again, or None."""
     before = {column.number: column for column in old.shape.columns if column.is_selected}
     in_records = {name: number for number, name in layout.columns} if layout and layout.oid == old.oid else {}
     filled = {name for leaf in observed.leaves.values() for name in leaf.filled}
@@ -119,12 +106,14 @@ def _column_difference(old: TableState, observed: Observation, layout: Layout | 
 
 
 def _first_file(old: TableState, oid: int) -> int:
+    """Return the file number of a table or partition in `old`. A newer table started with its oid as that number."""
     return old.storage[oid].file if oid in old.storage else oid
 
 
 def _storage_difference(
     old: TableState, observed: Observation, is_empty: Callable[[int], bool], has_streamed_rows: Callable[[int], bool]
 ) -> str | None:
+    """Return why a change of the table's partitions or files requires reading it again, or None."""
     if old.storage.keys() - observed.state.storage.keys():
         return "a partition was detached or dropped"
     for oid, storage in observed.state.storage.items():

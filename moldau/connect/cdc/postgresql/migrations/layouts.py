@@ -1,8 +1,10 @@
-"""Tells renamed columns from dropped and added ones. Pure.
+"""Distinguishes renamed columns from dropped and added columns, by inferring their numbers. It does no I/O.
 
-The stream names a table's columns without their numbers, and the catalog has numbers only for the present. A Relation
-message describes a moment between the last recorded shape and the present one. Columns keep their order, and a number
-is never used again, so usually only one numbering is possible.
+A column keeps its number (`attnum`) when it is renamed. However, the stream's RELATION messages have only names, and
+the catalog shows only the current numbers.
+
+A message describes a moment between the last recorded state and the current state. Columns keep their order, and a
+number is never reused, so usually only one numbering is possible.
 """
 
 from __future__ import annotations
@@ -16,11 +18,11 @@ from moldau.connect.cdc.postgresql.migrations.table_state import ColumnState, Sh
 from moldau.connect.cdc.postgresql.pgoutput import RelationColumn
 
 UNKNOWN = 0  # in place of a column's number
-# By type oid. The values of one kind make no sense in a column of another, or of a type without a kind.
+# The kind of each type, by oid. A sink cannot keep a column's old values if its kind changes.
 _KINDS = {17: "bytes", 1082: "date", 1114: "date", 1184: "date", 1083: "time", 1266: "time", 1186: "interval"}
 _KINDS |= {114: "json", 3802: "json", 2950: "uuid", 1560: "bits", 1562: "bits"}
 _KINDS |= dict.fromkeys((1000, 1005, 1007, 1009, 1015, 1016, 1021, 1022, 1231, 2951), "array")  # the common ones
-# Sinks take the text of such a column for a decimal, so it counts only when a column loses this kind.
+# Sinks parse text as a decimal for such a column. So only a change away from this kind counts, not a change to it.
 _FRACTION = "fraction"
 _KINDS |= dict.fromkeys((700, 701, 1700), _FRACTION)
 
@@ -44,12 +46,12 @@ class Layout(msgspec.Struct, array_like=True, frozen=True):
 
 
 def kinds_of(columns: Iterable[ColumnState | RelationColumn]) -> dict[str, str]:
-    """Return the kinds of the columns that have neither text nor integers, by their names."""
+    """Return the kind of each column's type, such as "date" or "json". Text and integer columns are left out."""
     return {column.name: _KINDS[column.type_oid] for column in columns if column.type_oid in _KINDS}
 
 
 def retyped(old: Layout, new: Layout, steps: Iterable[Rename]) -> list[str]:
-    """Return the columns of `new` that had another kind of type in `old`, given the `renames` between them."""
+    """Return the columns of `new` whose type had another kind in `old`. `steps` are the renames and drops between."""
     if old.kinds is None or new.kinds is None:
         return []
     before = {name: old.kinds.get(name) for _, name in old.columns}
@@ -62,16 +64,16 @@ def retyped(old: Layout, new: Layout, steps: Iterable[Rename]) -> list[str]:
 
 
 def certain_numbers(count: int, earlier: Shape | None, layout: Layout | None, present: Shape) -> list[int] | None:
-    """Return the numbers of a Relation message's `count` columns, or None if there are several possibilities.
+    """Infer the numbers of the `count` columns in a RELATION message. Return None if they are ambiguous.
 
-    `earlier` and `layout` are from before the message, and `present` is from after it.
+    `earlier` and `layout` describe the table before the message, and `present` describes it afterwards.
     """
     known = {column.number for column in earlier.columns} if earlier else set()
     width = earlier.width if earlier else 0
     if layout is not None and not layout.is_guessed:
         numbers = {number for number, _ in layout.columns}
         last = max(numbers, default=0)
-        # A column is gone if either of them lacks it, although it existed by then.
+        # A column was dropped if `earlier` or `layout` lacks it, although its number was already in use by then.
         known = {n for n in known | numbers if (n in known or n > width) and (n in numbers or n > last)}
         width = max(width, last)
     alive = {column.number for column in present.columns}
@@ -85,7 +87,7 @@ def certain_numbers(count: int, earlier: Shape | None, layout: Layout | None, pr
 
 
 def guessed_numbers(names: Sequence[str], layout: Layout | None, present: Shape | None) -> list[int]:
-    """Return the numbers that the columns most likely have, going by their names."""
+    """Guess the numbers of columns from their names in the previous layout and in the current catalog."""
     now = {column.name: column.number for column in present.columns} if present else {}
     before = {name: number for number, name in layout.columns} if layout else {}
     kept = {name: number for name, number in before.items() if number in now.values()}
@@ -98,7 +100,10 @@ def guessed_numbers(names: Sequence[str], layout: Layout | None, present: Shape 
 
 
 def renames(old: Layout, new: Layout, is_selected: Callable[[str], bool]) -> list[Rename]:
-    """Return the steps from the selected names of `old` to those of `new`. No step leads to a name that is in use."""
+    """Return the drops and renames that turn the captured columns of `old` into the columns of `new`.
+
+    The steps are ordered so that no column is renamed to a name that is still in use.
+    """
     names = dict(new.columns) if old.oid == new.oid else {}
     numbers = {name: number for number, name in new.columns}
     targets: dict[str, str | None] = {}

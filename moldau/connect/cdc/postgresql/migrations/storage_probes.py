@@ -1,4 +1,4 @@
-"""Looks into a table's storage, where the catalog does not tell whether rows have changed.
+"""Inspects a table's storage in cases where the catalog cannot tell whether its rows have changed.
 
 The functions raise LockNotAvailable while a migration holds the table.
 """
@@ -30,11 +30,13 @@ def is_empty(connection: Connection, oid: int) -> bool:
 
 
 def has_streamed_rows(connection: Connection, oid: int, leaf: Leaf, horizon: int, truncates: Collection[int]) -> bool:
-    """Return whether a table with a new file is sure to have just the rows that the stream implies.
+    """Return whether the stream is certain to explain all rows of a table whose file was replaced.
 
-    VACUUM FULL and CLUSTER keep the transaction id of each row, while ALTER TABLE writes all rows anew. So one row from
-    before `horizon` rules out both that and TRUNCATE. A file is also explained by one of the streamed `truncates`,
-    unless that transaction has rows from before its last change of the file.
+    VACUUM FULL and CLUSTER keep each row's transaction id, while ALTER TABLE writes all rows anew. One row older than
+    `horizon` therefore proves that the table was neither altered nor truncated.
+
+    A streamed TRUNCATE also explains the new file. `truncates` has the ids of such transactions. In that case, the
+    transaction must have written all its rows after it replaced the file.
     """
     try:
         sample = _query(connection, sql.SQL(_SAMPLE).format(sql.Identifier(*leaf.table)))

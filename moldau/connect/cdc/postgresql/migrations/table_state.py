@@ -1,4 +1,7 @@
-"""What the rows of a table are derived from, as the catalog has it. The structs are stored in the position."""
+"""Reads the catalog state that a table's rows depend on: columns, key, files, partitions and publication.
+
+The structs are stored in the connector's position, so that a later comparison can detect migrations.
+"""
 
 from __future__ import annotations
 
@@ -45,8 +48,8 @@ SELECT root, c.oid, relfilenode, links, nspname, relname, was_attached, relpersi
        ARRAY(SELECT attname::text FROM pg_attribute WHERE attrelid = c.oid AND atthasmissing)
 FROM tree JOIN pg_class c USING (oid) JOIN pg_namespace n ON n.oid = relnamespace WHERE kind <> 'p'
 """
-# A removal from the publication, and a change of a row filter or column list, give the membership a new oid.
-# A list of tables that the connector put in place of a publication of all tables continues that one's membership.
+# A membership gets a new oid if the table is removed and added again, or if its row filter or column list changes.
+# If the connector has replaced FOR ALL TABLES by a list, the listed tables also keep their earlier membership.
 _MEMBERSHIPS = """
 WITH RECURSIVE above(root, oid, links) AS (
     SELECT oid, oid, '' FROM pg_class WHERE oid = ANY(%(oids)s::oid[])
@@ -89,7 +92,7 @@ SELECT whole, e.oid, e.xmin::text::bigint FROM parts JOIN pg_enum e ON enumtypid
 
 
 class ColumnState(msgspec.Struct, array_like=True, frozen=True):
-    """A column that the stream sends. Its number stays through renames, and is never used again."""
+    """A column that the stream sends. A rename keeps its number, and no other column ever gets that number."""
 
     number: int
     name: str
@@ -115,7 +118,10 @@ class Storage(msgspec.Struct, array_like=True, frozen=True):
 
 
 class TableState(msgspec.Struct, array_like=True, frozen=True):
-    """Each part has a version that a change and its reversal do not restore."""
+    """The catalog state that a table's rows depend on.
+
+    It holds oids and transaction ids, so that a change is detected even if it was undone later.
+    """
 
     oid: int
     shape: Shape
@@ -126,7 +132,7 @@ class TableState(msgspec.Struct, array_like=True, frozen=True):
 
 
 class Leaf(NamedTuple):
-    """What else the catalog says about an entry of `TableState.storage`."""
+    """Further catalog facts about a table or leaf partition. Unlike `Storage`, they are not stored."""
 
     table: TableId
     was_attached: bool  # else it was created as a partition
@@ -137,7 +143,7 @@ class Leaf(NamedTuple):
 
 
 class Observation(NamedTuple):
-    """A table in the catalog."""
+    """The result of looking up one table in the catalog."""
 
     state: TableState
     leaves: dict[int, Leaf]
@@ -146,7 +152,7 @@ class Observation(NamedTuple):
 
 
 def read_shapes(connection: Connection, settings: PostgresSettings, tables: dict[int, TableId]) -> dict[int, Shape]:
-    """Return the shapes of the tables with these oids, apart from those that were dropped."""
+    """Read the columns and keys of these tables, by oid. Dropped tables are left out."""
     rows = defaultdict(list)
     query = _COLUMNS.format(sent=sent_condition(connection))
     for oid, *row in connection.execute(query.encode(), {"oids": [*tables], "publication": settings.publication}):
@@ -171,7 +177,7 @@ def read_shapes(connection: Connection, settings: PostgresSettings, tables: dict
 def observe(
     connection: Connection, settings: PostgresSettings, tables: Collection[TableId]
 ) -> dict[TableId, Observation]:
-    """Return those of `tables` that exist. Call it in a transaction that is REPEATABLE READ."""
+    """Read the catalog state of each of these tables that exists. Call this in a REPEATABLE READ transaction."""
     names = [[table.namespace for table in tables], [table.name for table in tables]]
     connection.execute("SET LOCAL jit = off")  # the cost estimates of recursive queries would switch it on
     rows = connection.execute(_TABLES, names).fetchall()

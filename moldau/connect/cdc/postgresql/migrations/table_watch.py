@@ -1,11 +1,16 @@
-"""Notices rows that change without change events, and columns that are renamed or dropped.
+"""Detects migrations that change rows without change events, and columns that are renamed or dropped.
 
-The position records, for each captured table, the state that its rows are derived from and the layout of its records.
+For each captured table, the position stores its catalog *state*, and the *layout* (the columns) of its latest records.
+A check takes three steps:
 
-    look at the catalog, note the end of the log -> stream up to there -> compare, read again what differs, record
+1. Read the catalog, and note the end of the log. This is called a *look*.
+2. Stream up to that LSN.
+3. Compare the look with the stored states, queue snapshots of the tables that differ, and store the new states.
 
-So a recorded state is never ahead of the stream, and the comparison knows of each TRUNCATE before it. What only the
-stream shows, such as a table that had another name for a time, is recorded as a doubt until the next comparison.
+A stored state is therefore never ahead of the stream, and the comparison knows of every earlier TRUNCATE.
+
+Some causes show only in the stream, such as a table that had another name for a time. Such a cause is stored as a
+*doubt* until the next comparison.
 """
 
 from __future__ import annotations
@@ -69,7 +74,7 @@ logger = logging.getLogger("moldau.connect")
 
 _TABLES = "moldau_table_states"
 _HORIZON = "moldau_table_horizon"
-_TRUNCATES_KEPT = 8  # more of them between a look and its comparison only cost a needless read
+_TRUNCATES_KEPT = 8  # if more happen before a comparison, the table is only read needlessly
 _UNCLEAR_COLUMNS = "its columns were altered, and the log does not tell whether one was renamed"
 _NEW_GENERATED = "a generated column was added or renamed"
 _NAMESAKE = "an earlier table may have had its name"
@@ -77,15 +82,17 @@ _RETURNED = "it was dropped, renamed, unlogged or not captured for a time"
 
 
 class _Entry(msgspec.Struct, omit_defaults=True):
+    """Everything that the position stores about one table."""
+
     table: TableId
     state: TableState | None = None
     checksum: int | None = None  # of the state, if the position had no room for that
     layout: Layout | None = None
     doubt: str | None = None
-    partitions: list[int] = []  # which records have come from, although `state` lacks them
-    truncates: list[int] = []  # the transactions of those that were streamed
+    partitions: list[int] = []  # partitions that records have come from, although `state` lacks them
+    truncates: list[int] = []  # the transaction ids of streamed TRUNCATEs
     generated: list[str] = []  # the columns that readers have from a snapshot, although the stream lacks them
-    is_covered: bool = False  # without a state: its earlier rows are dealt with, so the next look becomes its state
+    is_covered: bool = False  # the existing rows need no further read, so the next look becomes the first `state`
     is_gone: bool = False  # it is not captured any more, but copies may have its rows
 
 
@@ -95,15 +102,20 @@ class _Stored(msgspec.Struct, omit_defaults=True):
 
 
 class _Look(NamedTuple):
-    tables: dict[TableId, Observation | None]  # those that need a comparison; None: not captured
+    """A reading of the catalog. It is compared with the stored states once the stream has reached `log_end`."""
+
+    tables: dict[TableId, Observation | None]  # the tables to compare; None for a table that is no longer captured
     horizon: int
     log_end: int
 
 
 class TableWatch:
-    """The recorded states and layouts of the captured tables."""
+    """Stores the catalog state and record layout of each captured table, and detects migrations from changes
+    in them.
+    """
 
     def __init__(self, connection: Connection, settings: PostgresSettings, position: Position | None) -> None:
+        """Restore the tables' states from the stored position."""
         self._connection = connection
         self._settings = settings
         self._uncaptured = UncapturedTables(connection, settings)
@@ -115,7 +127,7 @@ class TableWatch:
         horizon = position.get(_HORIZON)
         if not isinstance(horizon, int | None):
             raise ConfigError(f"{_HORIZON} in the stored offset is not a number; correct or reset the offsets")
-        self._horizon = horizon  # each transaction before it had ended when the states were read
+        self._horizon = horizon  # all transactions before this id had ended when the states were read
         self._look: _Look | None = None
         self._is_look_whole = True
         self._is_abridged = False
@@ -127,7 +139,7 @@ class TableWatch:
 
     @property
     def position(self) -> dict[str, Scalar]:
-        """To be merged into each of the connector's positions."""
+        """The tables' states, as entries that the connector adds to each position that it stores."""
         if not self.is_active:
             return {}
         if self._packed is None:
@@ -135,7 +147,10 @@ class TableWatch:
         return {_TABLES: self._packed, _HORIZON: self._horizon}
 
     def _pack(self) -> str:
-        """The position is written with each batch, and has to fit in a record."""
+        """Encode the tables' states. If they exceed the size limit, store only their checksums.
+
+        The limit exists because the position is written with each batch, and must fit in a record.
+        """
         settings, entries = self._settings, list(self._entries.values())
         if not self._is_abridged:
             packed = pack(_Stored(entries, self._has_forgotten))
@@ -151,34 +166,42 @@ class TableWatch:
 
     @property
     def is_settled(self) -> bool:
-        """Whether everything that was noticed has been compared."""
+        """Whether no catalog check is pending or needed."""
         return self._look is None and not self._is_outdated
 
     @property
     def wants_look(self) -> bool:
+        """Whether the catalog should be read again soon, because something has changed since the last reading."""
         return self._look is None and self._is_outdated
 
     @property
     def holds_chunks(self) -> bool:
-        """Whether a new table lacks its state. Changes from before a migration could overtake its chunks."""
+        """Whether snapshot chunks must wait, because a new table's catalog state is not recorded yet.
+
+        Otherwise, changes from before a migration could replace newer rows in a chunk.
+        """
         return not self.is_settled and any(entry.is_covered for entry in self._entries.values())
 
     @property
     def oids(self) -> set[int]:
-        """Those of the tables that are captured, as far as the last comparison knows."""
+        """The oids of the tables that were captured at the last catalog check."""
         return {_oid(entry) for entry in self._entries.values() if not entry.is_gone}
 
     def knows(self, table: TableId) -> bool:
-        """Whether the table was captured before, so that a comparison decides about reading it."""
+        """Return whether a table was captured before. If so, `compare` decides whether it must be read again."""
         entry = self._entries.get(table)
         return entry is not None and (entry.state is not None or entry.checksum is not None or entry.is_gone)
 
     def _changing(self, table: TableId) -> _Entry:
+        """Return a table's entry for modification, creating it if needed, and clear the caches that depend on it."""
         self._packed = self._names = None
         return self._entries.setdefault(table, _Entry(table))
 
     def _outdating(self, table: TableId) -> _Entry:
-        """The entry to change in a way that only a later look can be compared with."""
+        """Return a table's entry for modification, and request a new reading of the catalog.
+
+        The table is removed from the pending reading, which is too old to be compared with the modified entry.
+        """
         if self._look is not None:
             self._look.tables.pop(table, None)
             self._is_look_whole = False
@@ -186,22 +209,29 @@ class TableWatch:
         return self._changing(table)
 
     def doubt(self, table: TableId, reason: str) -> None:
-        """Have a table read again once the stream has reached the present."""
+        """Mark a table to be read again at the next catalog comparison."""
         if table not in self._entries or self._entries[table].doubt is None:
             self._outdating(table).doubt = reason
             self._announce_doubt(table)
 
     def _announce_doubt(self, table: TableId) -> None:
+        """Tell the connector's history if a table is marked to be read again."""
         if self.is_active and self._entries[table].doubt is not None:
             self._settings.history.doubts(table)
 
     def cover(self, tables: Iterable[TableId]) -> None:
-        """Note that the earlier rows of these tables are being read, were read, or are not wanted."""
+        """Record that the existing rows of these tables need no further snapshot.
+
+        These rows are being read, have been read, or are not wanted.
+        """
         for table in tables:
             self._outdating(table).is_covered = True
 
     def adopt(self, tables: Collection[TableId], snapshot: Connection | None = None) -> None:
-        """Record the states of tables whose rows are about to be read for the first time, as `snapshot` sees them."""
+        """Record the catalog states of tables that are about to be read for the first time.
+
+        If `snapshot` is given, the catalog is read in that connection's transaction.
+        """
         horizon, observed = self._observe(tables) if snapshot is None else _observe(snapshot, self._settings, tables)
         if self._horizon is None or is_older(horizon, self._horizon):
             self._horizon = horizon
@@ -218,10 +248,14 @@ class TableWatch:
             return _observe(self._connection, self._settings, tables)
 
     def look(self, captured: Collection[TableId], log_end: Callable[[], int]) -> None:
-        """Read the catalog, unless an earlier look still waits for the stream."""
+        """Read the catalog, and keep the tables that have changed for a later `compare`.
+
+        The catalog is not read while an earlier reading still waits for the stream to catch up.
+        """
         absent = [table for table, entry in self._entries.items() if not entry.is_gone and table not in captured]
         for table in absent:
-            if not self._settings.captures(table):  # the stream goes on without it, and the lists may change back
+            # Its changes are skipped now, and the lists may include it again later.
+            if not self._settings.captures(table):
                 self.doubt(table, _RETURNED)
         if self._look is not None:
             return
@@ -230,12 +264,14 @@ class TableWatch:
         tables: dict[TableId, Observation | None] = dict.fromkeys(absent)
         for table, observation in observed.items():
             entry = self._entries.get(table)
-            if entry is None or entry.state is None:  # before a comparison forgets that it was a partition
+            # Check now, while the stored states still show whether the table was a partition.
+            if entry is None or entry.state is None:
                 self._require_hidden(table, Layout.of(observation.state.oid, observation.state.shape))
             if entry is not None and entry.checksum is not None:
                 self._restore(table, observation.state)
             if entry is not None and entry.state is not None and entry.state != observation.state:
-                # The stream goes on without an excluded column, and the lists may change back before the comparison.
+                # Record exclusions at once: records lack these columns from now on, even if the lists change back
+                # before the comparison.
                 names = {column.number: column.name for column in entry.state.shape.columns}
                 columns = observation.state.shape.columns
                 excluded = [c.number for c in columns if not c.is_selected and names.get(c.number) == c.name]
@@ -249,6 +285,7 @@ class TableWatch:
             self._horizon = horizon
 
     def _restore(self, table: TableId, state: TableState) -> None:
+        """Restore a state of which only the checksum was stored. If `state` does not match it, request a snapshot."""
         entry = self._changing(table)
         if entry.checksum == _checksum(state):
             entry.state, entry.layout = state, entry.layout or Layout.of(state.oid, state.shape)
@@ -257,11 +294,15 @@ class TableWatch:
         entry.checksum = None
 
     def is_due(self, lsn: int) -> bool:
-        """Return whether a look waits for its comparison, which a stream that is read up to `lsn` allows."""
+        """Return whether a catalog reading is pending, and the stream at `lsn` has caught up with it."""
         return self._look is not None and lsn >= self._look.log_end
 
     def compare(self, lsn: int) -> list[tuple[TableId, str]]:
-        """Return the tables to read again, each with the reason. The stream has been read up to `lsn`."""
+        """Compare the pending catalog reading with the stored states, and store the new states.
+
+        Return the tables that must be read again, each with the reason. Do nothing if the stream, which is at `lsn`,
+        has not caught up with the reading.
+        """
         look = self._look
         if look is None or not self.is_due(lsn):
             return []
@@ -284,7 +325,7 @@ class TableWatch:
             for column in state.shape.columns:
                 if column.number > width and column.is_selected:
                     reason = reason or self._settings.history.added_column(table, column.name)
-            # A TRUNCATE after the look explains a file that only the next look sees.
+            # Keep the TRUNCATEs after this reading, because they explain new files that only the next reading sees.
             later = [xid for xid in entry.truncates if not is_older(xid, look.horizon)]
             layout = entry.layout or Layout.of(state.oid, state.shape)
             self._entries[table] = _Entry(table, state, layout=layout, truncates=later, generated=entry.generated)
@@ -303,10 +344,15 @@ class TableWatch:
         return stale
 
     def _had_namesake(self, table: TableId) -> bool:
+        """Return whether a table is new to the connector, although an earlier table may have had its name."""
         return table not in self._entries and self._settings.history.had_namesake(table)
 
     def _await_key(self, table: TableId) -> None:
-        """A migration or pg_restore is usually about to add one, which causes a read. No copy could use one now."""
+        """Warn that a table has lost its key, and postpone its snapshot.
+
+        A migration or pg_restore is usually about to add a key, which then causes the snapshot. Until then, copies
+        could not apply its rows.
+        """
         self._settings.history.doubts(table)
         self._settings.counts["skipped_rereads"] += 1
         logger.warning(
@@ -317,6 +363,7 @@ class TableWatch:
         )
 
     def _difference(self, entry: _Entry, observed: Observation) -> str | None:
+        """Return why a table must be read again, given its stored entry and its current catalog state, or None."""
         layout, horizon = entry.layout, self._horizon
         if entry.state is None and (entry.is_covered or horizon is None):
             return None
@@ -346,9 +393,10 @@ class TableWatch:
         )
 
     def _retire(self, table: TableId) -> None:
+        """Mark a table as no longer captured, and forget the oldest such tables beyond `moldau.former.tables.max`."""
         entry = self._changing(table)
         self._uncaptured.report_gone(table, _oid(entry))
-        del self._entries[table]  # the oldest come first
+        del self._entries[table]  # move it to the end, so that the oldest entries come first
         self._entries[table] = _Entry(
             table, layout=entry.layout, doubt=_RETURNED, generated=entry.generated, is_gone=True
         )
@@ -369,28 +417,32 @@ class TableWatch:
             self._outdating(table).partitions = sorted({*entry.partitions, *unknown})
 
     def described_partition(self, table: TableId, oid: int, xid: int) -> None:
-        """Note that the stream has described a partition of a table, before a change in the transaction `xid`."""
+        """Record that the stream has sent a RELATION message for a partition in the transaction `xid`.
+
+        If the partition may have been truncated unnoticed, request a snapshot of its table.
+        """
         self.has_partitions(table, [oid])
         if oid not in self._entries[table].partitions:
             return
-        # A new partition keeps its file when its own transaction truncates it. It is only described once more.
+        # A partition keeps its file if the transaction that created it also truncates it. The only sign is a second
+        # RELATION message.
         if self._described.get(oid) == xid:
             self.doubt(table, "a partition may have been truncated in the transaction that created it")
         self._described[oid] = xid
 
     def named(self, relation: Relation) -> None:
-        """Note the name under which a table changes, whether that is captured or not."""
+        """Request a snapshot of a captured table if the stream shows its changes under a different name."""
         if self._names is None:
             self._names = {_oid(entry): table for table, entry in self._entries.items() if not entry.is_gone}
         if (table := self._names.get(relation.oid, relation.table)) != relation.table:
             self.doubt(table, f"it was changed under the name {relation.table}")
 
     def streamed(self, relation: Relation, xid: int, lsn: int, *, is_repeated: bool) -> TableFacts | None:
-        """Note the columns of the changes that follow.
+        """Record the columns in a RELATION message, and report renamed, dropped and retyped columns.
 
         Returns:
-            The table's facts under the names of `relation`. None if the changes lack their key, and a read replaces
-            them.
+            The table's catalog facts, with the column names that `relation` uses. If the following changes lack their
+            key, the result is None, and the table is read again instead.
         """
         table, oid, names = relation.table, relation.oid, [column.name for column in relation.columns]
         if self._had_namesake(table):
@@ -436,6 +488,7 @@ class TableWatch:
             self._changing(table).generated = columns
 
     def _drop_generated(self, table: TableId, columns: Collection[str], lsn: int) -> None:
+        """Report generated columns as dropped. If the table has new generated columns, request a snapshot."""
         for name in columns:
             entry = self._changing(table)
             entry.generated = [other for other in entry.generated if other != name]
@@ -444,7 +497,10 @@ class TableWatch:
             self.doubt(table, _NEW_GENERATED)
 
     def _add_generated(self, table: TableId, *, after: int) -> bool:
-        """Let records have the generated columns with later numbers. If there are any, the table must be read again."""
+        """Start fetching a table's generated columns whose number is greater than `after`.
+
+        Return whether any column was added. The table must then be read again.
+        """
         settings, known = self._settings, self._entries[table].generated
         if not settings.completes_changes or settings.reread_obstacle(table):
             return False
@@ -468,7 +524,7 @@ class TableWatch:
         return self._use(relation.table, Layout(relation.oid, columns, key_numbers, kinds=kinds), lsn)
 
     def _require_hidden(self, table: TableId, layout: Layout) -> None:
-        """Compare the settings for a table with those for its former names, and for the root that it had."""
+        """Raise ConfigError if a renamed table or detached partition would publish columns that were hidden before."""
         names = dict(layout.columns)
         for former, entry in self._entries.items() if self._settings.masks or self._settings.columns.exclude else ():
             if entry.layout is not None and entry.layout.oid == layout.oid and former != table:
@@ -479,6 +535,10 @@ class TableWatch:
                     require_hidden(self._settings, f"{former}.{name}", f"{table}.{name}")
 
     def _use(self, table: TableId, layout: Layout, lsn: int) -> bool:
+        """Store the layout of a table's next records, and return whether it has changed.
+
+        Report the changed columns. If the table was replaced or has a new key, request a snapshot.
+        """
         self._require_hidden(table, layout)
         entry = self._entries.get(table) or self._outdating(table)
         previous = entry.layout
@@ -499,6 +559,10 @@ class TableWatch:
         return True
 
     def _report_columns(self, table: TableId, previous: Layout, layout: Layout, lsn: int) -> None:
+        """Report the renamed, dropped and retyped columns between two layouts to the connector's history.
+
+        Raise ConfigError if the change would publish a masked or excluded column, or break `message.key.columns`.
+        """
         settings = self._settings
         keys = {name for used in (previous, layout) for number, name in used.columns if number in used.key}
 
@@ -531,6 +595,7 @@ class TableWatch:
 def _observe(
     connection: Connection, settings: PostgresSettings, tables: Collection[TableId]
 ) -> tuple[int, dict[TableId, Observation]]:
+    """Return the id of the oldest running transaction, and the catalog state of the tables."""
     return Visibility.read(connection).horizon, observe(connection, settings, tables)
 
 
@@ -540,6 +605,7 @@ def _checksum(state: TableState) -> int:
 
 
 def _abridged(entry: _Entry) -> _Entry:
+    """Return a smaller copy of an entry, with a checksum in place of the table's state."""
     if (state := entry.state) is None:
         return structs.replace(entry, layout=None) if entry.is_gone else entry
     layout = None if entry.layout == Layout.of(state.oid, state.shape) else entry.layout
@@ -551,13 +617,17 @@ def _had_key(entry: _Entry) -> bool:
 
 
 def _oid(entry: _Entry) -> int:
-    """The oid that the table had last; 0 if that is not known."""
+    """Return the table's last known oid, or 0 if it is unknown."""
     known = entry.state or entry.layout
     return known.oid if known else 0
 
 
 def _as_of(facts: TableFacts, names: dict[int, str], previous: Layout | None, shape: Shape | None) -> TableFacts | None:
-    """Give the columns the `names` of their numbers. A key with a later column yields to the one of `previous`."""
+    """Translate a table's current catalog facts to the column names that it had earlier in the stream.
+
+    `names` maps column numbers to the earlier names. If the current key has a column that did not exist then, the key
+    of `previous` is used. Return None if that key is not usable either.
+    """
     then = {name: names.get(column.number) for name, column in facts.columns.items()}
     unsent = {name for name, column in facts.columns.items() if shape is not None and column.number in shape.unsent}
     key = [name if name in unsent else then.get(name) for name in facts.key]

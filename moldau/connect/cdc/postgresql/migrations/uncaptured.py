@@ -1,10 +1,4 @@
-"""The connector warns of selected tables whose changes cannot be captured.
-
-- A table that loses its key, as during `pg_restore`, gets a warning, and is read again once it has a key.
-- A captured table that is dropped or renamed gets a warning and counts as `lost_tables`. Its copies keep their rows. So
-  do those of a dropped partition, unless `publish.via.partition.root=true`.
-- An unlogged table gets a warning and counts in the gauge `unlogged_tables`. It is read once it is logged.
-"""
+"""Warns of selected tables whose changes cannot be captured, because they are unlogged, dropped or renamed."""
 
 from __future__ import annotations
 
@@ -33,7 +27,7 @@ ORDER BY nspname = %s AND relname = %s DESC
 
 
 class UncapturedTables:
-    """Warns once of each table, and again if it was captured in between."""
+    """Warns once about each table that cannot be captured, and again if the problem returns later."""
 
     def __init__(self, connection: Connection, settings: PostgresSettings) -> None:
         self._connection = connection
@@ -41,7 +35,7 @@ class UncapturedTables:
         self._unlogged: set[TableId] = set()
 
     def report_unlogged(self, captured: Iterable[Observation]) -> None:
-        """Warn of the selected tables, and the partitions of `captured`, whose changes are not in the log."""
+        """Warn of selected tables and partitions that are unlogged, because the stream lacks their changes."""
         settings = self._settings
         unlogged = set(filter(settings.captures, map(TableId._make, self._connection.execute(_UNLOGGED))))
         unlogged |= {leaf.table for table in captured for leaf in table.leaves.values() if not leaf.is_logged}
@@ -55,7 +49,7 @@ class UncapturedTables:
         settings.gauges["unlogged_tables"] = len(unlogged)
 
     def report_gone(self, table: TableId, oid: int) -> None:
-        """Warn that a table, which had `oid`, is not captured any more."""
+        """Warn that a table is no longer captured, and say why. `oid` is its last known oid."""
         settings = self._settings
         row = self._connection.execute(_TABLE, [oid, *table, *table]).fetchone()
         if not settings.captures(table) or (row is not None and row[:3] == (*table, True)):

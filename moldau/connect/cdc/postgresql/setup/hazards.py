@@ -1,7 +1,7 @@
-"""The connector warns of two set-ups in which its sessions can harm the application.
+"""Warns of two setups in which the connector's sessions can harm the application.
 
-- Do not connect through a pooler in transaction mode. The sessions turn off timeouts and change other settings.
-- Name the standbys in `synchronous_standby_names`. `*` also matches the connector, so commits would wait for it.
+- A pooler in transaction mode passes the connector's session settings, such as disabled timeouts, to other clients.
+- `*` in `synchronous_standby_names` also matches the connector, so commits would wait for it.
 """
 
 from __future__ import annotations
@@ -16,7 +16,10 @@ logger = logging.getLogger("moldau.connect")
 
 
 def check_for_pooler(connections: Connections, settings: PostgresSettings, *, streams: bool) -> None:
-    """Warn of a pooler, before any session is configured. Raises ConfigError if it cannot pass the stream on."""
+    """Warn if the connection goes through a pooler. Call this before any session is configured.
+
+    Raise ConfigError if the connector `streams` and the pooler does not support replication.
+    """
     with closing(connections.connect()) as connection:
         # A pooler gives each client a process id of its own.
         if connection.execute("SELECT pg_backend_pid()").fetchall() == [(connection.info.backend_pid,)]:
@@ -31,7 +34,7 @@ def check_for_pooler(connections: Connections, settings: PostgresSettings, *, st
 
 
 def synchronous_standby_warning(connection: Connection) -> str | None:
-    """Return the warning for a server that takes any replication session for a synchronous standby."""
+    """Return a warning if the server would treat the connector as a synchronous standby, and else None."""
     if not connection.execute("SELECT WHERE current_setting('synchronous_standby_names') ~ '[*]'").rowcount:
         return None
     return (

@@ -1,4 +1,4 @@
-"""Sets the replica identities of tables: those that the user has asked for, and FULL for a table without a key."""
+"""Sets the replica identities that the user has configured, and FULL for tables without a key."""
 
 from __future__ import annotations
 
@@ -20,7 +20,10 @@ _REJECTED = (psycopg.errors.InvalidColumnReference, psycopg.errors.ObjectNotInPr
 
 
 class Identities:
-    """A table may be in any publication, so an identity is kept only if the server then accepts writes."""
+    """Changes the replica identities of tables.
+
+    A change is kept only if the table still accepts writes afterwards, which depends on all its publications.
+    """
 
     def __init__(self, connection: Connection, settings: PostgresSettings) -> None:
         self._connection = connection
@@ -29,7 +32,11 @@ class Identities:
         self._impossible: set[int] = set()  # another attempt would only lock these tables again
 
     def set_wanted(self, table: Table, kind: str, index: str | None) -> list[str]:
-        """Apply `replica.identity.autoset.values`. Return the statements that are left to do. Raises ConfigError."""
+        """Set the replica identity that `replica.identity.autoset.values` names for a table.
+
+        Return the statements that an administrator still has to run. Raise ConfigError if the table would reject writes
+        with that identity.
+        """
         identity = f"USING INDEX {sql.Identifier(index).as_string(self._connection)}" if index else kind
         statement = f"ALTER TABLE {table.quoted} REPLICA IDENTITY {identity};"
         self._connection.execute("SET moldau.is_connector = on")  # or the event trigger would replace DEFAULT by FULL
@@ -68,6 +75,7 @@ class Identities:
             )
 
     def _trial(self, table: Table) -> str:
+        """Return EXPLAIN statements that fail if the table rejects UPDATE or DELETE."""
         if table.is_partitioned:
             return ""
         trial = f"EXPLAIN DELETE FROM ONLY {table.quoted};"

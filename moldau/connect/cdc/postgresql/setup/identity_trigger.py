@@ -1,7 +1,8 @@
-"""The event trigger that keeps tables without a key writable under a publication FOR ALL TABLES.
+"""Manages the event trigger that keeps tables without a key writable under a publication FOR ALL TABLES.
 
-Polling cannot do that: a migration creates and updates a table in one transaction, or while the connector is stopped.
-A publication with a list would need no trigger, but it misses the first changes of each later table.
+The trigger gives such tables REPLICA IDENTITY FULL. Polling would be too late, because a migration may create and
+update a table in one transaction, or while the connector is stopped. A publication with a list of tables needs no
+trigger, but it misses the first changes of each new table.
 """
 
 from __future__ import annotations
@@ -54,7 +55,10 @@ EXECUTE FUNCTION moldau_capture.set_identities();"""
 
 
 def keep_tables_writable(connection: Connection, settings: PostgresSettings) -> None:
-    """Create or drop the trigger, as `moldau.replica.identity.full.enabled` says. Warn if there is none then."""
+    """Create or drop the event trigger, as `moldau.replica.identity.full.enabled` says.
+
+    Warn if the trigger was just created, or if it is missing afterwards.
+    """
     existed = bool(connection.execute(_IS_ENABLED).rowcount)
     if existed != settings.sets_full_identity:
         # Another connector may be doing the same, or an administrator has dropped only the trigger.
