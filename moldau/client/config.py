@@ -36,9 +36,9 @@ _LEARN_S = 2.0
 # librdkafka writes its own log lines to stderr; failures reach the user as errors instead. 0 is "emergencies only".
 _QUIET = {"log_level": "0"}
 
-# When no broker responds, librdkafka by default forgets all it knows and starts from the bootstrap servers. A
-# transaction's coordinators are then not looked for again: each call fails at its time-out, and sending offsets, which
-# has none, may never return. So the brokers are kept, and tried each second, as Java's client does.
+# When no broker responds, librdkafka by default forgets all brokers and starts again from the bootstrap servers. It
+# then never looks up the transaction's coordinators again. Each call times out, and sending offsets, which has no
+# timeout, may never return. These settings keep the brokers and retry them every second, as the Java client does.
 _TRANSACTIONAL = {"metadata.recovery.strategy": "none", "reconnect.backoff.max.ms": 1000}
 
 # Forgetting the brokers also drops a pending metadata request. A consumer that needs the response to join its group
@@ -52,14 +52,14 @@ _RENAMED = {
     "sasl.oauthbearer.client.credentials.client.secret": "sasl.oauthbearer.client.secret",
 }
 
-# The same for PEM texts, which Java also accepts on one line.
+# Java's name -> librdkafka's, for PEM texts. Java also accepts a PEM text on a single line.
 _PEM = {
     "ssl.keystore.certificate.chain": "ssl.certificate.pem",
     "ssl.keystore.key": "ssl.key.pem",
     "ssl.truststore.certificates": "ssl.ca.pem",
 }
 
-# Options of OAuthBearerLoginModule -> librdkafka's settings. Kafka 4.1 has settings of its own for them, which win.
+# Options of OAuthBearerLoginModule -> librdkafka's settings. The equivalent settings of Kafka 4.1 take precedence.
 _OAUTH_OPTIONS = {
     "clientId": "sasl.oauthbearer.client.id",
     "clientSecret": "sasl.oauthbearer.client.secret",
@@ -93,9 +93,10 @@ _JAVA_LOGIN_PREFIX = "sasl.login."  # how Java clients refresh their credentials
 
 @dataclass(frozen=True, slots=True)
 class Connection:
-    """How to reach a cluster. `settings` are librdkafka's and include `bootstrap.servers`.
+    """The address and client settings of a cluster, and a factory for confluent-kafka clients.
 
-    While no bootstrap server responds, the other brokers that this connection or a copy of it has seen are used.
+    `settings` use librdkafka's names and include `bootstrap.servers`. If no bootstrap server responds, the connection
+    falls back to other brokers that it has seen. Copies of a connection share that list of brokers.
     """
 
     bootstrap: str
@@ -112,9 +113,10 @@ class Connection:
         overrides: Mapping[str, str] | None = None,
         timeout_s: float = 10.0,
     ) -> Connection:
-        """Precedence: `bootstrap`, then `overrides`, then the file, then `default`.
+        """Build a connection from an address, the text of a properties file, and overriding settings.
 
-        Raises ValueError if the file is malformed or needs something that librdkafka does not support.
+        The address comes from the first of `bootstrap`, `overrides`, `file` and `default` that has one. Raise
+        ValueError if the file is malformed or needs something that librdkafka does not support.
         """
         settings = from_java(parse_properties(file))
         settings.update(overrides or {})
@@ -127,36 +129,37 @@ class Connection:
 
     @property
     def tenant(self) -> str:
-        """The tenant that a login `TENANT/USER` names, or empty. One that follows from a token or certificate is not
-        known to the client.
+        """The tenant in a user name of the form `TENANT/USER`, or an empty string.
+
+        The client cannot see a tenant that the broker derives from a token or certificate.
         """
         name, separator, _ = self.settings.get("sasl.username", "").partition(USER_SEPARATOR)
         return name if separator and tenant_name_problem(name) is None else ""
 
     def with_settings(self, overrides: Mapping[str, str]) -> Connection:
-        """With other client settings, which may name other servers."""
+        """Return a copy with `overrides` applied to the settings. They may change `bootstrap.servers`."""
         servers = overrides.get("bootstrap.servers", self.bootstrap)
         return replace(self, bootstrap=servers, settings={**self.settings, **overrides})
 
     def with_timeout_at_most(self, timeout_s: float) -> Connection:
-        """For a probe, or a lookup that must not keep its caller waiting."""
+        """Return a copy whose timeout is at most `timeout_s`, for probes and quick lookups."""
         return replace(self, timeout_s=min(self.timeout_s, timeout_s))
 
     @property
     def fallback_servers(self) -> list[str]:
         """The known brokers that are not bootstrap servers."""
-        given = [server.strip() for server in self.bootstrap.split(",")]
-        return [server for server in self.known.of(self.bootstrap) if server not in given]
+        configured = [server.strip() for server in self.bootstrap.split(",")]
+        return [server for server in self.known.of(self.bootstrap) if server not in configured]
 
     def learn_brokers(self, response: MetadataResponse) -> None:
-        """Remember the brokers in a response of this cluster."""
+        """Remember the brokers that a Metadata response lists, as fallbacks for the bootstrap servers."""
         self.known.learn(self.bootstrap, response.cluster_id, ((node.host, node.port) for node in response.brokers))
 
     def check(self) -> None:
         """Check that a broker accepts a connection and, if they are configured, TLS and the login.
 
-        This fails at once, whereas librdkafka retries until the caller's timeout. Raises NotListening, LoginFailed,
-        KafkaError, Unreachable.
+        This fails immediately, whereas librdkafka retries until the caller's timeout. It raises NotListening,
+        LoginFailed, KafkaError or Unreachable.
         """
         address = self._listening_address()
         if self.settings.get("security.protocol", "plaintext").lower() != "plaintext":
@@ -165,6 +168,7 @@ class Connection:
             try_login(address, self.timeout_s, self.settings)
 
     def _listening_address(self) -> tuple[str, int]:
+        """Return the address of a broker that accepts connections. Try the bootstrap servers first."""
         try:
             return self._first_listening(self.bootstrap.split(","))
         except NotListening:
@@ -173,6 +177,7 @@ class Connection:
             raise
 
     def _first_listening(self, servers: list[str]) -> tuple[str, int]:
+        """Return the address of the first server that accepts a TCP connection, or raise NotListening."""
         reasons = []
         deadline = time.monotonic() + self.timeout_s
         for left, server in zip(range(len(servers), 0, -1), servers, strict=True):
@@ -187,7 +192,10 @@ class Connection:
         raise NotListening(f"no broker answers at {'; '.join(reasons)}")
 
     def _ask_for_brokers(self) -> None:
-        """librdkafka forgets its brokers when all are down, and then tries only those that it was created with."""
+        """Refresh the list of known brokers, so that a new client gets them as extra bootstrap servers.
+
+        When all brokers are down, librdkafka forgets them and tries only its bootstrap servers.
+        """
         from moldau.client.net.authentication import can_log_in
         from moldau.client.net.broker_connection import BrokerConnection
         from moldau.core.protocol.messages.metadata import MetadataRequest, MetadataResponse
@@ -202,30 +210,30 @@ class Connection:
             self.learn_brokers(link.ask(MetadataRequest(topics=[]), MetadataResponse))
 
     def admin(self, extra: Mapping[str, Any] | None = None) -> AdminClient:
-        """`extra`: the caller's settings and callbacks. The user's settings override them."""
+        """Create an AdminClient. `extra` adds settings and callbacks, which the user's settings override."""
         from confluent_kafka.admin import AdminClient
 
         self.check()
         return AdminClient(self._settings(extra or {}))
 
     def first_connection_error(self, timeout_s: float = 1.0) -> KafkaException | None:
-        """librdkafka's first connection error, such as a TLS or SASL mismatch; None if it reports none.
+        """Try to connect, and return librdkafka's first error, such as a TLS or SASL mismatch, or None.
 
-        The calls of confluent-kafka only say "transport failure" or "timed out".
+        This finds the cause when a call of confluent-kafka only reports "transport failure" or "timed out".
         """
         from confluent_kafka import KafkaError, KafkaException
         from confluent_kafka.admin import AdminClient
 
-        heard: list[KafkaError] = []
-        client = AdminClient(self._settings({"error_cb": heard.append}))
+        errors: list[KafkaError] = []
+        client = AdminClient(self._settings({"error_cb": errors.append}))
         # This request also connects to the advertised addresses, which the certificates may not name.
         client.describe_cluster(request_timeout=timeout_s).exception()
         client.poll(0)
-        said = (error for error in heard if error.code() != KafkaError._ALL_BROKERS_DOWN)
-        return next(map(KafkaException, said), None)
+        causes = (error for error in errors if error.code() != KafkaError._ALL_BROKERS_DOWN)
+        return next(map(KafkaException, causes), None)
 
     def producer(self, extra: Mapping[str, Any]) -> Producer:
-        """`extra`: the caller's settings and callbacks. The user's settings override them."""
+        """Create a producer. `extra` adds settings and callbacks, which the user's settings override."""
         from confluent_kafka import Producer
 
         self.check()
@@ -233,7 +241,7 @@ class Connection:
         return Producer({**_TRANSACTIONAL, **settings} if "transactional.id" in settings else settings)
 
     def consumer(self, extra: Mapping[str, Any]) -> Consumer:
-        """`extra`: the caller's settings and callbacks. The user's settings override them."""
+        """Create a consumer. `extra` adds settings and callbacks, which the user's settings override."""
         from moldau.client.consumer.group_consumer import GroupConsumer
 
         self.check()
@@ -241,7 +249,7 @@ class Connection:
         return GroupConsumer({**_CONSUMER, **self._settings(extra)})
 
     def share_consumer(self, extra: Mapping[str, Any]) -> ShareConsumer:
-        """As `consumer`, for a share group. Raises MoldauError if confluent-kafka is too old."""
+        """Create a consumer for a share group. Raise MoldauError if confluent-kafka is too old."""
         import confluent_kafka
 
         if not hasattr(confluent_kafka, "ShareConsumer"):
@@ -257,7 +265,11 @@ class Connection:
             raise ConfigError(str(error)) from None
 
     def _settings(self, extra: Mapping[str, Any]) -> dict[str, Any]:
-        """Adds a callback for a given or file-based access token: librdkafka accepts one in no other way."""
+        """Return the complete settings for a new confluent-kafka client.
+
+        They include the current certificates and the fallback servers. A fixed or file-based access token is passed
+        through a callback, because librdkafka accepts it in no other way.
+        """
         settings: dict[str, Any] = {**extra, **with_current_pem(self.settings)}
         if fallbacks := self.fallback_servers:
             settings["bootstrap.servers"] = ",".join([self.bootstrap, *fallbacks])
@@ -274,14 +286,17 @@ class Connection:
 
 
 def properties_text(path: str | None) -> str:
-    """The content of a properties file; empty without a path. Raises OSError, TextDecodeError."""
+    """Return the text of a properties file, or an empty string without a path.
+
+    Raise OSError or TextDecodeError if the file cannot be read.
+    """
     return decode_properties(Path(path).read_bytes(), path) if path else ""
 
 
 def follow_settings_file(path: str, earlier: Mapping[str, str] | None = None) -> None:
-    """Use the inline certificates of a client's properties file anew when it is replaced.
+    """Reload the inline certificates of a client's properties file whenever the file is replaced.
 
-    A file that cannot be used is ignored: whoever reads its settings reports that. `earlier`: see
+    An unusable file is ignored here, because the code that reads its settings reports the error. `earlier` is passed to
     `follow_inline_pem`.
     """
 
@@ -293,13 +308,16 @@ def follow_settings_file(path: str, earlier: Mapping[str, str] | None = None) ->
 
 
 def follow_inherited_settings(settings: Mapping[str, str], pem_files: Mapping[str, str]) -> None:
-    """In a child process: follow the files that its parent follows. `pem_files` is from `inline_pem_files`."""
+    """Make a child process reload certificates from the same properties files as its parent.
+
+    `pem_files` is the parent's result of `inline_pem_files`.
+    """
     for path in set(pem_files.values()):
         follow_settings_file(path, {name: settings[name] for name in pem_files if pem_files[name] == path})
 
 
 def invalid_client_settings(settings: Mapping[str, str]) -> dict[str, str]:
-    """The settings that librdkafka rejects, with the reason for each. Connects to nothing."""
+    """Return the settings that librdkafka rejects, with the reason for each. No connection is opened."""
     problems = {}
     for name, value in settings.items():
         from confluent_kafka import KafkaException, Producer
@@ -307,7 +325,7 @@ def invalid_client_settings(settings: Mapping[str, str]) -> dict[str, str]:
         try:
             Producer({name: value, **_QUIET})
         except KafkaException as error:
-            # Only a setting's own name and value count: the others that it needs are missing here.
+            # "Failed to create" means that a related setting is missing. That is expected when each is tested alone.
             if not error.args[0].str().startswith("Failed to create"):
                 problems[name] = error.args[0].str()
         except (TypeError, ValueError) as error:
@@ -316,14 +334,14 @@ def invalid_client_settings(settings: Mapping[str, str]) -> dict[str, str]:
 
 
 def with_hosts(servers: str) -> str:
-    """A bare port means localhost: resolvers would read 30600 as the address 0.0.119.136."""
+    """Add localhost to each bare port in a server list. A resolver would read 30600 as 0.0.119.136."""
     return ",".join(
-        f"{DEFAULT_HOST}:{each.strip()}" if each.strip().isdecimal() else each for each in servers.split(",")
+        f"{DEFAULT_HOST}:{entry.strip()}" if entry.strip().isdecimal() else entry for entry in servers.split(",")
     )
 
 
 def split_address(server: str) -> tuple[str, int]:
-    """`host:port`, `[::1]:port`, `host` or `port` -> (host, port). Raises InvalidAddress for anything else."""
+    """Parse `host:port`, `[::1]:port`, `host` or `port` into (host, port), or raise InvalidAddress."""
     text = with_hosts(server).strip().rpartition("://")[2]
     host, colon, port = text.rpartition(":")
     if not colon or text.endswith("]"):
@@ -343,7 +361,10 @@ def _may_be_host(name: str) -> bool:
 
 
 def from_java(properties: Mapping[str, str]) -> dict[str, str]:
-    """A client's Java properties as librdkafka settings. Raises ValueError for a key store it cannot read."""
+    """Translate a Java client's properties to librdkafka settings.
+
+    Raise ValueError for a key store that librdkafka cannot read.
+    """
     settings: dict[str, str] = {}
     for key, value in properties.items():
         if key == "sasl.jaas.config":
@@ -363,22 +384,23 @@ def from_java(properties: Mapping[str, str]) -> dict[str, str]:
 
 
 def _oauth(properties: Mapping[str, str]) -> dict[str, str]:
-    """A Java client's OAuth 2.0 client credentials as librdkafka settings.
+    """Translate a Java client's OAuth 2.0 client credentials to librdkafka settings.
 
-    They may appear without the mechanism: a connector's settings override those of its worker.
+    The credentials are translated even without `sasl.mechanism`, which a connector may inherit from its worker.
     """
     options = _options(properties.get("sasl.jaas.config", ""))
-    found = {name: options[option] for option, name in _OAUTH_OPTIONS.items() if option in options}
+    settings = {name: options[option] for option, name in _OAUTH_OPTIONS.items() if option in options}
     is_bearer = properties.get("sasl.mechanism") == "OAUTHBEARER"
     if is_bearer and properties.get("sasl.oauthbearer.token.endpoint.url", "").startswith("http"):
-        found["sasl.oauthbearer.method"] = "oidc"
-    if is_bearer and "ssl.truststore.location" in options:  # of the identity provider
+        settings["sasl.oauthbearer.method"] = "oidc"
+    if is_bearer and "ssl.truststore.location" in options:  # the identity provider's CA
         _require_store_type(options, "ssl.truststore.type", "PEM", "ssl.truststore.location")
-        found["https.ca.location"] = options["ssl.truststore.location"]
-    return found
+        settings["https.ca.location"] = options["ssl.truststore.location"]
+    return settings
 
 
 def _key_store(properties: Mapping[str, str], location: str) -> dict[str, str]:
+    """Return librdkafka's settings for a PKCS12 or PEM key store. Raise ValueError for another type."""
     if properties.get("ssl.keystore.type", "JKS").upper() == "PKCS12":
         return {"ssl.keystore.location": location}
     _require_store_type(properties, "ssl.keystore.type", "PEM", "ssl.keystore.location")
@@ -386,14 +408,16 @@ def _key_store(properties: Mapping[str, str], location: str) -> dict[str, str]:
 
 
 def _require_store_type(properties: Mapping[str, str], key: str, kind: str, what: str) -> None:
-    given = properties.get(key, "JKS")
-    if given.upper() != kind:
+    """Raise ValueError if the store type in `key` is not `kind`. `what` is the setting with the store's path."""
+    actual = properties.get(key, "JKS")
+    if actual.upper() != kind:
         if properties.get(what, "").lower().endswith((".pem", ".crt", ".cer")):
             raise ValueError(f"{what} looks like PEM: set {key}=PEM")
-        raise ValueError(f"{what} is a {given} store, which needs a JVM; convert it to {kind} and set {key}={kind}")
+        raise ValueError(f"{what} is a {actual} store, which needs a JVM; convert it to {kind} and set {key}={kind}")
 
 
 def _credentials(jaas: str) -> dict[str, str]:
+    """Return the user name and password of a JAAS config as librdkafka settings."""
     options = _options(jaas)
     return {f"sasl.{name}": options[name] for name in ("username", "password") if name in options}
 

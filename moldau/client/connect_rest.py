@@ -44,7 +44,7 @@ class ConnectRejected(MoldauError):
 
 @dataclass(frozen=True, slots=True)
 class TaskStatus:
-    """`trace`: why the task failed."""
+    """The state of one connector task. `trace` says why the task failed or is waiting."""
 
     id: int
     state: str
@@ -54,7 +54,10 @@ class TaskStatus:
 
 @dataclass(frozen=True, slots=True)
 class ConnectorStatus:
-    """`kind`: source or sink. `state`: RUNNING, PAUSED, STOPPED, FAILED, UNASSIGNED."""
+    """The state, tasks and config of a connector.
+
+    `kind` is source or sink. `state` is RUNNING, PAUSED, STOPPED, FAILED or UNASSIGNED.
+    """
 
     name: str
     kind: str
@@ -71,7 +74,7 @@ class ConnectorStatus:
 
     @property
     def waiting(self) -> int:
-        """The number of running tasks that wait for the end of an outage. One whose target is only slow does not."""
+        """The number of running tasks that wait for an outage to end. A slow target is not an outage."""
         traces = (task.trace for task in self.tasks if task.state == "RUNNING")
         return sum(trace.startswith("waiting for ") and "more slowly than" not in trace for trace in traces)
 
@@ -87,7 +90,7 @@ class Plugin:
 
 @dataclass(frozen=True, slots=True)
 class SettingCheck:
-    """The worker's validation result for one setting. `kind`: STRING, LONG, PASSWORD and so on."""
+    """The worker's validation result for one setting. `kind` is its type, such as STRING or PASSWORD."""
 
     name: str
     value: str | None
@@ -113,10 +116,13 @@ class WorkerClient:
 
 
 class ConnectClient(WorkerClient):
-    """`url` may contain credentials (http://USER:PASSWORD@HOST:PORT) and a path. Raises ConfigError if invalid.
+    """A client for the REST API of a Connect worker.
 
-    All calls raise ConnectUnreachable and ConnectRejected. Of a user's cluster `settings`, the CAs are trusted in
-    addition to the system's, and the credentials are sent if that is safe.
+    `url` may contain credentials (http://USER:PASSWORD@HOST:PORT) and a path. An invalid URL raises ConfigError. Any
+    call can raise ConnectUnreachable or ConnectRejected.
+
+    `settings` are the user's cluster settings. Their CAs are trusted in addition to the system's, and their credentials
+    are sent over HTTPS or to the local machine.
     """
 
     def __init__(self, url: str, settings: Mapping[str, str] = _NO_SETTINGS, timeout_s: float = 10.0) -> None:
@@ -125,24 +131,24 @@ class ConnectClient(WorkerClient):
         self.on_warning: Callable[[str], None] = lambda _: None  # gets the text of a response's Warning header
 
     def connectors(self) -> list[ConnectorStatus]:
-        """The status of every connector, sorted by name."""
-        found = self.ask("GET", "/connectors?expand=status&expand=info")
-        # Only names, or only one of the two parts: the worker supports one `expand` at a time.
-        if isinstance(found, list) or not all("status" in each and "info" in each for each in found.values()):
-            return [self.connector(str(name)) for name in sorted(found)]
-        return [_status(found[name]["status"], found[name]["info"]) for name in sorted(found)]
+        """Return the status of every connector, sorted by name."""
+        listing = self.ask("GET", "/connectors?expand=status&expand=info")
+        # Some workers ignore `expand`, or support only one at a time. Each connector is then read separately.
+        if isinstance(listing, list) or not all("status" in entry and "info" in entry for entry in listing.values()):
+            return [self.connector(str(name)) for name in sorted(listing)]
+        return [_status(listing[name]["status"], listing[name]["info"]) for name in sorted(listing)]
 
     def names(self) -> list[str]:
         return sorted(map(str, self.ask("GET", "/connectors")))
 
     def connector(self, name: str) -> ConnectorStatus:
-        one = f"/connectors/{_part(name)}"
-        return _status(self.ask("GET", f"{one}/status"), self.ask("GET", one))
+        path = f"/connectors/{_part(name)}"
+        return _status(self.ask("GET", f"{path}/status"), self.ask("GET", path))
 
     def offsets(self, name: str) -> list[dict[str, Any]]:
-        """The connector's offsets: `partition` and `offset`, each an object in the connector's own format."""
-        found: list[dict[str, Any]] = self.ask("GET", f"/connectors/{_part(name)}/offsets")["offsets"]
-        return found
+        """Return a connector's offsets. Each has a `partition` and an `offset` in the connector's own format."""
+        offsets: list[dict[str, Any]] = self.ask("GET", f"/connectors/{_part(name)}/offsets")["offsets"]
+        return offsets
 
     def alter_offsets(self, name: str, offsets: list[dict[str, Any]]) -> None:
         """Set offsets of a stopped connector, in the form that `offsets` returns."""
@@ -153,16 +159,16 @@ class ConnectClient(WorkerClient):
         self.ask("DELETE", f"/connectors/{_part(name)}/offsets")
 
     def plugins(self) -> list[Plugin]:
-        found = self.ask("GET", "/connector-plugins")
-        return [Plugin(each["class"], each.get("type") or "", each.get("version") or "") for each in found]
+        rows = self.ask("GET", "/connector-plugins")
+        return [Plugin(row["class"], row.get("type") or "", row.get("version") or "") for row in rows]
 
     def validate(self, config: Mapping[str, str]) -> list[SettingCheck]:
-        """Validate `config`, which must contain `connector.class`. Returns a result for each known setting."""
+        """Validate a connector's config, and return a result for each setting that the connector knows."""
         plugin = config.get("connector.class", "")
         if not plugin:
             raise ConfigError("connector.class is missing: set it to the connector's class")
         answer = self.ask("PUT", f"/connector-plugins/{_part(plugin)}/config/validate", dict(config))
-        return [_check(each) for each in answer["configs"]]
+        return [_check(entry) for entry in answer["configs"]]
 
     def create(self, name: str, config: Mapping[str, str], *, stopped: bool = False) -> None:
         """Create a connector that does not exist yet."""
@@ -174,9 +180,9 @@ class ConnectClient(WorkerClient):
         self.ask("PUT", f"/connectors/{_part(name)}/config", dict(config))
 
     def equal_settings(self, name: str, settings: Mapping[str, str]) -> list[str]:
-        """The names of those `settings` that the connector has with the same value. Only our worker supports this."""
-        found: list[str] = self.ask("POST", f"/connectors/{_part(name)}/config/compare", dict(settings))["equal"]
-        return found
+        """Return the names in `settings` whose values equal the connector's. Only Moldau's worker supports this."""
+        names: list[str] = self.ask("POST", f"/connectors/{_part(name)}/config/compare", dict(settings))["equal"]
+        return names
 
     def pause(self, name: str) -> None:
         self.ask("PUT", f"/connectors/{_part(name)}/pause")
@@ -185,7 +191,7 @@ class ConnectClient(WorkerClient):
         self.ask("PUT", f"/connectors/{_part(name)}/resume")
 
     def stop(self, name: str) -> None:
-        """Stop its tasks, so that its offsets can be changed."""
+        """Stop a connector's tasks, so that its offsets can be changed."""
         self.ask("PUT", f"/connectors/{_part(name)}/stop")
 
     def restart(self, name: str, *, only_failed: bool = False) -> None:
@@ -208,11 +214,11 @@ class ConnectClient(WorkerClient):
         if content is not None:
             headers["Content-Type"] = "application/json"
         try:
-            status, said, received = self._http.request(method, self._path + path, content, headers)
+            status, raw, response_headers = self._http.request(method, self._path + path, content, headers)
         except HttpFailure as error:
             step = "; set ssl.ca.location to the CA certificate to trust" if error.is_untrusted else ""
             raise ConnectUnreachable(f"cannot reach Connect at {self.url}: {error}{step}") from None
-        if warning := received.get("Warning", "").partition('"')[2].partition('"')[0]:
+        if warning := response_headers.get("Warning", "").partition('"')[2].partition('"')[0]:
             self.on_warning(unquote(warning))
         if status == 401 and self._is_login_withheld:
             raise ConnectRejected(
@@ -221,10 +227,10 @@ class ConnectClient(WorkerClient):
                 "with --certificate, and use --connect https://...",
             )
         try:
-            answer = msgspec.json.decode(said) if said else None
+            answer = msgspec.json.decode(raw) if raw else None
         except (msgspec.DecodeError, RecursionError):
-            answer = said
-        if ((200 <= status < 300 or status == NOT_MODIFIED) and answer is not said) or (not said and status < 300):
+            answer = raw
+        if ((200 <= status < 300 or status == NOT_MODIFIED) and answer is not raw) or (not raw and status < 300):
             return answer
         if isinstance(answer, dict) and "message" in answer:
             raise ConnectRejected(status, str(answer["message"]))
@@ -234,34 +240,36 @@ class ConnectClient(WorkerClient):
 
 
 def sink_group(sink: ConnectorStatus) -> str:
-    """The consumer group of a sink connector."""
+    """Return the consumer group of a sink connector."""
     return sink.config.get("consumer.override.group.id") or f"{SINK_GROUP_PREFIX}{sink.name}"
 
 
 def connector_topics(config: Mapping[str, str]) -> list[str]:
-    """The topics that a connector's configuration lists by name."""
+    """Return the topics that a connector's configuration lists by name."""
     named = ",".join(config.get(key, "") for key in ("topics", "topic", "kafka.topic"))
-    return [each.strip() for each in named.split(",") if each.strip()]
+    return [topic.strip() for topic in named.split(",") if topic.strip()]
 
 
 def _status(status: Mapping[str, Any], info: Mapping[str, Any]) -> ConnectorStatus:
-    own = status["connector"]
+    """Build a ConnectorStatus from the worker's `status` and `info` documents."""
+    connector = status["connector"]
     tasks = [
-        TaskStatus(int(each["id"]), each["state"], each.get("worker_id") or "", each.get("trace") or "")
-        for each in status.get("tasks") or ()
+        TaskStatus(int(task["id"]), task["state"], task.get("worker_id") or "", task.get("trace") or "")
+        for task in status.get("tasks") or ()
     ]
     return ConnectorStatus(
         status["name"],
         info.get("type") or status.get("type") or "",
-        own["state"],
-        own.get("worker_id") or "",
+        connector["state"],
+        connector.get("worker_id") or "",
         tuple(sorted(tasks, key=lambda task: task.id)),
         info.get("config") or {},
-        own.get("trace") or "",
+        connector.get("trace") or "",
     )
 
 
 def _check(answer: Mapping[str, Any]) -> SettingCheck:
+    """Convert one entry of the worker's validation response to a SettingCheck."""
     value, definition = answer["value"], answer.get("definition") or {}
     return SettingCheck(
         value["name"],
@@ -277,4 +285,5 @@ def _check(answer: Mapping[str, Any]) -> SettingCheck:
 
 
 def _part(name: str) -> str:
+    """Escape a name for use as one segment of a URL path."""
     return quote(name, safe="")

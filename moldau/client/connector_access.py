@@ -1,4 +1,4 @@
-"""Which connectors a user may see, by the cluster's ACLs. Workers with logins and the console apply this rule."""
+"""Decides from the cluster's ACLs which connectors a user may see. Workers and the console both use it."""
 
 from __future__ import annotations
 
@@ -10,22 +10,23 @@ from moldau.security.acl import AclOperation
 
 
 def may_see_details(user: Permissions) -> bool:
-    """Whether the user may see connectors' configs, offsets and error messages, which can quote records."""
+    """Return whether the user may see connectors' configs, offsets and errors, which can quote records."""
     return user.allows_cluster(AclOperation.DESCRIBE_CONFIGS) or user.allows_cluster(AclOperation.ALTER)
 
 
 def own_connectors(connectors: Sequence[ConnectorStatus], user: Permissions) -> list[ConnectorStatus]:
-    """The connectors that the user may see.
+    """Return the connectors that the user may see.
 
-    Teams read each other's topics, so a connector is the user's only if they may write its topics, or see them and its
-    consumer group. One that lists no topics (it has a pattern or a prefix) needs a permission on the cluster.
+    A user with a right on the cluster sees all connectors. Other users see a connector if they may write all its
+    topics, or if it is a sink and they may describe its topics and its group. Read access is not enough, because teams
+    read each other's topics. A connector that selects topics by pattern or prefix needs the right on the cluster.
     """
     if user.allows_cluster(AclOperation.DESCRIBE) or may_see_details(user):
         return list(connectors)
-    named = {topic for each in connectors for topic in connector_topics(each.config)}
+    named = {topic for connector in connectors for topic in connector_topics(connector.config)}
     visible = set(user.allowed_topics(AclOperation.DESCRIBE, named))
     writable = set(user.allowed_topics(AclOperation.WRITE, named))
-    groups = user.visible_groups({sink_group(each) for each in connectors if each.kind == "sink"})
+    groups = user.visible_groups({sink_group(status) for status in connectors if status.kind == "sink"})
 
     def is_own(connector: ConnectorStatus) -> bool:
         topics = connector_topics(connector.config)

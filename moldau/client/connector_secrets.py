@@ -1,7 +1,7 @@
-"""The secrets in a connector's configuration: finds them, hides them, and restores those that come back hidden. Pure.
+"""Finds and hides the secrets in a connector's config, and restores them when a hidden config is sent back.
 
-Used by the worker's REST API, by `moldau apply` and `export`, and by the console. A config provider reference is not a
-secret. `passwords` are the names of the settings that a connector declares as secret.
+The worker's REST API, `moldau apply`, `moldau export` and the console use this module. A config provider reference is
+not a secret. The argument `passwords` names the settings that a connector declares as secret.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _SECRET_NAME = re.compile(
     r"|(?<!partition)(?<!primary)(?<!message)(?<!record)(?<!routing)(?<!sort)[._-]key$",
     re.IGNORECASE,
 )
-# Settings about a secret, such as `basic.auth.credentials.source`.
+# Settings that describe a secret but do not contain one, such as `basic.auth.credentials.source`.
 _HARMLESS = re.compile(r"\.(?:ms|url|class|enabled?|name|source|location|path|file|type|mode|columns?|fields?)$")
 _REFERENCE = re.compile(r"\$\{[^{}]*\}")
 
@@ -52,55 +52,58 @@ _CLIENTS = ("key.converter", "value.converter", "producer.override", "consumer.o
 
 
 def is_secret_setting(name: str) -> bool:
-    """Whether the name suggests that the whole value is a secret."""
+    """Return whether a setting's name suggests that its whole value is a secret."""
     return _SECRET_NAME.search(name) is not None and _HARMLESS.search(name) is None
 
 
 def hide_value(name: str, value: str, passwords: Collection[str] = ()) -> str:
-    """The value as it may be shown."""
+    """Return a setting's value with any secret in it hidden."""
     if name in passwords or is_secret_setting(name):
         return HIDDEN if _is_literal(value) else value
     return hide_embedded(value)
 
 
 def hide_secrets(config: Mapping[str, str], passwords: Collection[str] = ()) -> dict[str, str]:
-    """The configuration as it may be shown."""
+    """Return a connector's config with all secrets hidden."""
     return {name: hide_value(name, value, passwords) for name, value in config.items()}
 
 
 def hide_embedded(text: str) -> str:
-    """`text` without the passwords in URLs and connection strings."""
+    """Return `text` with the passwords in URLs and connection strings hidden."""
     for pattern in _EMBEDDED:
         text = pattern.sub(_hide_group, text)
     return text
 
 
-def _hide_group(found: re.Match[str]) -> str:
-    return found[0].removesuffix(found[1]) + HIDDEN if _is_literal(found[1].strip("\"'")) else found[0]
+def _hide_group(match: re.Match[str]) -> str:
+    """Return the matched text with its secret (group 1) hidden. A `${...}` reference stays visible."""
+    return match[0].removesuffix(match[1]) + HIDDEN if _is_literal(match[1].strip("\"'")) else match[0]
 
 
 def _is_literal(value: str) -> bool:
+    """Return whether a value is neither empty nor a config provider reference (`${...}`)."""
     return bool(value) and not _REFERENCE.fullmatch(value)
 
 
 def secret_values(config: Mapping[str, str], passwords: Collection[str] = ()) -> set[str]:
-    """The secrets, in the forms in which an error message might quote them."""
+    """Return the secrets of a config in every form in which an error message might quote them."""
     whole = {name: value for name, value in config.items() if name in passwords or is_secret_setting(name)}
-    found = {*secrets_in(whole), *(value.strip() for value in whole.values())}
-    found |= {value.partition(":")[2] for name, value in whole.items() if name.endswith("user.info")}
+    secrets = {*secrets_in(whole), *(value.strip() for value in whole.values())}
+    secrets |= {value.partition(":")[2] for name, value in whole.items() if name.endswith("user.info")}
     for value in config.values():
         for pattern in _EMBEDDED:
-            for each in pattern.findall(value):
-                found |= {each.strip("\"'{}"), unquote(each), unquote_plus(each)}
-    return found | {repr(each)[1:-1] for each in found}
+            for embedded in pattern.findall(value):
+                secrets |= {embedded.strip("\"'{}"), unquote(embedded), unquote_plus(embedded)}
+    return secrets | {repr(secret)[1:-1] for secret in secrets}
 
 
 def restore_secrets(
     config: Mapping[str, str], stored: Mapping[str, str], passwords: Collection[str] = ()
 ) -> tuple[dict[str, str], dict[str, str]]:
-    """`config` with the `stored` values that it repeats in hidden form, and why the others cannot be restored.
+    """Replace the hidden secrets in `config` with their `stored` values.
 
-    A stored secret is never combined with a changed address: that would reveal it to whoever listens there.
+    Return the restored config, and an error message for each setting that cannot be restored. A stored secret is never
+    combined with a changed address, because that would reveal it to whoever listens there.
     """
     restored, problems = dict(config), {}
     shown = hide_secrets(stored, passwords)
@@ -112,7 +115,7 @@ def restore_secrets(
             problems[name] = f"there is no stored value that {HIDDEN} could stand for: give the value itself"
         elif name in changed:
             problems[name] = f"the value has changed, so it needs the secret itself in place of {HIDDEN}"
-        elif moved := [each for each in changed if _is_address_of(name, each, config.get(each, ""))]:
+        elif moved := [key for key in changed if _is_address_of(name, key, config.get(key, ""))]:
             problems[name] = f"{moved[0]} has changed, so the stored secret is not used: give it again"
         else:
             restored[name] = stored[name]
@@ -120,6 +123,7 @@ def restore_secrets(
 
 
 def _is_address_of(secret: str, name: str, value: str) -> bool:
+    """Return whether the setting `name` affects where or how the setting `secret` is sent."""
     if name == "connector.class":
         return True
     is_address = not is_secret_setting(name) and bool(_ADDRESS_NAME.search(name) or _ADDRESS.fullmatch(value[:1000]))
@@ -127,4 +131,5 @@ def _is_address_of(secret: str, name: str, value: str) -> bool:
 
 
 def _client_of(name: str) -> str:
-    return next((each for each in _CLIENTS if name.startswith(each)), "")
+    """Return the prefix of the converter or client that a setting belongs to, or an empty string."""
+    return next((prefix for prefix in _CLIENTS if name.startswith(prefix)), "")

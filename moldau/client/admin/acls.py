@@ -1,6 +1,6 @@
 """Describe, create and delete ACLs. Rejections are raised as KafkaError.
 
-This uses our own codec because confluent-kafka does not know every resource type.
+This module uses our own codec because confluent-kafka does not know every resource type.
 """
 
 from __future__ import annotations
@@ -30,39 +30,39 @@ SUPER_USERS, ALLOW_WITHOUT_ACL = "super.users", "allow.everyone.if.no.acl.found"
 
 
 class AuthorizerSettings(NamedTuple):
-    """The broker configs that affect authorization besides the ACLs. None: the broker does not reveal it."""
+    """The broker configs that affect authorization. A field is None if the broker does not reveal it."""
 
     super_users: frozenset[str] | None
     allow_without_acl: bool | None
 
     def authorizer(self, acls: Sequence[AclBinding]) -> Authorizer:
-        """An authorizer that decides like the broker, as far as its configs are known."""
+        """Return an authorizer that decides like the broker, as far as the broker's configs are known."""
         return Authorizer(
             acls, super_users=self.super_users or frozenset(), allow_without_acl=bool(self.allow_without_acl)
         )
 
 
 def acls(connection: Connection, wanted: AclFilter | None = None) -> list[AclBinding]:
-    """The ACLs that match a filter; all without one."""
+    """Return the ACLs that match the filter `wanted`, or all ACLs if there is no filter."""
     response = ask_cluster(connection, DescribeAclsRequest(*(wanted or AclFilter())), DescribeAclsResponse)
     raise_for_error(response.error_code, response.error_message)
     return sorted(
         AclBinding(
-            each.resource_type,
-            each.resource_name,
-            each.pattern_type,
+            resource.resource_type,
+            resource.resource_name,
+            resource.pattern_type,
             acl.principal,
             acl.host,
             acl.operation,
             acl.permission_type,
         )
-        for each in response.resources
-        for acl in each.acls
+        for resource in response.resources
+        for acl in resource.acls
     )
 
 
 def acl_row(acl: AclBinding) -> dict[str, str]:
-    """An ACL as tables show it, in the words of `moldau acl create`."""
+    """Return an ACL as a table row, in the terms that `moldau acl create` uses."""
     return {
         "permission": word(AclPermissionType(acl.permission)),
         "principal": acl.principal,
@@ -75,7 +75,10 @@ def acl_row(acl: AclBinding) -> dict[str, str]:
 
 
 def create_acls(connection: Connection, wanted: Sequence[AclBinding]) -> None:
-    """Create ACLs; existing ones are kept. Raises the first rejection; the others are created."""
+    """Create the ACLs that do not exist yet.
+
+    If some are rejected, the rest are still created and the first error is raised.
+    """
     response = ask_cluster(connection, CreateAclsRequest([AclCreation(*acl) for acl in wanted]), CreateAclsResponse)
     for result in response.results:
         raise_for_error(result.error_code, result.error_message)
@@ -93,7 +96,7 @@ def delete_acls(connection: Connection, filters: Sequence[AclFilter]) -> int:
 
 
 def authorizer_settings(connection: Connection) -> AuthorizerSettings:
-    """Read them from one broker. A user who may not read its configs gets None values, not an error."""
+    """Read the authorization configs from one broker. The values are None if the user may not read them."""
     with BrokerPool(connection) as brokers:
         node = min(brokers.nodes())
         results = describe_configs(brokers.node(node), BROKER_RESOURCE, [str(node)], [SUPER_USERS, ALLOW_WITHOUT_ACL])
@@ -101,5 +104,5 @@ def authorizer_settings(connection: Connection) -> AuthorizerSettings:
     open_to_all = None if values.get(ALLOW_WITHOUT_ACL) is None else values[ALLOW_WITHOUT_ACL] == "true"
     if SUPER_USERS not in values:
         return AuthorizerSettings(None, open_to_all)
-    users = frozenset(each.strip() for each in (values[SUPER_USERS] or "").split(";") if each.strip())
+    users = frozenset(user.strip() for user in (values[SUPER_USERS] or "").split(";") if user.strip())
     return AuthorizerSettings(users, bool(open_to_all))

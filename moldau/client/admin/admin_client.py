@@ -1,9 +1,9 @@
 """The admin interface of commands and workers for topics and groups. It returns plain values.
 
-It sends requests through confluent-kafka's AdminClient, and through our own codec where that lacks an API or a field,
-or may crash (see `coordinator_client`).
-Every call blocks for at most the connection's `timeout_s`, and retries while a coordinator is loading or moving.
-Rejections are raised as KafkaException (by the codec as KafkaError), missing resources as NotFound.
+Most requests go through confluent-kafka's AdminClient. Our own codec is used where AdminClient lacks an API or a field,
+or may crash (see `coordinator_client`). Every call blocks for at most the connection's `timeout_s`, and retries while a
+coordinator is loading or moving. Rejections are raised as KafkaException, or as KafkaError by our codec. A missing
+resource raises NotFound.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ from moldau.core.protocol.messages.create_topics import CreatableTopic, CreateTo
 T = TypeVar("T")
 
 _RETRY_S = 0.05
-# How often a call that waits polls the client's errors.
+# How often a waiting call checks the client for errors.
 _CHECK_EVERY_S = 0.25
 _NO_LEADER = frozenset({ErrorCode.LEADER_NOT_AVAILABLE, ErrorCode.NOT_LEADER_OR_FOLLOWER})
 
@@ -84,7 +84,10 @@ _URL_SAFE = str.maketrans("+/", "-_")
 
 @dataclass(frozen=True, slots=True)
 class ClusterDescription:
-    """`controller` is -1 if there is none. In KRaft it is a broker that forwards requests, not the quorum's leader."""
+    """A cluster's id, controller and brokers.
+
+    `controller` is -1 if there is none. In KRaft it is a broker that forwards requests, not the quorum's leader.
+    """
 
     id: str
     controller: int
@@ -92,12 +95,14 @@ class ClusterDescription:
 
 
 class Admin:
+    """A blocking admin client for topics, configs, offsets and groups."""
+
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
         self._timeout_s = connection.timeout_s
         self._watch = FailureWatch(connection)
         self._clients = RenewedClient(connection.settings, partial(connection.admin, {"error_cb": self._watch}))
-        # None with a login that only librdkafka supports.
+        # None if only librdkafka supports the login mechanism.
         self._coordinator = (
             CoordinatorClient(connection, self._watch.check) if can_log_in(connection.settings) else None
         )
@@ -108,29 +113,30 @@ class Admin:
 
     @property
     def tenant(self) -> str:
-        """As `Connection.tenant`."""
+        """The name of the user's tenant; see `Connection.tenant`."""
         return self._connection.tenant
 
     def id(self) -> str:
+        """Return the cluster id."""
         return str(self._admin.list_topics(timeout=self._timeout_s).cluster_id or "")
 
     def topics(self, names: Sequence[str] | None = None) -> list[TopicDescription]:
-        """The named topics, or all of them sorted by name. Raises NotFound for the first one that is missing."""
+        """Describe the named topics, or all topics sorted by name. Raise NotFound if a named topic is missing."""
         wanted = sorted(self._admin.list_topics(timeout=self._timeout_s).topics) if names is None else list(names)
         if not wanted:
             return []
-        found: list[TopicDescription] = []
+        topics: list[TopicDescription] = []
         futures = self._admin.describe_topics(TopicCollection(wanted), request_timeout=self._timeout_s)
         for name, future in futures.items():
             try:
-                found.append(_topic(self._topic_result(name, future)))
+                topics.append(_topic(self._topic_result(name, future)))
             except NotFound:
                 if names is not None:
-                    raise  # else it was deleted after it was listed
-        return found
+                    raise  # without `names`, a topic that was deleted since the listing is skipped
+        return topics
 
     def partition_counts(self, names: Collection[str]) -> dict[str, int]:
-        """The number of partitions by topic. Topics that are missing, invalid or hidden by ACLs are left out."""
+        """Return the partition count of each topic. Omit topics that are missing, invalid or hidden by ACLs."""
         unusable = (*UNKNOWN_TOPIC, ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.INVALID_TOPIC_EXCEPTION)
         counts = {}
         futures = self._admin.describe_topics(TopicCollection(list(names)), request_timeout=self._timeout_s)
@@ -149,7 +155,7 @@ class Admin:
             return False
 
     def new_topics(self, names: Sequence[str]) -> list[TopicDescription]:
-        """Wait for topics that were just created: brokers learn of them after the controller has responded."""
+        """Describe topics that were just created, and retry until the broker has learned of them."""
         return retry_while(NotFound, lambda: self.topics(names), self._timeout_s)
 
     def create_topic(
@@ -161,7 +167,7 @@ class Admin:
         *,
         validate_only: bool = False,
     ) -> None:
-        """-1 partitions or replicas means the broker's default."""
+        """Create a topic. A partition count or replication factor of -1 selects the broker's default."""
         with _changing("create", name, *configs, *configs.values()):
             new = NewTopic(name, num_partitions=partitions, replication_factor=replication_factor, config=dict(configs))
             self._with_retries(
@@ -171,9 +177,10 @@ class Admin:
     def create_replicated_topic(
         self, name: str, partitions: int, replication_factor: int, configs: Mapping[str, str]
     ) -> None:
-        """Create a topic of our own layers. -1 replicas: three or the cluster's higher default, brokers permitting.
+        """Create a topic that Moldau itself needs, such as a topic for offsets or state.
 
-        A config outside the bounds of the topic's tenant gets the nearest value inside them.
+        A replication factor of -1 selects three replicas, or the cluster's default if that is higher. A small cluster
+        gets fewer replicas. If a config violates the tenant's bounds, the nearest allowed value is used.
         """
         while True:
             try:
@@ -188,7 +195,7 @@ class Admin:
     def create_unless_exists(
         self, name: str, partitions: int, replication_factor: int, configs: Mapping[str, str]
     ) -> bool:
-        """As `create_replicated_topic`, for a topic that other processes create too. Returns whether this call did."""
+        """Call `create_replicated_topic`. Return True if it created the topic, and False if the topic exists."""
         try:
             self.create_replicated_topic(name, partitions, replication_factor, configs)
         except KafkaException as error:
@@ -200,6 +207,7 @@ class Admin:
     def _create_with_best_factor(
         self, name: str, partitions: int, replication_factor: int, configs: Mapping[str, str]
     ) -> None:
+        """Create a topic. If `replication_factor` is -1, try factors from high to low until one is accepted."""
         factors = [replication_factor]
         if replication_factor == BROKER_DEFAULT:
             factors = factors_to_try(self._default_factor(name))
@@ -212,13 +220,18 @@ class Admin:
                     raise
 
     def _default_factor(self, name: str) -> int:
-        """The factor that a dry run reports, or -1. It needs no cluster ACL, but librdkafka hides its result."""
+        """Return the cluster's default replication factor, or -1 if it is unknown or the cluster is small.
+
+        A dry run of CreateTopics reports the factor without needing a cluster ACL. It is sent with our own codec
+        because librdkafka hides the result.
+        """
         if len(self.description().brokers) <= PREFERRED:
             return BROKER_DEFAULT
         request = CreateTopicsRequest([CreatableTopic(name, 1, BROKER_DEFAULT)], int(self._timeout_s * 1000), True)
         try:
             return ask_cluster(self._connection, request, CreateTopicsResponse).topics[0].replication_factor
-        except MoldauError:  # such as a login that only librdkafka supports; creating the topic reports real failures
+        # Our codec may not support the login. A real failure is reported when the topic is created.
+        except MoldauError:
             return BROKER_DEFAULT
 
     def delete_topic(self, name: str) -> None:
@@ -230,7 +243,10 @@ class Admin:
             return self._configs(ConfigResource(ResourceType.TOPIC, name))
 
     def require_compacted(self, name: str, consequence: str) -> None:
-        """Raise ConfigError unless the topic is only compacted. `consequence` says what its retention would do."""
+        """Raise ConfigError if the topic's cleanup policy is not `compact`.
+
+        `consequence` tells the user what would go wrong.
+        """
         policy = next(
             (config.value for config in self.topic_configs(name) if config.name == "cleanup.policy"), "compact"
         )
@@ -269,7 +285,7 @@ class Admin:
             )
 
     def delete_records(self, before: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
-        """Delete the records before an offset (-1: all). Returns the new log start offsets."""
+        """Delete the records before the given offsets (-1 deletes all). Return the new log start offsets."""
         asked = [TopicPartition(topic, partition, offset) for (topic, partition), offset in before.items()]
         if not asked:
             return {}
@@ -286,11 +302,17 @@ class Admin:
         return ClusterDescription(answer.cluster_id, answer.controller.id if answer.controller else -1, nodes)
 
     def offsets(self, partitions: Iterable[PartitionKey], *, latest: bool) -> dict[PartitionKey, int]:
-        """The log start offset or the end offset of each partition, except those without a leader that responds."""
+        """Return each partition's end offset if `latest`, or else its log start offset.
+
+        Partitions without a reachable leader are omitted.
+        """
         return self._list_offsets(dict.fromkeys(partitions, _LATEST if latest else _EARLIEST))
 
     def required_offsets(self, partitions: Collection[PartitionKey], *, latest: bool) -> dict[PartitionKey, int]:
-        """As `offsets`, for all partitions. Waits for leaders, as of a new topic. Raises OffsetsUnknown."""
+        """Return the start or end offset of every partition, and wait for missing leaders.
+
+        Raise OffsetsUnknown if an offset is still missing at the timeout.
+        """
 
         def look_up() -> dict[PartitionKey, int]:
             offsets = self.offsets(partitions, latest=latest)
@@ -300,7 +322,7 @@ class Admin:
         return retry_while(OffsetsUnknown, look_up, self._timeout_s)
 
     def groups(self) -> list[GroupDescription]:
-        """Every consumer group, sorted by name, without members. Raises the first error of any broker."""
+        """Return all consumer groups, sorted by name and without their members. Raise if any broker fails."""
         listing = self._with_retries(lambda: self._admin.list_consumer_groups(request_timeout=self._timeout_s))
         if listing.errors:
             raise KafkaException(listing.errors[0])
@@ -314,7 +336,10 @@ class Admin:
         ]
 
     def group(self, name: str) -> GroupDescription:
-        """A consumer group. Raises NotFound. Older brokers report an unknown group as dead."""
+        """Describe a consumer group.
+
+        Raise NotFound if it is unknown, which older brokers report as the state `dead`.
+        """
         try:
             with explain_authorization("describe", GROUP, name):
                 group = self._describe_group(name)
@@ -334,34 +359,34 @@ class Admin:
 
     @property
     def reads_share_groups(self) -> bool:
-        """False with a login that only librdkafka supports, whose admin client does not know share groups."""
+        """Whether share groups can be read. They need our own codec, which does not support every login."""
         return can_log_in(self._connection.settings)
 
     def share_groups(self) -> list[GroupDescription] | None:
-        """Every share group, without members. None with a login that only librdkafka supports."""
+        """Return all share groups without their members, or None if our codec does not support the login."""
         if not self.reads_share_groups:
             return None
         with BrokerPool(self._connection) as brokers:
             return group_admin.share_groups(brokers)
 
     def share_group(self, name: str) -> GroupDescription | None:
-        """A share group with its offsets. None if there is none, or with a login that only librdkafka supports."""
+        """Return a share group with its offsets, or None if it is missing or our codec cannot log in."""
         if not self.reads_share_groups:
             return None
         with BrokerPool(self._connection) as brokers:
             return group_admin.find_share_group(brokers, name)
 
     def group_configs(self, name: str) -> dict[str, str]:
-        """The configs that are set for a group, which need not exist. Raises KafkaError."""
+        """Return the configs that are set for a group. The group need not exist."""
         with BrokerPool(self._connection) as brokers:
             return {entry.name: entry.value or "" for entry in describe_group_configs(brokers, name) if entry.own}
 
     def committed(self, group: str) -> dict[PartitionKey, int]:
-        """Every offset the group has committed."""
+        """Return all committed offsets of a group."""
         return {key: offset for key, (offset, _) in self.committed_with_metadata(group).items()}
 
     def committed_with_metadata(self, group: str, *, stable: bool = False) -> dict[PartitionKey, tuple[int, str]]:
-        """Every offset the group has committed, and its metadata. `stable` waits for open transactions."""
+        """Return a group's committed offsets with their metadata. `stable` makes it wait for open transactions."""
         asked = ConsumerGroupTopicPartitions(group)
         with explain_authorization("describe", GROUP, group):
             if self._coordinator is not None:
@@ -378,9 +403,9 @@ class Admin:
         }
 
     def offsets_at(self, times: Mapping[PartitionKey, int]) -> dict[PartitionKey, int]:
-        """The first offset at or after a timestamp (ms) in each partition; -1 if no record is that new.
+        """Return the first offset at or after a timestamp (ms) in each partition.
 
-        Raises OffsetsUnknown.
+        The offset is -1 if all records are older. Raise OffsetsUnknown if a partition's lookup fails.
         """
         offsets = self._list_offsets({key: OffsetSpec.for_timestamp(ms) for key, ms in times.items()})
         require_time_offsets(times, offsets)
@@ -389,7 +414,7 @@ class Admin:
     def commit(
         self, group: str, offsets: Mapping[PartitionKey, int], metadata: Mapping[PartitionKey, str] | None = None
     ) -> None:
-        """Set committed offsets of a group without members. Raises the first error of a partition."""
+        """Set the committed offsets of a group that has no members. Raise if any partition is rejected."""
         wanted = [TopicPartition(*key, offset, metadata[key] if metadata else "") for key, offset in offsets.items()]
         asked = [ConsumerGroupTopicPartitions(group, wanted)]
 
@@ -417,11 +442,12 @@ class Admin:
             )
 
     def delete_offsets(self, group: str, partitions: Iterable[PartitionKey]) -> None:
-        """Delete committed offsets. Raises the first partition's error; the other offsets are deleted."""
+        """Delete committed offsets. If some are rejected, the rest are still deleted and the first error is raised."""
         with BrokerPool(self._connection) as brokers:
             group_admin.delete_offsets(brokers, group, partitions)
 
     def _list_offsets(self, specs: Mapping[PartitionKey, OffsetSpec]) -> dict[PartitionKey, int]:
+        """Look up one offset per partition. Omit partitions without a reachable leader."""
         if not specs:
             return {}
         wanted = {TopicPartition(*key): spec for key, spec in specs.items()}
@@ -433,7 +459,8 @@ class Admin:
                 if error.args[0].code() not in _NO_LEADER:
                     raise read_error(error.args[0], f"{key.topic}-{key.partition}") from None
             else:
-                if offset != OFFSET_INVALID:  # librdkafka's result, without an error, if the request to a leader fails
+                # Librdkafka returns OFFSET_INVALID without an error if the request to a leader fails.
+                if offset != OFFSET_INVALID:
                     offsets[key.topic, key.partition] = offset
         return offsets
 
@@ -447,9 +474,11 @@ class Admin:
         ]
 
     def _limits(self) -> dict[str, float]:
+        """Return the timeout arguments for an AdminClient call."""
         return {"request_timeout": self._timeout_s, "operation_timeout": self._timeout_s}
 
     def _topic_result(self, name: str, future: Future[Any]) -> Any:
+        """Wait for the description of a topic. Raise NotFound if the topic does not exist."""
         try:
             with explain_authorization("describe", TOPIC, name):
                 return self._result(future)
@@ -459,7 +488,7 @@ class Admin:
             raise
 
     def _result(self, future: Future[T]) -> T:
-        """The future's result. Raises AdvertisedUnreachable or LogDirUnwritable if further waiting cannot help."""
+        """Wait for the future's result. Raise AdvertisedUnreachable or LogDirUnwritable if waiting cannot help."""
         began_s = time.monotonic()
         while True:
             try:
@@ -469,7 +498,10 @@ class Admin:
                 self._watch.check(time.monotonic() - began_s)
 
     def _with_retries(self, ask: Callable[[], Future[T]], check: Callable[[T], None] = lambda _: None) -> T:
-        """`check` raises the errors that a response contains."""
+        """Call `ask` and wait for its result. Retry until the timeout while the coordinator is not ready.
+
+        `check` receives the result and raises any error that the result contains.
+        """
         began_s = time.monotonic()
         while True:
             try:
@@ -486,7 +518,10 @@ class Admin:
 
 @contextmanager
 def _changing(operation: str, topic: str, *texts: str) -> Iterator[None]:
-    """Guard a change to a topic: librdkafka truncates text at NUL, and raises ValueError for counts out of range."""
+    """Validate the arguments of a change to a topic, and translate the errors that the change raises.
+
+    librdkafka would silently truncate text at NUL, and it raises ValueError for counts that are out of range.
+    """
     if any("\0" in text for text in (topic, *texts)):
         raise KafkaError(ErrorCode.INVALID_REQUEST, "topic names and configs must not contain NUL characters")
     try:
@@ -503,6 +538,7 @@ def _changing(operation: str, topic: str, *texts: str) -> Iterator[None]:
 
 
 def _topic(answer: Any) -> TopicDescription:
+    """Convert librdkafka's description of a topic to a TopicDescription."""
     partitions = tuple(
         PartitionInfo(
             id=part.id,
@@ -518,6 +554,7 @@ def _topic(answer: Any) -> TopicDescription:
 
 
 def _group(answer: Any) -> GroupDescription:
+    """Convert librdkafka's description of a consumer group to a GroupDescription."""
     members = tuple(
         MemberDescription(
             id=member.member_id,
@@ -539,6 +576,6 @@ def _group(answer: Any) -> GroupDescription:
 
 
 def _lower_name(value: Any) -> str:
-    """ConsumerGroupState.PREPARING_REBALANCING -> preparing-rebalancing"""
+    """Return an enum member's name in lower case with hyphens, such as `preparing-rebalancing`."""
     name: str = value.name
     return name.lower().replace("_", "-")

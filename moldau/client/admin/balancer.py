@@ -1,4 +1,4 @@
-"""The balancer's status. Rejections are raised as KafkaError."""
+"""Reads the status of the controller's partition balancer. Rejections are raised as KafkaError."""
 
 from __future__ import annotations
 
@@ -15,9 +15,10 @@ from moldau.core.protocol.messages.list_partition_reassignments import (
 
 
 def balancer_status(brokers: BrokerPool) -> BalancerStatus | None:
-    """Needs DESCRIBE on the cluster. None for a tenant, and if the cluster runs Apache Kafka or an earlier release.
+    """Return the partition balancer's status. This needs DESCRIBE on the cluster.
 
-    While the balancer is off, the controller plans for this call, and responds within a few seconds.
+    Return None for a tenant's user, and if the cluster runs Apache Kafka or an earlier release. While the balancer is
+    off, the controller computes a plan for this call, which can take a few seconds.
     """
     request = ListPartitionReassignmentsRequest(topics=[], wants_balancer=True)
     response = brokers.any.ask(request, ListPartitionReassignmentsResponse)

@@ -1,4 +1,4 @@
-"""DescribeConfigs and IncrementalAlterConfigs in our own codec. Rejections are raised as KafkaError."""
+"""Describes and alters configs with our own codec. Rejections are raised as KafkaError."""
 
 from __future__ import annotations
 
@@ -47,9 +47,9 @@ def describe_configs(
     *,
     details: bool = False,
 ) -> list[DescribeConfigsResult]:
-    """All configs of the named resources, or only `keys`. The caller checks the error codes.
+    """Return all configs of the named resources, or only `keys`. The caller must check the error codes.
 
-    `details`: include the documentation and, for topics, the synonyms.
+    `details` adds the documentation and, for topics, the synonyms.
     """
     wanted = None if keys is None else list(keys)
     request = DescribeConfigsRequest(
@@ -61,7 +61,7 @@ def describe_configs(
 
 
 def describe_topic_configs(brokers: BrokerPool, name: str) -> list[ConfigDescription]:
-    """Every config of a topic, sorted by name. Raises NotFound."""
+    """Return all configs of a topic, sorted by name. Raise NotFound if the topic does not exist."""
     (result,) = describe_configs(brokers.any, TOPIC_RESOURCE, [name], details=True)
     if result.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
         raise NotFound(f"topic {name} does not exist")
@@ -71,7 +71,10 @@ def describe_topic_configs(brokers: BrokerPool, name: str) -> list[ConfigDescrip
 def describe_broker_configs(
     brokers: BrokerPool, node_id: int | None, names: Iterable[str] | None = None
 ) -> list[ConfigDescription]:
-    """The configs of one broker, or with None the cluster-wide defaults, sorted by name: all, or only `names`."""
+    """Return a broker's configs, or the cluster-wide defaults if `node_id` is None.
+
+    The result is sorted by name. `names` limits it to the named configs.
+    """
     link, resource = _broker_resource(brokers, node_id)
     (result,) = describe_configs(link, BROKER_RESOURCE, [resource], names, details=True)
     return config_descriptions(result)
@@ -87,12 +90,15 @@ class BrokerConfigSources(NamedTuple):
 
 
 def hides_listener_configs(listed: Collection[str]) -> bool:
-    """Whether a broker that lists these configs omits `listener.name.*`, as earlier releases of Moldau do."""
+    """Return whether a broker is an earlier Moldau release that does not report `listener.name.*`.
+
+    The release is recognized from `listed`, the names of the configs that the broker reports.
+    """
     return "moldau.event.loop" in listed and "moldau.rejoin.enable" not in listed
 
 
 def broker_config_sources(brokers: BrokerPool, node_id: int) -> BrokerConfigSources:
-    """The configs that are set for a broker, also those that another source overrides. Omits secrets."""
+    """Return a broker's configs by source. Overridden values are included, and secrets are omitted."""
     link, resource = _broker_resource(brokers, node_id)
     request = DescribeConfigsRequest([DescribeConfigsResource(BROKER_RESOURCE, resource, None)], include_synonyms=True)
     (result,) = link.ask(request, DescribeConfigsResponse).results
@@ -111,12 +117,16 @@ def broker_config_sources(brokers: BrokerPool, node_id: int) -> BrokerConfigSour
 
 
 def hiding_nodes(sources: Mapping[int, BrokerConfigSources]) -> list[int]:
-    """The ids of the brokers that omit `listener.name.*`."""
+    """Return the ids of the brokers that do not report their `listener.name.*` configs."""
     return sorted(node for node, configs in sources.items() if configs.hides_listener_configs)
 
 
 def comparable_configs(sources: Mapping[int, BrokerConfigSources]) -> dict[int, dict[str, str]]:
-    """The static configs by node id, but the effective value of each config that some broker has changed for itself."""
+    """Return the config values to compare between brokers, by node id.
+
+    These are the static values. If any broker has its own dynamic value for a config, the effective value of that
+    config is used for all brokers.
+    """
     changed = {name for configs in sources.values() for name in configs.own}
     return {
         node: {**static, **{name: default[name] for name in changed & default.keys()}, **own}
@@ -140,7 +150,7 @@ def alter_configs(
 
 
 def alter_default_list(brokers: BrokerPool, key: str, item: str, *, is_listed: bool) -> None:
-    """Add an item to a cluster-wide default of type LIST, or remove it. Concurrent changes of other items are kept."""
+    """Add an item to a cluster-wide config of type LIST, or remove it. Concurrent changes to other items are kept."""
     change = AlterableConfig(key, _APPEND if is_listed else _SUBTRACT, item)
     _alter(brokers.any, AlterConfigsResource(BROKER_RESOURCE, "", [change]), validate_only=False)
 
@@ -159,30 +169,35 @@ def alter_broker_configs(
     *,
     validate_only: bool = False,
 ) -> None:
-    """Set or delete dynamic configs of one broker, or with None the cluster-wide defaults."""
+    """Set or delete dynamic configs of a broker, or the cluster-wide defaults if `node_id` is None."""
     link, resource = _broker_resource(brokers, node_id)
     alter_configs(link, BROKER_RESOURCE, resource, setting, removing, validate_only=validate_only)
 
 
 def _broker_resource(brokers: BrokerPool, node_id: int | None) -> tuple[BrokerConnection, str]:
-    """Only a broker itself handles requests for its configs."""
+    """Return the connection and resource name for a request about broker configs.
+
+    Only a broker itself handles requests for its configs. Any broker handles the cluster-wide defaults (None).
+    """
     return (brokers.any, "") if node_id is None else (brokers.node(node_id), str(node_id))
 
 
 def config_descriptions(result: DescribeConfigsResult) -> list[ConfigDescription]:
-    """The configs of one resource, sorted by name. Raises the result's error."""
+    """Convert a DescribeConfigs result to descriptions sorted by name. Raise if the result has an error."""
     raise_for_error(result.error_code, result.error_message)
-    found = []
-    for each in sorted(result.configs, key=lambda config: config.name):
-        inherited = (one for one in each.synonyms if one.source != TOPIC_SOURCE)
+    descriptions = []
+    for row in sorted(result.configs, key=lambda config: config.name):
+        inherited = (synonym for synonym in row.synonyms if synonym.source != TOPIC_SOURCE)
         # A synonym in hours or minutes is not the default of a config in milliseconds.
-        default = next((one.value for one in inherited if not one.name.endswith((".hours", ".minutes"))), None)
-        if default is None and each.config_source not in (TOPIC_SOURCE, GROUP_SOURCE):
-            default = each.value
-        source = _SOURCES.get(each.config_source, "")
-        found.append(
+        default = next(
+            (synonym.value for synonym in inherited if not synonym.name.endswith((".hours", ".minutes"))), None
+        )
+        if default is None and row.config_source not in (TOPIC_SOURCE, GROUP_SOURCE):
+            default = row.value
+        source = _SOURCES.get(row.config_source, "")
+        descriptions.append(
             ConfigDescription(
-                each.name, each.value, source, default, each.read_only, each.is_sensitive, each.documentation or ""
+                row.name, row.value, source, default, row.read_only, row.is_sensitive, row.documentation or ""
             )
         )
-    return found
+    return descriptions

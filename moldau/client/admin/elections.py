@@ -16,20 +16,23 @@ PARTITIONS_PER_REQUEST = 1000
 
 
 def needs_election(partition: PartitionInfo, alive: Collection[int], *, unclean: bool) -> bool:
-    """Unclean elections are for partitions without a leader, preferred ones for those not led by the first replica."""
+    """Return whether a partition needs a leader election.
+
+    It needs an unclean election if it has no live leader, and a preferred election if its first replica is not leader.
+    """
     return partition.leader not in alive if unclean else partition.leader != partition.replicas[0]
 
 
 def elect_leaders(
     brokers: BrokerPool, keys: Sequence[PartitionKey], *, unclean: bool, timeout_s: float
 ) -> dict[PartitionKey, KafkaError]:
-    """Run the elections, and return the errors by partition. Raises KafkaError if a whole request is rejected."""
+    """Run leader elections and return the errors by partition. Raise KafkaError if a whole request fails."""
     errors: dict[PartitionKey, KafkaError] = {}
     for first in range(0, len(keys), PARTITIONS_PER_REQUEST):
         topics: dict[str, list[int]] = {}
         for topic, index in keys[first : first + PARTITIONS_PER_REQUEST]:
             topics.setdefault(topic, []).append(index)
-        wanted = [TopicPartitions(*each) for each in topics.items()]
+        wanted = [TopicPartitions(*item) for item in topics.items()]
         request = ElectLeadersRequest(UNCLEAN if unclean else PREFERRED, wanted, int(timeout_s * 1000))
         response = brokers.any.ask(request, ElectLeadersResponse)
         raise_for_error(response.error_code)

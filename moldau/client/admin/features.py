@@ -1,4 +1,4 @@
-"""A cluster's feature levels and API versions. Rejections are raised as KafkaError."""
+"""Reads and updates a cluster's feature levels, and lists its API versions. Rejections raise KafkaError."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ UPGRADE, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE = 1, 2, 3
 
 @dataclass(frozen=True, slots=True)
 class FeatureInfo:
-    """`level` is the cluster's finalized level (0: disabled). The range is that of the broker that responded."""
+    """A feature's finalized level (0 if disabled), and the range that the responding broker supports."""
 
     name: str
     level: int
@@ -30,18 +30,18 @@ class FeatureInfo:
 
 
 def describe_features(brokers: BrokerPool) -> list[FeatureInfo]:
-    """All features that are supported or finalized, sorted by name."""
+    """Return all features that are supported or finalized, sorted by name."""
     response = brokers.any.ask(ApiVersionsRequest("moldau", "1"), ApiVersionsResponse)
     raise_for_error(response.error_code)
-    levels = {each.name: each.max_version_level for each in response.finalized_features}
-    ranges = {each.name: (each.min_version, each.max_version) for each in response.supported_features}
+    levels = {feature.name: feature.max_version_level for feature in response.finalized_features}
+    ranges = {feature.name: (feature.min_version, feature.max_version) for feature in response.supported_features}
     return [FeatureInfo(name, levels.get(name, 0), *ranges.get(name, (0, 0))) for name in sorted({*levels, *ranges})]
 
 
 def update_features(
     brokers: BrokerPool, levels: Mapping[str, int], upgrade_type: int, *, timeout_s: float, validate_only: bool = False
 ) -> None:
-    """Finalize new levels."""
+    """Set the cluster's finalized feature levels."""
     updates = [FeatureUpdateKey(name, level, upgrade_type=upgrade_type) for name, level in levels.items()]
     request = UpdateFeaturesRequest(int(timeout_s * 1000), updates, validate_only)
     response = brokers.any.ask(request, UpdateFeaturesResponse)
@@ -59,7 +59,7 @@ class ApiVersionRange:
 
 
 def supported_apis(connection: Connection) -> list[ApiVersionRange]:
-    """The APIs that the first responding broker supports, sorted by key."""
+    """Return the APIs that the first responding broker supports, sorted by key."""
     with BrokerPool(connection) as brokers:
         versions = brokers.any.versions()
     return [

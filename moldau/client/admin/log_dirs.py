@@ -1,4 +1,4 @@
-"""DescribeLogDirs: the brokers' log directories and the sizes of their replicas."""
+"""Reads the brokers' log directories and the sizes of their replicas with DescribeLogDirs."""
 
 from __future__ import annotations
 
@@ -35,8 +35,9 @@ class LogDirDescription:
 
 @dataclass(frozen=True, slots=True)
 class PartitionSize:
-    """`local_bytes` is the sum of all replicas. `remote_bytes` is None if it is unknown or the topic is not tiered.
+    """The size of a partition on the brokers' disks and in remote storage.
 
+    `local_bytes` is the sum of all replicas. `remote_bytes` is None if it is unknown or the topic is not tiered.
     `local_starts` has the first offset on each broker's disk, and is empty if the topic is not tiered.
     """
 
@@ -46,15 +47,15 @@ class PartitionSize:
 
 
 def log_directories(connection: Connection) -> list[LogDirDescription]:
-    """Every log directory of every broker."""
+    """Return the log directories of all running brokers."""
     with BrokerPool(connection) as brokers:
-        return [found for node_id in sorted(brokers.nodes()) for found in broker_directories(brokers, node_id)]
+        return [log_dir for node_id in sorted(brokers.nodes()) for log_dir in broker_directories(brokers, node_id)]
 
 
 def fenced_log_directories(connection: Connection) -> dict[int, list[LogDirDescription] | None]:
-    """The log directories of each fenced broker; None if it does not respond.
+    """Return the log directories of each fenced broker, with None for a broker that does not respond.
 
-    Metadata omits these brokers, but one that is fenced for its full disk still responds at its address.
+    Metadata omits fenced brokers. A broker that is fenced because its disk is full still responds at its address.
     """
     directories: dict[int, list[LogDirDescription] | None] = {}
     with BrokerPool(connection) as brokers:
@@ -73,21 +74,22 @@ def broker_directories(brokers: BrokerPool, node_id: int) -> list[LogDirDescript
 
 
 def directories_in(node_id: int, results: list[DescribeLogDirsResult]) -> list[LogDirDescription]:
-    found = []
+    """Summarize a broker's DescribeLogDirs results as one description per log directory."""
+    directories = []
     for result in results:
         parts = [part for topic in result.topics for part in topic.partitions]
         size = sum(part.partition_size for part in parts)
-        found.append(
+        directories.append(
             LogDirDescription(
                 *(node_id, result.log_dir, result.error_code, len(parts), size),
                 *(result.total_bytes, result.usable_bytes),
             )
         )
-    return found
+    return directories
 
 
 def partition_sizes(brokers: BrokerPool) -> dict[PartitionKey, PartitionSize]:
-    """The sizes on all running brokers. Future replicas are skipped. Raises KafkaError."""
+    """Return the size of each partition, as the running brokers report it. Future replicas are skipped."""
     replicas: dict[PartitionKey, dict[int, DescribeLogDirsPartition]] = {}
     for node_id in sorted(brokers.nodes()):
         for result in describe_log_dirs(brokers.node(node_id)):
@@ -99,6 +101,7 @@ def partition_sizes(brokers: BrokerPool) -> dict[PartitionKey, PartitionSize]:
 
 
 def _size(replicas: Mapping[int, DescribeLogDirsPartition]) -> PartitionSize:
+    """Combine the sizes that a partition's replicas report. `replicas` is keyed by node id."""
     remote_bytes = max(part.remote_size for part in replicas.values())  # a follower's manifest may be older
     starts = {node_id: part.local_start_offset for node_id, part in replicas.items() if part.local_start_offset >= 0}
     local_bytes = sum(part.partition_size for part in replicas.values())
@@ -106,12 +109,12 @@ def _size(replicas: Mapping[int, DescribeLogDirsPartition]) -> PartitionSize:
 
 
 def describe_log_dirs(broker: BrokerConnection) -> list[DescribeLogDirsResult]:
-    """With all replicas. Raises KafkaError."""
+    """Return a broker's log directories with all their replicas. Raise KafkaError if the request is rejected."""
     return log_dirs_response(broker).results
 
 
 def log_dirs_response(broker: BrokerConnection) -> DescribeLogDirsResponse:
-    """With all replicas. Raises KafkaError."""
+    """Return a broker's DescribeLogDirs response for all replicas. Raise KafkaError if it has an error."""
     response = broker.ask(DescribeLogDirsRequest(topics=None), DescribeLogDirsResponse)
     raise_for_error(response.error_code)
     return response

@@ -1,4 +1,4 @@
-"""Metadata and DescribeCluster in our own codec: brokers, topics and the user's authorized operations.
+"""Reads brokers, topics and the user's authorized operations with Metadata and DescribeCluster.
 
 Rejections are raised as KafkaError.
 """
@@ -31,7 +31,10 @@ from moldau.core.protocol.messages.metadata import (
 
 @dataclass(frozen=True)
 class ClusterState:
-    """`fenced`: registered brokers that are down, starting or stopping."""
+    """A snapshot of a cluster's brokers and topics.
+
+    `fenced` has the registered brokers that are down, starting or stopping.
+    """
 
     id: str
     controller: int
@@ -62,7 +65,10 @@ class ClusterState:
 
 
 def cluster_state(brokers: BrokerPool) -> ClusterState:
-    """Everything that the user may describe. Raises Unreachable, LoginFailed, KafkaError."""
+    """Return the brokers, and the topics that the user may describe.
+
+    Raise Unreachable, LoginFailed or KafkaError on failure.
+    """
     metadata = topic_metadata(brokers, None)
     raise_for_error(metadata.error_code)
     try:
@@ -75,18 +81,18 @@ def cluster_state(brokers: BrokerPool) -> ClusterState:
         metadata.controller_id,
         tuple(BrokerNode(node.node_id, node.host, node.port, node.rack) for node in nodes),
         _topics(metadata),
-        frozenset(each.broker_id for each in cluster.brokers if each.is_fenced),
+        frozenset(broker.broker_id for broker in cluster.brokers if broker.is_fenced),
         cluster.cluster_authorized_operations,
     )
 
 
 def all_topics(brokers: BrokerPool) -> dict[str, TopicDescription]:
-    """Every topic that the user may describe, sorted by name."""
+    """Return every topic that the user may describe, sorted by name."""
     return {topic.name: topic for topic in _topics(topic_metadata(brokers, None))}
 
 
 def describe_topic(brokers: BrokerPool, name: str) -> TopicDescription:
-    """Raises NotFound."""
+    """Describe a topic. Raise NotFound if it does not exist."""
     metadata = topic_metadata(brokers, [name])
     code = metadata.topics[0].error_code
     if code in (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.INVALID_TOPIC_EXCEPTION):
@@ -96,19 +102,19 @@ def describe_topic(brokers: BrokerPool, name: str) -> TopicDescription:
 
 
 def cluster_operations(brokers: BrokerPool) -> frozenset[str]:
-    """The user's authorized operations on the cluster: CREATE, ALTER, ..."""
+    """Return the operations that the user may perform on the cluster, such as CREATE and ALTER."""
     return operation_names(describe_cluster(brokers).cluster_authorized_operations)
 
 
 def topic_metadata(brokers: BrokerPool, names: list[str] | None) -> MetadataResponse:
-    """The metadata of these topics or of all, with authorized operations. Creates no topic."""
+    """Return the metadata and authorized operations of the named topics, or of all. No topic is created."""
     topics = None if names is None else [MetadataRequestTopic(name=name) for name in names]
     request = MetadataRequest(topics, allow_auto_topic_creation=False, include_topic_authorized_operations=True)
     return brokers.any.ask(request, MetadataResponse)
 
 
 def describe_cluster(brokers: BrokerPool, *, fenced: bool = False) -> DescribeClusterResponse:
-    """`fenced`: include fenced brokers."""
+    """Send DescribeCluster and return the response. `fenced` includes the fenced brokers."""
     request = DescribeClusterRequest(include_cluster_authorized_operations=True, include_fenced_brokers=fenced)
     response = brokers.any.ask(request, DescribeClusterResponse)
     raise_for_error(response.error_code, response.error_message)
@@ -116,6 +122,7 @@ def describe_cluster(brokers: BrokerPool, *, fenced: bool = False) -> DescribeCl
 
 
 def _topics(metadata: MetadataResponse) -> tuple[TopicDescription, ...]:
+    """Return the topics of a Metadata response, sorted by name. Skip those that could not be described."""
     return tuple(
         TopicDescription(
             topic.name or "",

@@ -1,4 +1,4 @@
-"""ListOffsets for many partitions, with one request per leader, in our own codec."""
+"""Looks up offsets of many partitions with our own codec, using one ListOffsets request per leader."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ from moldau.core.protocol.messages.list_offsets import (
 
 
 class OffsetAndTimestamp(NamedTuple):
-    """`offset` is -1 if no record is that new. `timestamp` is the record's; -1 for LATEST and EARLIEST."""
+    """The result of an offset lookup by timestamp.
+
+    `offset` is -1 if all records are older. `timestamp` is the record's timestamp, or -1 for LATEST and EARLIEST.
+    """
 
     offset: int
     timestamp: int
@@ -33,19 +36,20 @@ def list_offsets(
     read_committed: bool = False,
     wait_ms: int = 0,
 ) -> dict[PartitionKey, OffsetAndTimestamp]:
-    """The first offset at or after a timestamp (ms, LATEST or EARLIEST) in each partition.
+    """Return the first offset at or after a timestamp (ms, LATEST or EARLIEST) in each partition.
 
-    Partitions without a leader or with an error are omitted; unless `strict`, also those whose leader is unreachable.
-    With `read_committed`, LATEST is the last stable offset. `wait_ms` limits a leader's wait for remote storage.
+    Partitions that have an error or no reachable leader are omitted. With `strict`, an unreachable leader raises
+    Unreachable instead. With `read_committed`, LATEST is the last stable offset. `wait_ms` limits how long a leader
+    waits for remote storage.
     """
     by_leader: dict[int, dict[str, list[ListOffsetsPartition]]] = {}
     for key, time_ms in times.items():
         if key in leaders:
             topics = by_leader.setdefault(leaders[key], {})
             topics.setdefault(key[0], []).append(ListOffsetsPartition(key[1], timestamp=time_ms))
-    found: dict[PartitionKey, OffsetAndTimestamp] = {}
+    offsets: dict[PartitionKey, OffsetAndTimestamp] = {}
     for leader, topics in by_leader.items():
-        request = ListOffsetsRequest(-1, int(read_committed), [ListOffsetsTopic(*each) for each in topics.items()])
+        request = ListOffsetsRequest(-1, int(read_committed), [ListOffsetsTopic(*item) for item in topics.items()])
         request.timeout_ms = wait_ms
         try:
             response = brokers.node(leader).ask(request, ListOffsetsResponse)
@@ -56,19 +60,22 @@ def list_offsets(
         for topic in response.topics:
             for part in topic.partitions:
                 if part.error_code == ErrorCode.NONE:
-                    found[topic.name, part.partition_index] = OffsetAndTimestamp(part.offset, part.timestamp)
-    return found
+                    offsets[topic.name, part.partition_index] = OffsetAndTimestamp(part.offset, part.timestamp)
+    return offsets
 
 
 def partition_offsets(
     brokers: BrokerPool, leaders: Mapping[PartitionKey, int], keys: Iterable[PartitionKey], timestamp: int
 ) -> dict[PartitionKey, int]:
-    """The offsets of `list_offsets`, for one timestamp."""
+    """Return each partition's first offset at or after `timestamp`. Omit partitions whose lookup fails."""
     return {key: at.offset for key, at in list_offsets(brokers, leaders, dict.fromkeys(keys, timestamp)).items()}
 
 
 def topic_offsets(brokers: BrokerPool, topics: Iterable[TopicDescription], timestamp: int) -> dict[PartitionKey, int]:
-    """`list_offsets` for all partitions of `topics`. Raises Unreachable."""
+    """Return the offset for `timestamp` in each partition of `topics`.
+
+    Raise Unreachable if a leader does not respond.
+    """
     leaders = {(topic.name, part.id): part.leader for topic in topics for part in topic.partitions if part.leader >= 0}
-    found = list_offsets(brokers, leaders, dict.fromkeys(leaders, timestamp), strict=True)
-    return {key: each.offset for key, each in found.items()}
+    results = list_offsets(brokers, leaders, dict.fromkeys(leaders, timestamp), strict=True)
+    return {key: result.offset for key, result in results.items()}

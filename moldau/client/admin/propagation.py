@@ -1,4 +1,7 @@
-"""Waiting for a broker to start, or to apply a metadata change: the controller responds before brokers have it."""
+"""Polling helpers that wait for a broker to start or to apply a metadata change.
+
+They are needed because the controller confirms a change before the brokers have applied it.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ POLL_S = 0.05
 
 
 def retry_while(kind: type[Exception], attempt: Callable[[], T], timeout_s: float, pause_s: float = POLL_S) -> T:
-    """Repeat `attempt` while it raises `kind`. The error is raised when the time is over."""
+    """Repeat `attempt` while it raises `kind`, and return its result. Raise the last error at the timeout."""
     deadline = time.monotonic() + timeout_s
     while True:
         try:
@@ -24,7 +27,7 @@ def retry_while(kind: type[Exception], attempt: Callable[[], T], timeout_s: floa
 
 
 def read_until(read: Callable[[], T], is_current: Callable[[T], bool], timeout_s: float) -> T:
-    """The first value that shows the change, or the last one that was read when the time is over."""
+    """Call `read` until its value satisfies `is_current` or the timeout passes. Return the last value."""
     deadline = time.monotonic() + timeout_s
     while not is_current(value := read()) and time.monotonic() < deadline:
         time.sleep(POLL_S)

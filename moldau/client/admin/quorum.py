@@ -31,7 +31,7 @@ NO_CONTROLLER = frozenset({ErrorCode.NOT_LEADER_OR_FOLLOWER, ErrorCode.NOT_CONTR
 class QuorumNodeInfo:
     """A voter or observer of the metadata quorum.
 
-    `silent_ms`: the time since its last fetch; -1 if it never fetched, 0 if the broker does not report it.
+    `silent_ms` is the time since its last fetch. It is -1 if the node never fetched, and 0 if it is not reported.
     """
 
     id: int
@@ -55,7 +55,7 @@ class QuorumInfo:
 
     @property
     def silent_voters(self) -> list[int]:
-        """The ids of those that have not fetched from the leader recently."""
+        """The ids of the voters that have not fetched from the leader recently."""
         return [voter.id for voter in self.voters if not 0 <= voter.silent_ms <= SILENT_MS]
 
 
@@ -65,10 +65,10 @@ def quorum(connection: Connection) -> QuorumInfo:
 
 
 def quorum_state(brokers: BrokerPool) -> QuorumInfo:
-    """Like `quorum`, over an open pool."""
+    """Return the metadata quorum's leader, and the role and lag of each voter and observer."""
     part = describe_quorum(brokers).topics[0].partitions[0]
     raise_for_error(part.error_code, part.error_message)
-    ahead = max((state.log_end_offset for state in part.current_voters), default=0)
+    highest_end = max((state.log_end_offset for state in part.current_voters), default=0)
     now_ms = max((state.last_fetch_timestamp for state in part.current_voters), default=-1)
     replicas = [
         QuorumNodeInfo(
@@ -76,7 +76,7 @@ def quorum_state(brokers: BrokerPool) -> QuorumInfo:
             uuid_text(state.replica_directory_id),
             "leader" if state.replica_id == part.leader_id and role == "voter" else role,
             state.log_end_offset,
-            max(0, ahead - state.log_end_offset),
+            max(0, highest_end - state.log_end_offset),
             _silent_ms(now_ms, state.last_fetch_timestamp),
         )
         for role, states in (("voter", part.current_voters), ("observer", part.observers))
@@ -93,7 +93,10 @@ def describe_quorum(brokers: BrokerPool) -> DescribeQuorumResponse:
 
 
 def _silent_ms(now_ms: int, heard_ms: int) -> int:
-    """The leader's own fetch timestamp is always current, so the newest timestamp serves as now."""
+    """Return the time since a node's last fetch: -1 if it never fetched, or 0 if no times are reported.
+
+    `now_ms` is the newest fetch timestamp in the quorum, because the leader's own timestamp is always current.
+    """
     if now_ms < 0:
         return 0
     return now_ms - heard_ms if heard_ms >= 0 else -1
@@ -110,9 +113,10 @@ def unregister_broker(connection: Connection, node_id: int, *, only_if_drained: 
 
 @dataclass(frozen=True, slots=True)
 class ClusterNodes:
-    """`levels`: the finalized features. `brokers` includes the fenced brokers, whose ids are in `away`.
+    """The brokers and controllers of a cluster, with its finalized feature levels.
 
-    `controllers`: the voters, with their addresses on `listener`. `racks`: those of the brokers.
+    `brokers` includes the fenced brokers, whose ids are in `away`. `controllers` has the voters' addresses on
+    `listener`. `racks` has the brokers' racks.
     """
 
     cluster_id: str
@@ -125,20 +129,20 @@ class ClusterNodes:
 
 
 def nodes(connection: Connection) -> ClusterNodes:
-    """All nodes that the cluster knows."""
+    """Return all registered brokers and controllers of the cluster."""
     with BrokerPool(connection) as brokers:
-        known = describe_cluster(brokers, fenced=True)
-        levels = {each.name: each.level for each in describe_features(brokers) if each.level}
+        cluster = describe_cluster(brokers, fenced=True)
+        levels = {feature.name: feature.level for feature in describe_features(brokers) if feature.level}
         voters = describe_quorum(brokers).nodes
     listeners = {node.node_id: node.listeners[0] for node in voters if node.listeners}
     return ClusterNodes(
-        known.cluster_id,
+        cluster.cluster_id,
         levels,
-        {each.broker_id: (each.host, each.port) for each in known.brokers},
-        frozenset(each.broker_id for each in known.brokers if each.is_fenced),
+        {broker.broker_id: (broker.host, broker.port) for broker in cluster.brokers},
+        frozenset(broker.broker_id for broker in cluster.brokers if broker.is_fenced),
         {id: (listener.host, listener.port) for id, listener in listeners.items()},
         next((listener.name for listener in listeners.values()), "CONTROLLER"),
-        frozenset(each.rack for each in known.brokers if each.rack),
+        frozenset(broker.rack for broker in cluster.brokers if broker.rack),
     )
 
 

@@ -43,7 +43,7 @@ def quotas(connection: Connection) -> list[ClientQuota]:
 
 
 def alter_quotas(connection: Connection, entity: Entity, changes: Mapping[str, float | None]) -> None:
-    """Set quotas of an entity (a value), or remove them (None)."""
+    """Set quotas of an entity. A value of None removes the quota."""
     parts = [AlterEntityData(kind, name) for kind, name in entity.items()]
     ops = [OpData(key, value or 0.0, value is None) for key, value in changes.items()]
     request = AlterClientQuotasRequest([AlterEntryData(parts, ops)])

@@ -1,4 +1,4 @@
-"""The replication factor of the topics that our own layers create: offsets, state, events, schemas, dead letters.
+"""Chooses the replication factor of Moldau's own topics: offsets, state, events, schemas and dead letters.
 
 Kafka's default is one replica, so losing one disk would lose such a topic. The factors are tried in turn, because only
 the controller knows how many brokers can take a replica: clients cannot see which are fenced or cordoned.
@@ -15,5 +15,8 @@ FACTOR_REJECTED = frozenset({ErrorCode.INVALID_REPLICATION_FACTOR, ErrorCode.POL
 
 
 def factors_to_try(default: int) -> list[int]:
-    """Best first. `default` is the cluster's `default.replication.factor`, or -1 if it is not known."""
+    """Return the replication factors to try for a new topic, best first.
+
+    `default` is the cluster's `default.replication.factor`, or -1 if it is unknown.
+    """
     return [*range(max(PREFERRED, default), 0, -1), BROKER_DEFAULT]

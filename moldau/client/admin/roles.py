@@ -18,7 +18,10 @@ from moldau.security.tenants.tenant import USER_SEPARATOR
 
 
 class GrantedRole(NamedTuple):
-    """`values`: the names by key, such as `topics`. `missing`: ACLs of the role that were deleted by other means."""
+    """A role that a principal has been granted.
+
+    `values` has the resource names by key, such as `topics`. `missing` has the role's ACLs that were deleted directly.
+    """
 
     principal: str
     role: str
@@ -35,29 +38,30 @@ def grant_role(connection: Connection, principal: str, grant: Mapping[str, Any])
 
 
 def revoke_role(connection: Connection, principal: str, grant: Mapping[str, Any]) -> list[AclBinding]:
-    """Delete the ACLs that no other role needs, and return them; none if the principal does not have the role."""
+    """Revoke a role and return the deleted ACLs. ACLs that another role still needs are kept."""
     existing = acls(connection, AclFilter(principal=principal))
     unneeded = roles.acls_to_delete(roles.parts_to_revoke(principal, grant, existing), existing)
     if unneeded:
-        delete_acls(connection, [AclFilter(*each) for each in unneeded])
+        delete_acls(connection, [AclFilter(*acl) for acl in unneeded])
     return unneeded
 
 
 def list_roles(connection: Connection, principal: str | None = None) -> list[GrantedRole]:
+    """Return the roles of one principal or of all, as derived from the cluster's ACLs."""
     existing = set(acls(connection, AclFilter(principal=principal)))
-    found = []
+    granted = []
     for head, grouped in groupby(roles.granted(existing), lambda part: (part.principal, part.role, part.name)):
         parts = list(grouped)
         values: dict[str, list[str]] = {}
         for part in parts:
             if part.value:
                 values.setdefault(part.key, []).append(part.value)
-        found.append(GrantedRole(*head, values, [acl for acl in roles.acls_of(parts) if acl not in existing]))
-    return found
+        granted.append(GrantedRole(*head, values, [acl for acl in roles.acls_of(parts) if acl not in existing]))
+    return granted
 
 
 def _tenant_of(connection: Connection, principal: str) -> str:
-    """The principal's tenant if the caller is outside it; otherwise empty."""
+    """Return the principal's tenant if the caller is outside that tenant, or else an empty string."""
     name, separator, _ = principal.partition(":")[2].partition(USER_SEPARATOR)
     try:
         return name if separator and name in tenant_names(connection) else ""

@@ -1,6 +1,6 @@
-"""Finds out which tenant a login belongs to, and which others exist.
+"""Finds out which tenant a login belongs to, and which other tenants exist.
 
-A token or a certificate does not show it, so the broker is asked.
+The broker has to be asked, because a token or a certificate does not show the tenant.
 """
 
 from __future__ import annotations
@@ -15,9 +15,10 @@ from moldau.security.tenants.tenant import NAME_SEPARATOR
 
 
 def own_tenant(brokers: BrokerPool) -> str:
-    """Empty for a user without a tenant. Raises Unreachable, LoginFailed.
+    """Return the tenant of the logged-in user, or an empty string if the user has none.
 
-    A tenant's user may always list its own tenant. Others list all tenants, if they may also describe them.
+    A tenant's user can always list exactly its own tenant. Other users can list all tenants, but only if they may also
+    describe them. Raise Unreachable or LoginFailed if the broker cannot be asked.
     """
     names = visible_tenants(brokers)
     if names is None or len(names) != 1:
@@ -25,28 +26,29 @@ def own_tenant(brokers: BrokerPool) -> str:
     (result,) = describe_configs(brokers.any, TENANT_RESOURCE, names, [ID])
     if result.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED:
         return names[0]
-    return names[0] if [each.value for each in result.configs] == [brokers.metadata().cluster_id] else ""
+    return names[0] if [config.value for config in result.configs] == [brokers.metadata().cluster_id] else ""
 
 
 def may_be_foreign(brokers: BrokerPool, topic: str) -> bool:
-    """Whether a topic belongs to a tenant other than the user's, or the user may not find that out.
+    """Return whether a topic may belong to a tenant other than the user's.
 
-    Raises Unreachable, LoginFailed.
+    The result is also True if the user lacks the rights to find out. Raise Unreachable or LoginFailed if the broker
+    cannot be asked.
     """
     names = visible_tenants(brokers)
     if names == []:
         return False
-    if own := own_tenant(brokers):
-        (result,) = describe_configs(brokers.any, TENANT_RESOURCE, [own], [SHARE + topic])
+    if tenant := own_tenant(brokers):
+        (result,) = describe_configs(brokers.any, TENANT_RESOURCE, [tenant], [SHARE + topic])
         return bool(result.error_code or result.configs)
     prefix, separator, _ = topic.partition(NAME_SEPARATOR)
     return bool(separator) and (names is None or prefix in names)
 
 
 def visible_tenants(brokers: BrokerPool) -> list[str] | None:
-    """None if there are tenants, but the user may not list them. Raises Unreachable, LoginFailed."""
+    """Return the names of the tenants that the user can see, or None if the user may not list tenants."""
     # Without this check, each login to a cluster without tenants could put a denial into its audit log.
-    if not any(each.name == TENANT_VERSION and each.level for each in describe_features(brokers)):
+    if not any(feature.name == TENANT_VERSION and feature.level for feature in describe_features(brokers)):
         return []
     listed = brokers.any.ask(ListConfigResourcesRequest([TENANT_RESOURCE]), ListConfigResourcesResponse)
-    return None if listed.error_code else [each.resource_name for each in listed.config_resources]
+    return None if listed.error_code else [resource.resource_name for resource in listed.config_resources]

@@ -1,4 +1,7 @@
-"""A tenant's limits as people write them, in flags and files: `storage = "50GiB"` is `max.storage.bytes`. Pure."""
+"""Parses and formats a tenant's limits as they are written in flags and files.
+
+For example, `storage = "50GiB"` stands for the setting `max.storage.bytes`.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ _PREFIXES = " KMGTP"
 
 
 class Limit(NamedTuple):
-    """`name`: of its flag and of its key in files. `unit`: N, SIZE or RATE."""
+    """One kind of tenant limit. `name` is its flag and its key in files. `unit` is N, SIZE or RATE."""
 
     name: str
     setting: str
@@ -23,12 +26,13 @@ class Limit(NamedTuple):
     text: str
 
     def parse(self, text: str) -> int:
-        """Raises ValueError."""
+        """Parse a value in this limit's unit. Raise ValueError if it is invalid."""
         if self.unit == "N":
             return parse_count(text)
         return parse_size(text.removesuffix("/s") if self.unit == "RATE" else text)
 
     def show(self, number: int) -> str:
+        """Format a value in this limit's unit."""
         return str(number) if self.unit == "N" else size_text(number) + ("/s" if self.unit == "RATE" else "")
 
 
@@ -52,9 +56,9 @@ def parse_count(text: str) -> int:
 
 
 def parse_size(text: str) -> int:
-    """Bytes. `Gb` is rejected, because it may mean gigabits. Raises ValueError."""
-    if found := _SIZE.fullmatch(text):
-        number, prefix, binary = found.groups()
+    """Parse a size such as `50MB` into bytes, or raise ValueError. `Gb` is rejected: it may mean gigabits."""
+    if match := _SIZE.fullmatch(text):
+        number, prefix, binary = match.groups()
         size = Decimal(number) * (1024 if binary else 1000) ** _PREFIXES.index((prefix or " ").upper())
         if size <= LONG_MAX and (prefix or size == int(size)):
             return int(size)
@@ -62,12 +66,12 @@ def parse_size(text: str) -> int:
 
 
 def parse_bound(key: str, text: str) -> int:
-    """The value of a bound on the topic config `key`. Raises ValueError."""
+    """Parse a minimum or maximum for the topic config `key`. Raise ValueError if it is invalid."""
     return parse_size(text) if key.endswith(".bytes") else parse_count(text)
 
 
 def size_text(size: int) -> str:
-    """Such as 50GiB, 50MB or 1.2GiB. A round number of decimal units is shown as it was written."""
+    """Format a number of bytes, such as 50GiB or 1.2GiB. A round decimal size gets a decimal unit: 50MB."""
     power = min((max(size, 1).bit_length() - 1) // 10, len(_PREFIXES) - 1)
     if not power:
         return f"{size}B"
@@ -79,16 +83,21 @@ def size_text(size: int) -> str:
 
 
 def full_name_problem(tenant: str, who: str) -> str | None:
-    """Why a user or principal is not meant as it is written: in the tenant `red`, `red/alice` is `red/red/alice`."""
-    kind = next((each for each in ("User:", "Group:") if who.startswith(each)), "")
+    """Return an error message if a user or principal already has the tenant's prefix, or else None.
+
+    The prefix is added automatically, so in the tenant `red`, `red/alice` would become `red/red/alice`.
+    """
+    kind = next((prefix for prefix in ("User:", "Group:") if who.startswith(prefix)), "")
     name = who.removeprefix(kind)
     if not name.startswith(f"{tenant}/"):
         return None
-    own = kind + name.removeprefix(f"{tenant}/")
-    return f"write {own} instead of {who}: names inside the tenant {tenant} get the prefix {tenant}/ automatically"
+    unprefixed = kind + name.removeprefix(f"{tenant}/")
+    return (
+        f"write {unprefixed} instead of {who}: names inside the tenant {tenant} get the prefix {tenant}/ automatically"
+    )
 
 
 def admins_text(names: list[str]) -> str:
-    """The setting `admins`. A name without a type is a user's."""
-    principals = (each if each.startswith(("User:", "Group:")) else f"User:{each}" for each in names)
+    """Return the value of a tenant's `admins` setting. A name without a principal type gets `User:`."""
+    principals = (name if name.startswith(("User:", "Group:")) else f"User:{name}" for name in names)
     return "\n".join(sorted(set(principals)))

@@ -1,6 +1,7 @@
-"""Create, change, list and share between tenants. Rejections are raised as KafkaError, an unknown tenant as NotFound.
+"""Creates, changes and lists tenants, and shares topics between them.
 
-Settings are those of `moldau.security.tenants.settings`. A change returns once every reachable broker has applied it.
+`moldau.security.tenants.settings` defines the settings. A change returns once every reachable broker has applied it. A
+rejection raises KafkaError, and an unknown tenant raises NotFound.
 
 A tenant is a config resource of type 127, managed with IncrementalAlterConfigs, DescribeConfigs and
 ListConfigResources. The controller cannot see groups and transactional ids, so the client checks for those before a
@@ -47,7 +48,7 @@ class TenantsUnsupported(MoldauError):
 
 @dataclass(frozen=True, slots=True)
 class TenantDescription:
-    """`usage`: the read-only `usage.*` entries, without that prefix."""
+    """A tenant's settings and usage. `usage` has the read-only `usage.*` entries, without that prefix."""
 
     name: str
     settings: Mapping[str, str]
@@ -63,32 +64,36 @@ class TenantDescription:
 
 
 def tenant_names(connection: Connection) -> list[str]:
-    """Raises TenantsUnsupported."""
+    """Return the sorted tenant names. Raise TenantsUnsupported if the cluster does not support tenants."""
     with BrokerPool(connection) as brokers:
         return _names(brokers.any)
 
 
 def _names(link: BrokerConnection) -> list[str]:
+    """Return the sorted tenant names. Raise TenantsUnsupported if the broker does not support tenants."""
     if link.versions().get(_LIST_CONFIG_RESOURCES, (0, 0))[1] < 1:  # Apache Kafka before 4.1 has no resource types
         raise TenantsUnsupported
     response = link.ask(ListConfigResourcesRequest([TENANT_RESOURCE]), ListConfigResourcesResponse)
     if response.error_code == ErrorCode.UNSUPPORTED_VERSION:
         raise TenantsUnsupported
     raise_for_error(response.error_code)
-    return sorted(each.resource_name for each in response.config_resources if each.resource_type == TENANT_RESOURCE)
+    return sorted(row.resource_name for row in response.config_resources if row.resource_type == TENANT_RESOURCE)
 
 
 def list_tenants(connection: Connection) -> list[TenantDescription]:
-    """All tenants, sorted by name. Raises TenantsUnsupported."""
+    """Describe all tenants, sorted by name. Raise TenantsUnsupported if the cluster does not support tenants."""
     with BrokerPool(connection) as brokers:
         names = _names(brokers.any)
         return _describe(brokers.any, names) if names else []
 
 
 def visible_tenants(connection: Connection, *, required: bool) -> list[Tenant]:
-    """All tenants. Empty if the cluster does not support them or, unless `required`, if the user may not list them."""
+    """Return all tenants, or an empty list if the cluster does not support tenants.
+
+    If the user may not list tenants, `required` chooses between raising KafkaError and returning an empty list.
+    """
     try:
-        return [each.tenant for each in list_tenants(connection)]
+        return [description.tenant for description in list_tenants(connection)]
     except TenantsUnsupported:
         return []
     except KafkaError as error:
@@ -99,34 +104,38 @@ def visible_tenants(connection: Connection, *, required: bool) -> list[Tenant]:
 
 def describe_tenant(connection: Connection, name: str) -> TenantDescription:
     with BrokerPool(connection) as brokers:
-        found = _describe(brokers.any, [name])
-    if not found:
+        descriptions = _describe(brokers.any, [name])
+    if not descriptions:
         raise NotFound(f"tenant {name} does not exist")
-    return found[0]
+    return descriptions[0]
 
 
 def _describe(
     link: BrokerConnection, names: Sequence[str], keys: Sequence[str] | None = None
 ) -> list[TenantDescription]:
-    """Those of the named tenants that exist."""
-    found = []
+    """Describe the named tenants, and skip any that do not exist. `keys` limits the settings to read."""
+    descriptions = []
     for result in describe_configs(link, TENANT_RESOURCE, names, keys):
         if result.error_code == ErrorCode.RESOURCE_NOT_FOUND:
             continue
         if result.error_code in (ErrorCode.INVALID_REQUEST, ErrorCode.UNKNOWN_SERVER_ERROR):
-            _names(link)  # tells a broker without tenants
+            _names(link)  # raises TenantsUnsupported if that is the cause
         raise_for_error(result.error_code, result.error_message)
-        values = {each.name: each.value or "" for each in result.configs}
+        values = {config.name: config.value or "" for config in result.configs}
         settings = {key: value for key, value in values.items() if not key.startswith(USAGE)}
         usage = {key.removeprefix(USAGE): value for key, value in values.items() if key.startswith(USAGE)}
-        found.append(TenantDescription(result.resource_name, settings, usage))
-    return found
+        descriptions.append(TenantDescription(result.resource_name, settings, usage))
+    return descriptions
 
 
 def create_tenant(
     connection: Connection, name: str, settings: Mapping[str, str] = NO_SETTINGS, *, validate_only: bool = False
 ) -> None:
-    """The controller checks the metadata for overlapping names. Groups and transactional ids are checked here."""
+    """Create a tenant. Raise KafkaError if existing resources already use its prefix.
+
+    The controller checks the names in its metadata. It cannot see groups and transactional ids, so they are checked
+    here.
+    """
     problem = tenant_name_problem(name)
     if problem is not None:
         raise KafkaError(ErrorCode.INVALID_REQUEST, problem)
@@ -134,10 +143,10 @@ def create_tenant(
     with BrokerPool(connection) as brokers:
         _names(brokers.any)
         alter_configs(brokers.any, TENANT_RESOURCE, name, wanted, (), validate_only=True)
-        found = [f"group {group}" for group in groups_of(connection, name)]
-        found += [f"transactional id {id}" for id in transactional_ids_of(connection, name)]
-        if found:
-            raise KafkaError(ErrorCode.POLICY_VIOLATION, overlap_text(name, found))
+        conflicts = [f"group {group}" for group in groups_of(connection, name)]
+        conflicts += [f"transactional id {id}" for id in transactional_ids_of(connection, name)]
+        if conflicts:
+            raise KafkaError(ErrorCode.POLICY_VIOLATION, overlap_text(name, conflicts))
         if not validate_only:
             alter_configs(brokers.any, TENANT_RESOURCE, name, wanted, ())
             await_brokers(brokers, name, [ID], bool, connection.timeout_s)
@@ -166,7 +175,7 @@ def alter_tenant(
                 _names(brokers.any)
             raise
         if keys and not validate_only:
-            await_brokers(brokers, name, keys, lambda found: found == setting, connection.timeout_s)
+            await_brokers(brokers, name, keys, lambda current: current == setting, connection.timeout_s)
 
 
 def await_brokers(
@@ -176,10 +185,13 @@ def await_brokers(
     is_current: Callable[[Mapping[str, str]], bool],
     timeout_s: float,
 ) -> None:
-    """Wait until these settings of a tenant are current on every broker. The change is committed either way."""
+    """Wait until the tenant's settings `keys` satisfy `is_current` on every reachable broker.
+
+    A timeout is not an error, because the change is already committed.
+    """
 
     def read(node: int) -> Mapping[str, str]:
-        return next((each.settings for each in _describe(brokers.node(node), [name], keys)), NO_SETTINGS)
+        return next((tenant.settings for tenant in _describe(brokers.node(node), [name], keys)), NO_SETTINGS)
 
     for node in brokers.nodes():
         with suppress(Unreachable):
@@ -192,7 +204,7 @@ def suspend_tenant(connection: Connection, name: str) -> None:
 
 
 def resume_tenant(connection: Connection, name: str) -> None:
-    """Also cancels an interrupted deletion; the tenant keeps what that has left."""
+    """Let a suspended tenant log in again. This also cancels the rest of an interrupted deletion."""
     alter_tenant(connection, name, removing=[SUSPENDED, DELETING])
 
 
@@ -212,40 +224,45 @@ def unshare_topic(connection: Connection, owner: str, topic: str, reader: str) -
 
 
 def groups_of(connection: Connection, name: str) -> list[str]:
-    """The stored names of the groups of any type under a tenant's prefix."""
+    """Return the full names of the groups of any type that have a tenant's prefix."""
     probe = ask_cluster(connection, DescribeGroupsRequest([_probe(name)]), DescribeGroupsResponse)
     _require_describe(probe.groups[0].error_code, "group", name)
     responses = _ask_coordinators(connection, ListGroupsRequest(), ListGroupsResponse)
-    return _under(name, (each.group_id for response in responses for each in response.groups))
+    return _under(name, (group.group_id for response in responses for group in response.groups))
 
 
 def transactional_ids_of(connection: Connection, name: str) -> list[str]:
-    """The stored transactional ids under a tenant's prefix."""
+    """Return the full transactional ids that have a tenant's prefix."""
     probe = ask_cluster(connection, DescribeTransactionsRequest([_probe(name)]), DescribeTransactionsResponse)
     _require_describe(probe.transaction_states[0].error_code, "transactional-id", name)
     responses = _ask_coordinators(connection, ListTransactionsRequest(), ListTransactionsResponse)
-    return _under(name, (each.transactional_id for response in responses for each in response.transaction_states))
+    return _under(name, (state.transactional_id for response in responses for state in response.transaction_states))
 
 
 def _probe(name: str) -> str:
+    """Return an arbitrary name with the tenant's prefix, for testing the caller's rights."""
     return Tenant(name=name).stored_name("any")
 
 
 def _require_describe(code: int, resource: str, name: str) -> None:
-    """Listings silently omit what the caller may not describe."""
+    """Raise KafkaError if `code` shows that the caller may not describe this type of resource.
+
+    The check is needed because listings silently omit what the caller may not describe.
+    """
     if code in (ErrorCode.GROUP_AUTHORIZATION_FAILED, ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED):
         raise KafkaError(ErrorCode(code), f"managing tenant {name} needs the right: describe on {resource} '*'")
 
 
 def _under(name: str, stored: Iterable[str]) -> list[str]:
+    """Return the sorted names in `stored` that have the prefix of the tenant `name`."""
     prefix = Tenant(name=name).prefix
-    return sorted({each for each in stored if each.startswith(prefix)})
+    return sorted({full_name for full_name in stored if full_name.startswith(prefix)})
 
 
 def _ask_coordinators(connection: Connection, request: object, kind: type[Listing]) -> list[Listing]:
-    """Every broker's response, once it has loaded its state."""
+    """Send a listing request to every broker and return the responses. Retry while a coordinator is loading."""
     with BrokerPool(connection) as brokers:
-        found = [
+        responses = [
             read_until(
                 partial(brokers.node(node).ask, request, kind),
                 lambda response: response.error_code != ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
@@ -253,6 +270,6 @@ def _ask_coordinators(connection: Connection, request: object, kind: type[Listin
             )
             for node in brokers.nodes()
         ]
-    for response in found:
+    for response in responses:
         raise_for_error(response.error_code)
-    return found
+    return responses

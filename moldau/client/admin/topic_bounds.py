@@ -1,20 +1,7 @@
-"""Moldau's programs create their own topics with the nearest values inside a tenant's bounds.
+"""Adjusts the configs of Moldau's own topics to the minimums and maximums that a tenant allows.
 
-They warn if the retention becomes shorter. A bound on `retention.ms` or `retention.bytes` has these effects:
-
-- Compacted topics are not affected: changelogs, the key for queries, Connect's topics, `_schemas`, and the topic of
-  `moldau apply`.
-- Repartition topics get the bound. If records expire before they are processed, the stream program stops until you run
-  `moldau streams reset`.
-- An event store's snapshots get the bound. A state without a snapshot is loaded from its events.
-- An event store's topics for events, parked events, processes and keys are not created, because they must never expire.
-  The error names the bound.
-
-Stream programs, dead letter queues and `moldau produce` keep their batches within a topic's `max.message.bytes`, if
-they may describe its configs. Otherwise a stream program changes to batches of 16 KiB after a rejection.
-
-Implementation:
-The bounds are taken from the controller's rejection, because describing the tenant needs a right on the cluster.
+A bound is read from the controller's rejection message, because describing the tenant needs a right on the cluster.
+Topics whose records must never expire, such as an event store's events, must not be adjusted.
 """
 
 from __future__ import annotations
@@ -29,7 +16,9 @@ logger = logging.getLogger("moldau.client")
 
 
 def within_bound(topic: str, configs: Mapping[str, str], rejection: str) -> dict[str, str] | None:
-    """The configs with the one that `rejection` names set to its bound; None if it names no bound on them.
+    """Return `configs` with the rejected value replaced by the tenant's bound.
+
+    `rejection` is the controller's error message. Return None if it names no bound that would change `configs`.
 
     A caller whose retention is shortened must either not need the deleted records, or notice that they are gone.
     """

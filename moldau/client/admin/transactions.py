@@ -55,7 +55,7 @@ class TransactionListing:
 
 @dataclass(frozen=True, slots=True)
 class TransactionDescription:
-    """The coordinator's view. Times are in milliseconds; `started_ms` is -1 if no transaction is open."""
+    """A transaction as its coordinator sees it. `started_ms` is -1 if no transaction is open."""
 
     transactional_id: str
     producer_id: int
@@ -81,27 +81,28 @@ class OpenTransaction:
 
 
 def transactions(connection: Connection, states: Sequence[str] = (), longer_ms: int = -1) -> list[TransactionListing]:
-    """All transactional ids, optionally filtered by state and by duration."""
+    """Return all transactional ids, optionally filtered by state and by minimum duration."""
     with BrokerPool(connection) as brokers:
         return _list(brokers, ListTransactionsRequest(list(states), duration_filter=longer_ms))
 
 
 def _list(brokers: BrokerPool, request: ListTransactionsRequest) -> list[TransactionListing]:
-    found: list[TransactionListing] = []
+    """Send a ListTransactions request to every broker, and combine the results."""
+    listings: list[TransactionListing] = []
     for node_id in sorted(brokers.nodes()):
         response = brokers.node(node_id).ask(request, ListTransactionsResponse)
         raise_for_error(response.error_code)
         if response.unknown_state_filters:
             raise KafkaError(ErrorCode.INVALID_REQUEST, f"no such state: {', '.join(response.unknown_state_filters)}")
-        found += [
-            TransactionListing(each.transactional_id, each.transaction_state, each.producer_id, node_id)
-            for each in response.transaction_states
+        listings += [
+            TransactionListing(state.transactional_id, state.transaction_state, state.producer_id, node_id)
+            for state in response.transaction_states
         ]
-    return found
+    return listings
 
 
 def transaction(connection: Connection, transactional_id: str) -> TransactionDescription:
-    """One transaction. Raises NotFound."""
+    """Describe the transaction of a transactional id. Raise NotFound if the id does not exist."""
     with BrokerPool(connection) as brokers:
         return _describe(brokers, transactional_id)
 
@@ -126,35 +127,33 @@ def _describe(brokers: BrokerPool, transactional_id: str) -> TransactionDescript
 
 
 def coordinator(brokers: BrokerPool, transactional_id: str) -> int:
-    """The id of the broker that coordinates it. Raises KafkaError."""
-    found = find_coordinator(brokers, TRANSACTION_KEY, transactional_id)
-    raise_for_error(found.error_code, found.error_message)
-    return found.node_id
+    """Return the id of the broker that coordinates a transactional id. Raise KafkaError if the lookup fails."""
+    result = find_coordinator(brokers, TRANSACTION_KEY, transactional_id)
+    raise_for_error(result.error_code, result.error_message)
+    return result.node_id
 
 
 def find_hanging(connection: Connection, older_ms: int) -> list[OpenTransaction]:
-    """Hanging transactions that have written nothing for `older_ms`."""
+    """Return the hanging transactions that have written nothing for `older_ms`."""
     latest_ms = time.time_ns() // 1_000_000 - older_ms
     with BrokerPool(connection) as brokers:
-        return _without_coordinator(
-            brokers, [each for each in _open_transactions(brokers) if each.last_ms <= latest_ms]
-        )
+        return _without_coordinator(brokers, [txn for txn in _open_transactions(brokers) if txn.last_ms <= latest_ms])
 
 
-def _without_coordinator(brokers: BrokerPool, found: Sequence[OpenTransaction]) -> list[OpenTransaction]:
-    """Those that no coordinator is going to end."""
-    if not found:
+def _without_coordinator(brokers: BrokerPool, candidates: Sequence[OpenTransaction]) -> list[OpenTransaction]:
+    """Return the open transactions that no coordinator is going to end."""
+    if not candidates:
         return []
-    ids = sorted({each.producer_id for each in found})
+    ids = sorted({txn.producer_id for txn in candidates})
     names = {
-        each.producer_id: each.transactional_id
-        for each in _list(brokers, ListTransactionsRequest(producer_id_filters=ids))
+        listing.producer_id: listing.transactional_id
+        for listing in _list(brokers, ListTransactionsRequest(producer_id_filters=ids))
     }
-    return [each for each in found if not _is_known(brokers, names.get(each.producer_id), each.partition)]
+    return [txn for txn in candidates if not _is_known(brokers, names.get(txn.producer_id), txn.partition)]
 
 
 def _is_known(brokers: BrokerPool, name: str | None, partition: PartitionKey) -> bool:
-    """Whether a coordinator is going to end the transaction in that partition."""
+    """Return whether the coordinator of the transactional id `name` will end a transaction in `partition`."""
     if name is None:
         return False
     known = _describe(brokers, name)
@@ -162,6 +161,7 @@ def _is_known(brokers: BrokerPool, name: str | None, partition: PartitionKey) ->
 
 
 def _open_transactions(brokers: BrokerPool) -> Iterator[OpenTransaction]:
+    """Yield the open transactions of all partitions, as their leaders report them."""
     by_leader: dict[int, dict[str, list[int]]] = {}
     for topic in brokers.any.ask(MetadataRequest(topics=None), MetadataResponse).topics:
         for part in topic.partitions:
@@ -172,50 +172,53 @@ def _open_transactions(brokers: BrokerPool) -> Iterator[OpenTransaction]:
 
 
 def _open_on(link: BrokerConnection, leader: int, topics: dict[str, list[int]]) -> Iterator[OpenTransaction]:
+    """Yield the open transactions in the given partitions of one leader."""
     request = DescribeProducersRequest([TopicRequest(name, indexes) for name, indexes in topics.items()])
     for topic in link.ask(request, DescribeProducersResponse).topics:
         for part in topic.partitions:
-            for each in part.active_producers:
-                if each.current_txn_start_offset >= 0:
+            for producer in part.active_producers:
+                if producer.current_txn_start_offset >= 0:
                     yield OpenTransaction(
                         (topic.name, part.partition_index),
                         leader,
-                        each.current_txn_start_offset,
-                        each.producer_id,
-                        each.producer_epoch,
-                        max(0, each.coordinator_epoch),
-                        each.last_timestamp,
+                        producer.current_txn_start_offset,
+                        producer.producer_id,
+                        producer.producer_epoch,
+                        max(0, producer.coordinator_epoch),
+                        producer.last_timestamp,
                     )
 
 
 def abort_hanging(connection: Connection, partition: PartitionKey, start_offset: int) -> OpenTransaction:
-    """Abort the hanging transaction that starts at an offset of one partition. Raises NotFound, KafkaError.
+    """Abort and return the hanging transaction that starts at an offset of a partition.
 
-    One that its coordinator knows is rejected: its producer may still commit it, and would lose these records.
+    Raise NotFound if there is none. Raise KafkaError if the coordinator knows the transaction, because its producer
+    could still commit it and would lose these records.
     """
     with BrokerPool(connection) as brokers:
         wanted = partition, start_offset
-        found = next(
-            (each for each in _open_transactions(brokers) if (each.partition, each.start_offset) == wanted), None
-        )
-        if found is None:
+        target = next((txn for txn in _open_transactions(brokers) if (txn.partition, txn.start_offset) == wanted), None)
+        if target is None:
             raise NotFound(f"no open transaction in {partition[0]}-{partition[1]} starts at offset {start_offset}")
-        if not _without_coordinator(brokers, [found]):
+        if not _without_coordinator(brokers, [target]):
             raise KafkaError(
                 ErrorCode.INVALID_TXN_STATE, "the transaction is not hanging: abort it by its transactional id"
             )
         marker_topics = [WritableTxnMarkerTopic(partition[0], [partition[1]])]
-        marker = WritableTxnMarker(found.producer_id, found.epoch, False, marker_topics, found.coordinator_epoch)
-        response = brokers.node(found.leader).ask(WriteTxnMarkersRequest([marker]), WriteTxnMarkersResponse)
+        marker = WritableTxnMarker(target.producer_id, target.epoch, False, marker_topics, target.coordinator_epoch)
+        response = brokers.node(target.leader).ask(WriteTxnMarkersRequest([marker]), WriteTxnMarkersResponse)
     for result in response.markers:
         for topic in result.topics:
             for part in topic.partitions:
                 raise_for_error(part.error_code)
-    return found
+    return target
 
 
 def fence(connection: Connection, transactional_id: str) -> None:
-    """Fence the producer of a transactional id, which aborts its open transaction. Raises NotFound, KafkaError."""
+    """Fence the producer of a transactional id, which aborts its open transaction.
+
+    Raise NotFound if the id does not exist.
+    """
     with BrokerPool(connection) as brokers:
         current = _describe(brokers, transactional_id)
         request = InitProducerIdRequest(transactional_id, current.timeout_ms)

@@ -1,4 +1,7 @@
-"""SCRAM users and delegation tokens. Passwords are salted here and never sent. Rejections are raised as KafkaError."""
+"""Manages SCRAM users and delegation tokens.
+
+Passwords are salted here and never sent. Rejections are raised as KafkaError.
+"""
 
 from __future__ import annotations
 
@@ -49,7 +52,7 @@ AT_ONCE = -1
 
 @dataclass(frozen=True, slots=True)
 class ScramUser:
-    """`mechanisms`: the iteration count of each mechanism that the user has credentials for."""
+    """A user with SCRAM credentials. `mechanisms` has the iteration count of each of the user's mechanisms."""
 
     name: str
     mechanisms: dict[str, int]
@@ -70,40 +73,43 @@ class DelegationTokenInfo:
 
 
 def users(connection: Connection, names: Sequence[str] = ()) -> list[ScramUser]:
-    """The named users, or all. Raises NotFound for a missing one."""
+    """Return the named SCRAM users, or all of them. Raise NotFound if a named user has no credentials."""
     request = DescribeUserScramCredentialsRequest([UserName(name) for name in names] or None)
     response = ask_cluster(connection, request, DescribeUserScramCredentialsResponse)
     raise_for_error(response.error_code, response.error_message)
-    found: list[ScramUser] = []
-    for each in response.results:
-        if each.error_code == ErrorCode.RESOURCE_NOT_FOUND:
-            raise NotFound(f"user {each.user} has no SCRAM credentials")
-        raise_for_error(each.error_code, each.error_message)
-        infos = sorted((info.mechanism, info.iterations) for info in each.credential_infos)
-        found.append(
-            ScramUser(each.user, {ScramMechanism(number).sasl_name: iterations for number, iterations in infos})
+    accounts: list[ScramUser] = []
+    for result in response.results:
+        if result.error_code == ErrorCode.RESOURCE_NOT_FOUND:
+            raise NotFound(f"user {result.user} has no SCRAM credentials")
+        raise_for_error(result.error_code, result.error_message)
+        infos = sorted((info.mechanism, info.iterations) for info in result.credential_infos)
+        accounts.append(
+            ScramUser(result.user, {ScramMechanism(number).sasl_name: iterations for number, iterations in infos})
         )
-    return sorted(found, key=lambda user: user.name)
+    return sorted(accounts, key=lambda user: user.name)
 
 
 def set_password(connection: Connection, name: str, password: str, mechanisms: Sequence[ScramMechanism]) -> list[str]:
-    """Create or update a user's credentials. Returns the controller's warnings."""
+    """Create or update a user's SCRAM credentials, and return the controller's warnings."""
     upsertions = []
     for mechanism in mechanisms:
         salt = secrets.token_bytes(SALT_BYTES)
         salted = salted_password(mechanism, password, salt, ITERATIONS)
         upsertions.append(ScramCredentialUpsertion(name, mechanism, ITERATIONS, salt, salted))
-    return _alter(connection, [AlterUserScramCredentialsRequest(upsertions=[each]) for each in upsertions])
+    return _alter(connection, [AlterUserScramCredentialsRequest(upsertions=[change]) for change in upsertions])
 
 
 def delete_user(connection: Connection, name: str, mechanisms: Sequence[ScramMechanism]) -> list[str]:
-    """Returns the controller's warnings."""
+    """Delete a user's credentials for the given mechanisms, and return the controller's warnings."""
     deletions = [ScramCredentialDeletion(name, mechanism) for mechanism in mechanisms]
-    return _alter(connection, [AlterUserScramCredentialsRequest([each]) for each in deletions])
+    return _alter(connection, [AlterUserScramCredentialsRequest([deletion]) for deletion in deletions])
 
 
 def _alter(connection: Connection, requests: Sequence[AlterUserScramCredentialsRequest]) -> list[str]:
-    """One request per mechanism: a user may appear only once in a request."""
+    """Send changes of SCRAM credentials, and return the controller's warnings.
+
+    Each mechanism needs its own request, because a user may appear only once in a request.
+    """
     warnings = []
     with BrokerPool(connection) as brokers:
         for request in requests:
@@ -116,49 +122,49 @@ def _alter(connection: Connection, requests: Sequence[AlterUserScramCredentialsR
 def create_token(
     connection: Connection, owner: str | None, renewers: Sequence[str], lifetime_ms: int = MAX_LIFETIME
 ) -> DelegationTokenInfo:
-    """Create a token for `owner`, or for the caller."""
+    """Create a delegation token for `owner`, or for the caller if `owner` is None."""
     request = CreateDelegationTokenRequest(
         owner_principal_type=USER if owner else None,
         owner_principal_name=owner,
         renewers=[CreatableRenewers(USER, name) for name in renewers],
         max_lifetime_ms=lifetime_ms,
     )
-    made = ask_cluster(connection, request, CreateDelegationTokenResponse)
-    _checked(made.error_code)
+    response = ask_cluster(connection, request, CreateDelegationTokenResponse)
+    _checked(response.error_code)
     return DelegationTokenInfo(
-        made.token_id,
-        made.principal_name,
-        made.token_requester_principal_name,
+        response.token_id,
+        response.principal_name,
+        response.token_requester_principal_name,
         tuple(renewers),
-        made.issue_timestamp_ms,
-        made.expiry_timestamp_ms,
-        made.max_timestamp_ms,
-        bytes(made.hmac),
+        response.issue_timestamp_ms,
+        response.expiry_timestamp_ms,
+        response.max_timestamp_ms,
+        bytes(response.hmac),
     )
 
 
 def tokens(connection: Connection, owners: Sequence[str] = ()) -> list[DelegationTokenInfo]:
-    """The tokens of these owners, or all that the caller may describe."""
+    """Return the delegation tokens of `owners`, or all tokens that the caller may describe."""
     asked = [DescribeDelegationTokenOwner(USER, name) for name in owners] or None
     response = ask_cluster(connection, DescribeDelegationTokenRequest(asked), DescribeDelegationTokenResponse)
     _checked(response.error_code)
     return [
         DelegationTokenInfo(
-            each.token_id,
-            each.principal_name,
-            each.token_requester_principal_name,
-            tuple(renewer.principal_name for renewer in each.renewers),
-            each.issue_timestamp,
-            each.expiry_timestamp,
-            each.max_timestamp,
-            bytes(each.hmac),
+            token.token_id,
+            token.principal_name,
+            token.token_requester_principal_name,
+            tuple(renewer.principal_name for renewer in token.renewers),
+            token.issue_timestamp,
+            token.expiry_timestamp,
+            token.max_timestamp,
+            bytes(token.hmac),
         )
-        for each in response.tokens
+        for token in response.tokens
     ]
 
 
 def renew_token(connection: Connection, token_id: str, period_ms: int = MAX_LIFETIME) -> int:
-    """Renew a token and return its new expiry time. Raises NotFound."""
+    """Renew a delegation token and return its new expiry time. Raise NotFound if the token is unknown."""
     request = RenewDelegationTokenRequest(_token_secret(connection, token_id), period_ms)
     response = ask_cluster(connection, request, RenewDelegationTokenResponse)
     _checked(response.error_code)
@@ -166,17 +172,17 @@ def renew_token(connection: Connection, token_id: str, period_ms: int = MAX_LIFE
 
 
 def expire_token(connection: Connection, token_id: str) -> None:
-    """Expire a token at once. Raises NotFound."""
+    """Expire a delegation token immediately. Raise NotFound if the token is unknown."""
     request = ExpireDelegationTokenRequest(_token_secret(connection, token_id), AT_ONCE)
     _checked(ask_cluster(connection, request, ExpireDelegationTokenResponse).error_code)
 
 
 def _token_secret(connection: Connection, token_id: str) -> bytes:
-    """Requests name a token by its HMAC; users name it by its id, which is not secret."""
-    found = next((each for each in tokens(connection) if each.id == token_id), None)
-    if found is None:
+    """Look up a delegation token's HMAC by its id. Requests need the HMAC, but users know only the id."""
+    match = next((token for token in tokens(connection) if token.id == token_id), None)
+    if match is None:
         raise NotFound(f"there is no delegation token {token_id} that you may see")
-    return found.secret
+    return match.secret
 
 
 _EXPLANATIONS = {
@@ -186,4 +192,5 @@ _EXPLANATIONS = {
 
 
 def _checked(code: int) -> None:
+    """Raise KafkaError, with advice where possible, if a delegation token request failed."""
     raise_for_error(code, _EXPLANATIONS.get(ErrorCode(code)))

@@ -1,7 +1,7 @@
 """Bulk reading: fetches whole record batches of many partitions with our own codec.
 
-For readers that process records as columns or by the million. Group membership and commits stay with confluent-kafka.
-One request to each leader is always in flight while the caller processes the last response.
+It serves readers that process records as columns or by the million. Group membership and commits stay with
+confluent-kafka. One request to each leader is always in flight while the caller processes the last response.
 """
 
 from __future__ import annotations
@@ -47,7 +47,8 @@ from moldau.core.protocol.messages.list_offsets import (
 logger = logging.getLogger("moldau.client")
 
 _RETRY_S = 0.1
-_SEARCH_SHARE = 0.9  # of the timeout, so that a broker that waits for remote storage can still say so
+# The fraction of the timeout that a broker may wait for remote storage, so that its error arrives in time.
+_SEARCH_SHARE = 0.9
 _REMOTE_HINT = "remote storage may be slow or unavailable"
 _TRANSACTION_OPEN = "a transaction is open; if it stays so, see `moldau txn list --hanging`"
 
@@ -83,15 +84,15 @@ class FetchedPartition(NamedTuple):
 
     topic: str
     partition: int
-    position: int  # the first batch may begin before it
+    position: int  # the requested offset; the first batch may begin before it
     next_position: int
     batches: list[RecordBatch]  # data batches only, with verified checksums
     end: int  # the last stable offset or the high watermark, by isolation level
-    first_batch: RecordBatch | None = None  # of the response, even if it is a marker or aborted
-    first_gap: int | None = None  # with `finds_gaps`: no earlier offset was removed by compaction
+    first_batch: RecordBatch | None = None  # the response's first batch, even if it is a marker or aborted
+    first_gap: int | None = None  # with `finds_gaps`: the first offset that compaction may have removed
 
     def records(self) -> Iterator[Record]:
-        """Record by record, from `position` on. Raises CorruptData."""
+        """Yield the records from `position` on. Raise CorruptData if a batch is damaged."""
         for batch in self.batches:
             for record in batch.records():
                 if record.offset >= self.position:
@@ -132,16 +133,17 @@ class BulkReader:
         self._max_wait_ms = max_wait_ms
         self._positions: dict[PartitionKey, int] = {}
         self._ends: dict[PartitionKey, int] = {}  # as of the last response
-        self._stalls: dict[PartitionKey, tuple[int, float]] = {}  # an offset that does not arrive, and when to warn
+        self._stalls: dict[PartitionKey, tuple[int, float]] = {}  # the offset that is overdue, and when to warn
         self._topic_ids: dict[str, bytes] = {}
         self._in_flight: dict[Address, _InFlightFetch] = {}
         self._stale = True  # the leaders must be refreshed
         self._retry_at = 0.0
-        self._failure: MoldauError | None = None  # raised once the parts that came with it are handed out
+        self._failure: MoldauError | None = None  # raised after the data of the same response is returned
         self.finds_gaps = False
         self.problem = ""
-        self.interruptions = 0  # how often it lost a connection or a leader; the logs may be other ones afterwards
-        # When the last fetch of a partition was sent, if it was at the high watermark and brought nothing.
+        # Counts lost connections and leaders. A log may have been replaced during an interruption.
+        self.interruptions = 0
+        # The send time of each partition's last fetch, if that fetch was at the high watermark and was empty.
         self.empty_at_ms: dict[PartitionKey, int] = {}
 
     def __enter__(self) -> BulkReader:
@@ -161,7 +163,7 @@ class BulkReader:
 
     @property
     def stall(self) -> str:
-        """Names a partition whose next record has not arrived for longer than the timeout; otherwise empty."""
+        """A message about a partition whose next record is overdue, or an empty string if there is none."""
         late = [
             key
             for key, (at, due_s) in list(self._stalls.items())
@@ -186,32 +188,34 @@ class BulkReader:
             self.empty_at_ms.pop(key, None)
 
     def forget_finished(self, ends: Mapping[PartitionKey, int]) -> bool:
-        """Stop reading the partitions that have reached `ends`. Returns whether any are left."""
+        """Stop reading the partitions that have reached `ends`, and return whether any partitions are left."""
         self.forget([key for key, position in self._positions.items() if position >= ends[key]])
         return bool(self._positions)
 
     def drained(self) -> set[PartitionKey]:
-        """The partitions that were read to the end, as of their last responses."""
+        """Return the partitions that were read to the end, according to their last responses."""
         return {key for key, end in self._ends.items() if self._positions[key] >= end}
 
     def partitions(self, topic: str) -> int:
-        """How many partitions a topic has. Raises Unreachable, LoginFailed, KafkaError."""
+        """Refresh the metadata and return a topic's partition count.
+
+        Raise Unreachable, LoginFailed or KafkaError on failure.
+        """
         self._leaders.refresh({topic, *(name for name, _ in self._positions)})
         return self._leaders.partitions[topic]
 
     def topic_id(self, topic: str) -> bytes:
-        """The id of a topic that `offsets` or `read` has used. It changes when the topic is recreated."""
+        """Return the id of a topic that `offsets` or `read` has used. A recreated topic has a new id."""
         return next((leader.topic_id for leader in self._leaders.all(topic)), bytes(16))
 
     def offsets(
         self, keys: Iterable[PartitionKey], timestamp: int, *, with_open: bool = False, refresh: bool = True
     ) -> dict[PartitionKey, int]:
-        """The first offset at or after `timestamp` (ms, EARLIEST or LATEST) of each partition; -1 if there is none.
+        """Return each partition's first offset at or after `timestamp` (ms, EARLIEST or LATEST), or -1.
 
         In read_committed, LATEST is the last stable offset. `with_open` returns the high watermark instead, which
-        `read` reaches when the open transactions have ended. Raises Unreachable, KafkaError.
-
-        Without `refresh`, it uses the leaders that it knows.
+        `read` reaches when the open transactions have ended. If `refresh` is False, the cached leaders are used. Raise
+        Unreachable or KafkaError if a lookup fails.
         """
         wanted = dict.fromkeys(keys)
         if refresh or any(self._leaders.of(key) is None for key in wanted):
@@ -223,7 +227,7 @@ class BulkReader:
                 raise KafkaError(ErrorCode.LEADER_NOT_AVAILABLE, f"{topic}-{partition} has no leader")
             part = ListOffsetsPartition(partition, leader.epoch, timestamp)
             asked.setdefault(leader.address, {}).setdefault(topic, []).append(part)
-        found: dict[PartitionKey, int] = {}
+        offsets: dict[PartitionKey, int] = {}
         for address, topics in asked.items():
             if self._in_flight.pop(address, None) or refresh:
                 self._leaders.drop(address)  # it may have a request in flight
@@ -234,20 +238,20 @@ class BulkReader:
             if timestamp >= 0:
                 request.timeout_ms = int(min(_SEARCH_SHARE * self._timeout_s * 1000, INT_MAX))
             for response in self._leaders.link(address).ask(request, ListOffsetsResponse).topics:
-                for each in response.partitions:
-                    name = f"{response.name}-{each.partition_index}"
-                    if timestamp >= 0 and each.error_code in _SEARCH_FAILED:
-                        code = ErrorCode(each.error_code)
+                for result in response.partitions:
+                    name = f"{response.name}-{result.partition_index}"
+                    if timestamp >= 0 and result.error_code in _SEARCH_FAILED:
+                        code = ErrorCode(result.error_code)
                         raise KafkaError(code, f"{name} cannot be searched by time ({code.name}): {_REMOTE_HINT}")
-                    raise_for_error(each.error_code, read_failure(each.error_code), resource=name)
-                    found[response.name, each.partition_index] = each.offset
-        return found
+                    raise_for_error(result.error_code, read_failure(result.error_code), resource=name)
+                    offsets[response.name, result.partition_index] = result.offset
+        return offsets
 
     def read(self, timeout_s: float) -> list[FetchedPartition]:
-        """The data that has arrived, or nothing after `timeout_s`.
+        """Wait up to `timeout_s` for data, and return what has arrived.
 
-        Raises OffsetOutOfRange, CorruptData, LoginFailed, and KafkaError for what a retry does not fix: a topic that
-        was deleted or recreated, or missing authorization.
+        Errors that a retry cannot fix are raised: OffsetOutOfRange, CorruptData, LoginFailed, and KafkaError for a
+        deleted or recreated topic or for missing authorization.
         """
         deadline = time.monotonic() + timeout_s
         while True:
@@ -265,12 +269,13 @@ class BulkReader:
                 self.problem = str(error)
                 self._retry_later()
             if parts or time.monotonic() >= deadline:
-                return parts  # also if that send failed: the positions are after them
+                return parts  # even if the last send failed, because the positions have already advanced
 
     def whole_topic(self, topic: str, timeout_s: float, *, with_open: bool = False) -> Iterator[tuple[int, Record]]:
-        """(partition, record) from the start of a topic to its current end, for a reader with no other partitions.
+        """Yield (partition, record) from the start of a topic to its current end.
 
-        `with_open` also waits for the transactions that are open now. Raises Unreachable after `timeout_s`.
+        The reader must have no other partitions. `with_open` also waits for the transactions that are open now. Raise
+        ReadStalled after `timeout_s`.
         """
         partitions = [(topic, number) for number in range(self.partitions(topic))]
         ends = self.offsets(partitions, LATEST, with_open=with_open)
@@ -290,7 +295,7 @@ class BulkReader:
         self._retry_at = time.monotonic() + _RETRY_S
 
     def _send(self) -> None:
-        """Send a request to each leader that has none in flight."""
+        """Send a Fetch request to each leader that has none in flight."""
         if not self._positions or time.monotonic() < self._retry_at:
             return
         if self._stale:
@@ -314,6 +319,7 @@ class BulkReader:
             self._in_flight[address] = _InFlightFetch(link, awaited, positions, names, time.time_ns() // 1_000_000)
 
     def _refresh_leaders(self) -> None:
+        """Reload the leaders of the assigned partitions. Raise KafkaError if a topic was recreated."""
         topics = {topic for topic, _ in self._positions}
         self._leaders.refresh(topics)
         for key in self._positions:
@@ -340,7 +346,7 @@ class BulkReader:
         )
 
     def _receive(self, timeout_s: float) -> list[FetchedPartition]:
-        """Wait for the first response, and process all that have arrived."""
+        """Wait for a Fetch response, and return the data of all responses that have arrived."""
         if not self._in_flight:
             time.sleep(min(timeout_s, _RETRY_S))
             return []
@@ -359,7 +365,8 @@ class BulkReader:
                 self.interruptions += 1
                 continue
             raise_for_error(response.error_code)
-            has_room = True  # until a partition has records, the limits of the response cannot explain an empty one
+            # Once a partition has records, later partitions may be empty only because the response is full.
+            has_room = True
             for topic in response.responses:
                 name = topic.topic or flight.names.get(topic.topic_id, "")
                 for data in topic.partitions:
@@ -377,7 +384,7 @@ class BulkReader:
         return parts
 
     def _note_stall(self, key: PartitionKey, flight: _InFlightFetch) -> None:
-        """Explain an empty response before the end of a partition, and warn once if that lasts."""
+        """Set `problem` if a fetch was empty although the partition has more records. Warn once if this lasts."""
         position, now_s = self._positions.get(key), time.monotonic()
         if position is None or position != flight.positions.get(key) or position >= self._ends.get(key, position):
             return
@@ -390,6 +397,10 @@ class BulkReader:
             logger.warning("%s", self.problem)
 
     def _part(self, key: PartitionKey, data: PartitionData, flight: _InFlightFetch) -> FetchedPartition | None:
+        """Process one partition of a Fetch response: check its error, and advance its position.
+
+        Return None if the response has nothing new for the partition.
+        """
         position = flight.positions.get(key)
         if position is None or self._positions.get(key) != position:
             return None  # the caller has moved to another offset
@@ -414,8 +425,8 @@ class BulkReader:
         batches = [batch for batch in read_batches(data.records, cut_tail=True) if batch.next_offset > position]
         if not batches:
             return None
-        # Move it to the end of the next request. A broker fills a response in request order, so a partition that always
-        # has more data would starve the others.
+        # Move the partition to the end of the next request. A broker fills a response in request order, so a partition
+        # that always has more data would starve the others.
         del self._positions[key]
         self._positions[key] = next_position = batches[-1].next_offset
         committed = list(committed_batches(batches, data.aborted_transactions or []))
@@ -424,6 +435,7 @@ class BulkReader:
 
 
 def _first_gap(position: int, batches: list[RecordBatch]) -> int | None:
+    """Return the first offset from `position` on where records may be missing, or None if there is no gap."""
     for batch in batches:
         if batch.base_offset > position or batch.count < batch.next_offset - batch.base_offset:
             return position
@@ -432,7 +444,7 @@ def _first_gap(position: int, batches: list[RecordBatch]) -> int | None:
 
 
 def _readable(links: Iterable[BrokerConnection], timeout_s: float) -> list[BrokerConnection]:
-    """The connections with incoming data. `select` is avoided: it handles only the first 1024 descriptors."""
+    """Wait for connections with incoming data and return them. `select` would handle only 1024 descriptors."""
     with DefaultSelector() as selector:
         for link in links:
             selector.register(link, EVENT_READ, link)

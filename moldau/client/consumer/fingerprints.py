@@ -22,7 +22,7 @@ _FETCH_BYTES = 16 << 10  # a broker returns a larger batch whole
 
 
 def fingerprint(timestamp: int, key: bytes | None, value: bytes | None, *, is_delivered: bool = True) -> str:
-    """16 hexadecimal digits. They are stored, so the formula must not change.
+    """Return a hash of a record as 16 hexadecimal digits. It is stored, so the formula must not change.
 
     `is_delivered` is False for a transaction marker or an aborted record: a restore aborts the transactions that were
     open at the backup, although their records were committed later.
@@ -36,10 +36,10 @@ def fingerprint(timestamp: int, key: bytes | None, value: bytes | None, *, is_de
 def read_fingerprints(
     reader: BulkReader, offsets: Mapping[PartitionKey, int], waiting: Callable[[], None]
 ) -> dict[PartitionKey, str]:
-    """The fingerprints of the records at `offsets`, except those that retention or compaction has removed.
+    """Return the fingerprints of the records at `offsets`. Omit records that retention or compaction removed.
 
     The offsets must be before the high watermarks, and `reader` must have no other partitions. `waiting` is called
-    while a broker is down or a transaction is open, and may raise. Raises what `BulkReader.read` raises.
+    while a broker is down or a transaction is open, and may raise to give up.
     """
     fingerprints: dict[PartitionKey, str] = {}
     reader.seek(offsets)
@@ -61,7 +61,7 @@ def read_fingerprints(
 def fetch_fingerprints(
     connection: Connection, offsets: Mapping[PartitionKey, int], *, read_committed: bool = True
 ) -> dict[PartitionKey, str]:
-    """`read_fingerprints` with a reader of its own. Raises KafkaError if nothing arrives within the timeout."""
+    """Open a reader and return the fingerprints of the records at `offsets`. Raise KafkaError on a timeout."""
     deadline_s = time.monotonic() + connection.timeout_s
 
     def waiting() -> None:
@@ -75,6 +75,7 @@ def fetch_fingerprints(
 
 
 def _at_position(part: FetchedPartition) -> str:
+    """Return the fingerprint of the record at the fetched offset, or an empty string if it was removed."""
     batch = part.first_batch
     assert batch is not None
     is_delivered = bool(part.batches) and part.batches[0] is batch

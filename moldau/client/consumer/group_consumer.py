@@ -3,8 +3,8 @@
 If `close` finds a rebalance that was not polled yet, librdkafka may end the group before it has applied the result, and
 then never returns. confluent-kafka holds the GIL meanwhile, so all threads stop.
 
-If it finds an incremental unassignment in progress, librdkafka sends no LeaveGroup, and the member stays in the group
-until its session times out.
+If `close` finds an incremental unassignment in progress, librdkafka sends no LeaveGroup. The member then stays in the
+group until its session times out.
 """
 
 from __future__ import annotations
@@ -23,13 +23,16 @@ _LEAVE_S, _LEAVE_POLL_S = 2.0, 0.005
 
 
 def rebalances_incrementally(settings: Mapping[str, Any]) -> bool:
-    """Whether a consumer's rebalances revoke only the partitions that move."""
+    """Return whether a consumer's rebalances revoke only the partitions that move."""
     strategy = settings.get("partition.assignment.strategy", "")
     return "cooperative" in strategy or settings.get("group.protocol") == "consumer"
 
 
 class GroupConsumer(Consumer):
-    """The callbacks are not told of partitions that arrive while it closes."""
+    """A consumer that finishes pending rebalances before it closes.
+
+    The rebalance callbacks are not called for partitions that are assigned during `close`.
+    """
 
     def __init__(self, settings: dict[str, Any]) -> None:
         super().__init__(settings)
@@ -49,8 +52,8 @@ class GroupConsumer(Consumer):
         on_revoke: RebalanceCallback | None = None,
         on_lost: RebalanceCallback | None = None,
     ) -> None:
-        given = {"on_revoke": on_revoke, "on_lost": on_lost}
-        revoking = {name: partial(GroupConsumer._revoked, callback=call) for name, call in given.items() if call}
+        hooks = {"on_revoke": on_revoke, "on_lost": on_lost}
+        revoking = {name: partial(GroupConsumer._revoked, callback=call) for name, call in hooks.items() if call}
         super().subscribe(topics, on_assign=partial(GroupConsumer._assigned, callback=on_assign), **revoking)
         self._is_subscribed = True
 
@@ -59,7 +62,7 @@ class GroupConsumer(Consumer):
         is_member, self._is_subscribed, self._is_closing = self._is_subscribed, False, True
         try:
             if is_member and self._stop_reading():
-                while self.poll(0) is not None:  # errors, which may be queued before a rebalance
+                while self.poll(0) is not None:  # skips errors that are queued before a rebalance
                     pass
                 if self._is_classic and self._is_incremental and not self._is_static:
                     self._await_leave()
@@ -67,21 +70,28 @@ class GroupConsumer(Consumer):
             super().close()
 
     def _await_leave(self) -> None:
-        """librdkafka clears the member id when it sends LeaveGroup, also if the coordinator is unreachable."""
+        """Poll until librdkafka has sent LeaveGroup, or a short timeout passes.
+
+        librdkafka clears the member id at that point, even if the coordinator is unreachable.
+        """
         deadline_s = time.monotonic() + _LEAVE_S
         while self.memberid() and time.monotonic() < deadline_s:
             self.poll(_LEAVE_POLL_S)
 
     def _stop_reading(self) -> bool:
-        """Whether it is certain that a poll returns no record, whose offset would be stored and committed."""
+        """Pause all partitions and unsubscribe. Return whether this succeeded.
+
+        After a failure, polling is unsafe: it could return a record, whose offset would be stored and committed.
+        """
         with suppress(KafkaException):
             self.pause(self.assignment())
-            if not self._is_static:  # which would leave its group
-                self.unsubscribe()  # else it would join again, and leaving would wait for that
+            if not self._is_static:  # a static member must not leave its group
+                self.unsubscribe()  # otherwise the consumer would rejoin, which delays leaving
             return True
         return False
 
     def _assigned(self, partitions: list[TopicPartition], callback: RebalanceCallback | None) -> None:
+        """Pass newly assigned partitions to `callback`. While closing, accept and pause them instead."""
         if self._is_closing:
             self._unannounced += partitions
             (self.incremental_assign if self._is_incremental else self.assign)(partitions)
@@ -90,6 +100,7 @@ class GroupConsumer(Consumer):
             callback(self, partitions)
 
     def _revoked(self, partitions: list[TopicPartition], callback: RebalanceCallback) -> None:
+        """Pass revoked partitions to `callback`, except those that were assigned during `close`."""
         announced = [partition for partition in partitions if partition not in self._unannounced]
         if announced or not self._unannounced:
             callback(self, announced)

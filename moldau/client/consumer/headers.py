@@ -17,7 +17,7 @@ _ERRORS = (SystemError, UnicodeDecodeError)
 
 
 def headers_of(message: Any) -> Headers:
-    """The headers; empty if there are none."""
+    """Return a message's headers, with invalid names replaced. The result is empty if there are none."""
     try:
         return message.headers() or ()
     except _ERRORS:
@@ -25,7 +25,7 @@ def headers_of(message: Any) -> Headers:
 
 
 def all_headers(messages: Sequence[Any]) -> list[Headers]:
-    """The headers of many messages, without a Python call for each."""
+    """Return the headers of many messages. This is faster than calling `headers_of` for each."""
     try:
         return [message.headers() or () for message in messages]
     except _ERRORS:
@@ -33,18 +33,19 @@ def all_headers(messages: Sequence[Any]) -> list[Headers]:
 
 
 def _repaired(message: Any) -> Headers:
-    """Replace invalid names. The message keeps the result, so that later calls are safe."""
-    found: Headers = ()
+    """Return a message's headers with non-UTF-8 names replaced, and store them so that later calls are safe."""
+    headers: Headers = ()
     for _ in range(2):
         try:
-            found = [_named(pair) for pair in message.headers() or ()]
+            headers = [_named(pair) for pair in message.headers() or ()]
             break
         except _ERRORS:
             continue
-    message.set_headers(list(found))
-    return found
+    message.set_headers(list(headers))
+    return headers
 
 
 def _named(pair: Any) -> tuple[str, Any]:
-    # The collector's view of a tuple leaves out what is NULL.
+    """Return a header pair, with a placeholder as its name if confluent-kafka left the name NULL."""
+    # Touching a NULL item crashes Python. `gc.get_referents` omits such items, which reveals them safely.
     return pair if len(gc.get_referents(pair)) == len(pair) else (_NAME, pair[1])

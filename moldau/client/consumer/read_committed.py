@@ -1,4 +1,8 @@
-"""Filters fetched batches for read_committed: a Fetch response includes aborted transactions, and lists them. Pure."""
+"""Filters fetched batches for read_committed.
+
+A Fetch response contains the batches of aborted transactions, and lists those transactions so that the client can drop
+them.
+"""
 
 from __future__ import annotations
 
@@ -14,8 +18,8 @@ _ABORT = 0
 
 
 def committed_batches(batches: Iterable[RecordBatch], aborted: Sequence[AbortedTransaction]) -> Iterator[RecordBatch]:
-    """The data batches, without control batches and `aborted` transactions."""
-    to_come = deque(sorted(aborted, key=lambda each: each.first_offset))
+    """Yield the data batches, and skip control batches and the batches of `aborted` transactions."""
+    to_come = deque(sorted(aborted, key=lambda transaction: transaction.first_offset))
     aborting: set[int] = set()
     for batch in batches:
         while to_come and to_come[0].first_offset <= batch.last_offset:

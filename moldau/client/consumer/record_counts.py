@@ -1,9 +1,9 @@
 """Counts the records between two offsets, as a read_committed consumer gets them.
 
-A difference of offsets is only an upper bound: transaction markers, aborted records and records that compaction has
-removed have offsets too. Brokers keep no count, so the batches are fetched, within limits, and their headers are read.
-Offsets that were not fetched, such as those of an open transaction or of a topic without READ, count as records.
-So do those that the broker has yet to download from remote storage.
+A difference of offsets is only an upper bound, because transaction markers, aborted records and compacted records also
+use offsets. Brokers keep no count, so this module fetches a limited number of batches and reads their headers. Each
+offset that could not be fetched counts as one record. Examples are offsets in an open transaction, in a topic without
+READ permission, or in remote storage.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ from moldau.core.protocol.batch import RecordBatch, read_batches
 from moldau.core.protocol.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData
 
 ReadOffset = tuple[PartitionKey, int]
-MeterKey = tuple[Hashable, PartitionKey]  # who advances in which partition
+MeterKey = tuple[Hashable, PartitionKey]  # an owner, such as a group, and a partition
 
 BYTES_VARIABLE = "MOLDAU_COUNT_BYTES_MAX"
 BYTES_DEFAULT = 2 << 20  # from each broker, for one set of counts
 
-_PARTITION_SHARE, _SAMPLE_SHARE = 8, 64  # the parts of those bytes for one count, and for one rate
+_PARTITION_SHARE, _SAMPLE_SHARE = 8, 64  # divisors of that budget: for one count, and for one rate
 _FETCHES_MAX = 16  # to each broker in one call; the next call continues
 _DOWNLOAD_WAIT_S = 1.0  # for each broker in one call, while it fetches from remote storage
 _FEW_OFFSETS = 1000  # a consumer with a larger lag is examined only once its offset stands still
@@ -45,41 +45,50 @@ class RecordCount(NamedTuple):
 
 
 def total_count(counts: Iterable[RecordCount]) -> RecordCount:
-    """The sum, which is exact if all its parts are."""
+    """Add up record counts. The sum is exact only if all counts are exact."""
     parts = list(counts)
     return RecordCount(sum(part.records for part in parts), all(part.is_exact for part in parts))
 
 
 def count_bytes_max() -> int:
-    """The bytes to fetch from each broker for one set of counts; 0 for none. Raises ConfigError."""
-    given = os.environ.get(BYTES_VARIABLE, "") or str(BYTES_DEFAULT)
-    if not (given.isascii() and given.isdigit() and len(given) <= 9):
-        raise ConfigError(f"{BYTES_VARIABLE} is {given[:40]!r}: set it to a number of bytes from 0 to 999999999")
-    return int(given)
+    """Return the configured number of bytes to fetch from each broker when counting records.
+
+    0 disables fetching. Raise ConfigError if the environment variable is invalid.
+    """
+    text = os.environ.get(BYTES_VARIABLE, "") or str(BYTES_DEFAULT)
+    if not (text.isascii() and text.isdigit() and len(text) <= 9):
+        raise ConfigError(f"{BYTES_VARIABLE} is {text[:40]!r}: set it to a number of bytes from 0 to 999999999")
+    return int(text)
 
 
 @dataclass(slots=True)
 class RangeScan:
-    """What was fetched of a partition: `records` between `start` and `reached`, the first of them at `first`."""
+    """The progress of counting the records in one partition.
+
+    The offsets from `start` to `reached` were fetched. They hold `records` committed records, the first at `first`.
+    """
 
     key: PartitionKey
     start: int
     reached: int
     records: int = 0
     first: int | None = None
-    size: int = 0  # the bytes from the first record on; what precedes it is skipped at any length
+    size: int = 0  # bytes of committed data; markers and aborted batches do not count towards the limit
     stable: int | None = None  # the last stable offset, as of the last fetch
     aborted: int = 0  # the records of aborted transactions, which `records` leaves out
     aborted_before_first: int = 0
     first_aborted: int | None = None
 
     def count(self, end: int, *, with_aborted: bool = False) -> RecordCount:
-        """The records from `start` to `end`."""
+        """Return the number of records from `start` to `end`. Each unfetched offset counts as a record."""
         rest = max(0, end - self.reached)
         return RecordCount(self.records + rest + (self.aborted if with_aborted else 0), not rest)
 
     def take(self, data: PartitionData, end: int) -> None:
-        """Add the batches of a fetch at `reached` that begin before `end`. Raises CorruptData."""
+        """Count the fetched records between `reached` and `end`, and advance `reached`.
+
+        Raise CorruptData if a batch is damaged.
+        """
         fetched = read_batches(data.records or b"", cut_tail=True)
         batches = [batch for batch in fetched if batch.next_offset > self.reached]
         within = [batch for batch in batches if batch.base_offset < end]
@@ -107,7 +116,11 @@ class RangeScan:
 
 
 def _offsets_in(batch: RecordBatch, start: int, end: int) -> range | list[int]:
-    """The offsets of a batch's records in a range. Of a whole compacted batch, only their number is right."""
+    """Return the offsets of a batch's records between `start` and `end`.
+
+    A compacted batch that lies wholly in the range is not decoded. The result then has the right length, but its
+    offsets are approximate.
+    """
     if batch.count == batch.next_offset - batch.base_offset:
         return range(max(start, batch.base_offset), min(end, batch.next_offset))
     if start <= batch.base_offset and batch.next_offset <= end:
@@ -116,9 +129,10 @@ def _offsets_in(batch: RecordBatch, start: int, end: int) -> range | list[int]:
 
 
 class RecordCounter:
-    """Counts from given offsets to the ends. It remembers what it has fetched, and continues there. Not thread-safe.
+    """Counts the records from given offsets to the ends of their partitions. It is not thread-safe.
 
-    Raises ConfigError. Without `waits`, a long range is examined at once, and not only if it is asked for again.
+    Each call continues where the previous call stopped fetching. With `waits`, a long range is fetched only when the
+    same offset is requested a second time. The constructor raises ConfigError if the byte budget is invalid.
     """
 
     def __init__(self, *, waits: bool = True, now: Callable[[], float] = time.monotonic) -> None:
@@ -134,7 +148,11 @@ class RecordCounter:
         offsets: Collection[ReadOffset],
         ends: Mapping[PartitionKey, int],
     ) -> dict[ReadOffset, RangeScan]:
-        """A scan for each offset whose partition has an end. Raises KafkaError, LoginFailed."""
+        """Continue counting from each offset, and return the progress by offset.
+
+        Partitions that are missing from `ends` are skipped. Raise KafkaError or LoginFailed if a broker rejects a
+        fetch.
+        """
         now_s, by_name = self._now(), {topic.name: topic for topic in topics}
         former, self._scans, due = self._scans, {}, []
         for key, offset in offsets:
@@ -154,7 +172,7 @@ class RecordCounter:
 
 
 def _from_first_record(scan: RangeScan, first: int) -> RangeScan:
-    """A scan that counts again. What precedes the first committed record is not fetched again."""
+    """Return a copy of `scan` that counts again from its first committed record."""
     reached = max(scan.start, first)
     return replace(scan, reached=reached, records=0, first=None, size=0, stable=None, aborted=scan.aborted_before_first)
 
@@ -162,19 +180,19 @@ def _from_first_record(scan: RangeScan, first: int) -> RangeScan:
 class RecordMeter:
     """Turns advancing offsets, such as log ends or committed offsets, into running counts of records. Not thread-safe.
 
-    Where more has passed than it may fetch, it assumes that the rest is like the part that it has fetched.
+    If an offset advances by more than can be fetched, the count is extrapolated from the fetched part.
     """
 
     def __init__(self) -> None:
         self._bytes_max = count_bytes_max()
         self._offsets: dict[MeterKey, int] = {}
         self._totals: dict[MeterKey, int] = {}
-        self._held: set[MeterKey] = set()  # by an open transaction
+        self._held: set[MeterKey] = set()  # keys whose counting an open transaction blocked in the last call
 
     def advance(
         self, brokers: BrokerPool, topics: Iterable[TopicDescription], offsets: Mapping[MeterKey, int]
     ) -> dict[MeterKey, int]:
-        """The records that each has passed since it first appeared. Raises KafkaError, LoginFailed."""
+        """Take the current offsets, and return how many records each key has passed since it was first seen."""
         scans = {
             name: RangeScan(name[1], before, before)
             for name, offset in offsets.items()
@@ -187,7 +205,7 @@ class RecordMeter:
         self._offsets, was_held, self._held = dict(offsets), self._held, set()
         for name, scan in scans.items():
             end = offsets[name]
-            # An open transaction counts when it is committed, unless it holds up all counting for more than one call.
+            # Wait with counting an open transaction until it ends. If it blocks a second call, estimate instead.
             if scan.stable is not None and scan.stable < end:
                 self._held.add(name)
                 if scan.stable > scan.start or name not in was_held:
@@ -206,7 +224,7 @@ def _advance(
     broker_bytes: int,
     scan_bytes: int,
 ) -> None:
-    """Continue scans towards their ends, the shortest first, in the topics that the user may read."""
+    """Fetch more batches for each (scan, end offset), shortest first. Skip topics that the user may not read."""
     by_leader: dict[int, list[tuple[RangeScan, int]]] = {}
     for scan, end in sorted(scans, key=lambda pair: pair[1] - pair[0].reached):
         topic = topics.get(scan.key[0])
@@ -221,6 +239,10 @@ def _advance(
 
 
 def _fetch(brokers: BrokerPool, leader: int, due: list[tuple[RangeScan, int]], left: int, scan_bytes: int) -> None:
+    """Fetch from one leader until the scans in `due` are complete or a limit is reached.
+
+    `left` is the byte budget for this leader, and `scan_bytes` is the budget for each scan.
+    """
     finished: set[int] = set()
     waited_s = 0.0
     for _ in range(_FETCHES_MAX):
@@ -243,6 +265,7 @@ def _fetch(brokers: BrokerPool, leader: int, due: list[tuple[RangeScan, int]], l
 
 
 def _took(scan: RangeScan, data: PartitionData, end: int) -> bool:
+    """Add fetched data to a scan. Return False if the data is corrupt."""
     try:
         scan.take(data, end)
     except CorruptData:
@@ -251,6 +274,7 @@ def _took(scan: RangeScan, data: PartitionData, end: int) -> bool:
 
 
 def _request(offsets: Mapping[PartitionKey, int], max_bytes: int, partition_bytes: int) -> FetchRequest:
+    """Build a read_committed Fetch request that does not wait for new records."""
     topics: dict[str, FetchTopic] = {}
     for (topic, partition), offset in offsets.items():
         asked = FetchPartition(partition, -1, offset, partition_max_bytes=partition_bytes)

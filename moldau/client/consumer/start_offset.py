@@ -1,6 +1,7 @@
-"""Where `consume` starts: parses -o and resolves it to an offset. Pure.
+"""Parses the start position of `moldau consume -o`, and resolves it to an offset.
 
-start | end | -N (N before the end) | N (that offset) | @TIME (first record at or after: ms, or ISO-8601)
+The position is `start`, `end`, `-N` (N offsets before the end), `N` (that offset) or `@TIME` (the first record at or
+after a time, in milliseconds or ISO-8601).
 """
 
 from __future__ import annotations
@@ -24,13 +25,16 @@ class StartKind(Enum):
 
 @dataclass(frozen=True, slots=True)
 class StartOffset:
-    """`number`: records before the end, an offset or a timestamp in ms, depending on `kind`."""
+    """Where to start consuming.
+
+    Depending on `kind`, `number` is a distance from the end, an offset or a timestamp in ms.
+    """
 
     kind: StartKind
     number: int = 0
 
     def offset(self, low: int, end: int) -> int:
-        """The offset to start from in a partition that holds [low, end). Not for TIME: only the broker knows."""
+        """Return the start offset in a partition that holds [low, end). For TIME, ask the broker instead."""
         if self.kind is StartKind.START:
             return low
         if self.kind is StartKind.BEFORE_END:
@@ -41,7 +45,7 @@ class StartOffset:
 
 
 def parse_start(text: str) -> StartOffset:
-    """Parse the value of -o. Raises ValueError."""
+    """Parse the start position of `moldau consume -o`. Raise ValueError if it is invalid."""
     if text in ("start", "earliest", "beginning"):
         return StartOffset(StartKind.START)
     if text in ("end", "latest"):
@@ -55,7 +59,7 @@ def parse_start(text: str) -> StartOffset:
 
 
 def milliseconds(text: str) -> int:
-    """A timestamp in ms from a number or an ISO-8601 time; 0 for times before 1970. Raises ValueError."""
+    """Parse a number or an ISO-8601 time into epoch milliseconds, or raise ValueError. A time before 1970 becomes 0."""
     if text.isascii() and text.isdigit():
         if len(text) > _DIGITS_MAX or int(text) > _MS_MAX:
             raise ValueError(f"{text[:40]!r} is too large for a timestamp")

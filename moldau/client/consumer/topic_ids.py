@@ -1,4 +1,4 @@
-"""Notices that a topic's name has come to mean another topic. librdkafka's consumer goes on at the old offsets."""
+"""Detects that a topic was deleted and recreated. librdkafka's consumer would continue at the old offsets."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ _NO_ID = "A" * 22  # from brokers without topic ids
 
 
 class TopicIdWatch:
-    """`ids` has those of the assigned topics. `interval_s`: the least time between two queries."""
+    """Compares the ids of a consumer's topics with the cluster's, at most once every `interval_s`."""
 
     def __init__(self, cluster: Admin, clock: Callable[[], float] = time.monotonic, interval_s: float = 1.0) -> None:
         self.ids: dict[str, str] = {}
@@ -24,17 +24,17 @@ class TopicIdWatch:
         self._due_s = 0.0
 
     def assign(self, topics: Collection[str]) -> None:
-        """Look up the ids of these topics. Raises NotFound, Unreachable."""
-        found = self._cluster.topics(sorted(topics)) if topics else []
-        self.ids = {topic.name: topic.id for topic in found if topic.id != _NO_ID}
+        """Look up and remember the ids of the assigned topics. Raise NotFound or Unreachable on failure."""
+        described = self._cluster.topics(sorted(topics)) if topics else []
+        self.ids = {topic.name: topic.id for topic in described if topic.id != _NO_ID}
 
     def replaced(self) -> list[str]:
-        """The topics that have another id than at `assign`; none if the next query is not due yet."""
+        """Return the topics whose id changed since `assign`. The list is empty if no check is due yet."""
         if not self.ids or self._clock() < self._due_s:
             return []
         try:
-            found = self._cluster.topics(list(self.ids))
+            topics = self._cluster.topics(list(self.ids))
         except (NotFound, Unreachable, KafkaException):
-            found = []  # the consumer handles these; failing would make it repeat records
+            topics = []  # the consumer handles these errors; raising would make it repeat records
         self._due_s = self._clock() + self._interval_s
-        return [topic.name for topic in found if topic.id not in (self.ids[topic.name], _NO_ID)]
+        return [topic.name for topic in topics if topic.id not in (self.ids[topic.name], _NO_ID)]

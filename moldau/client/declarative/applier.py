@@ -74,7 +74,10 @@ _TOPIC_ERRORS = frozenset(
 
 
 class Applier:
-    """Without a `ledger`, what it creates is not recorded, and can never be pruned."""
+    """Validates and applies planned changes.
+
+    Without a `ledger`, created items are not recorded and can never be pruned.
+    """
 
     def __init__(
         self, connection: Connection, cluster: Admin, ledger: Ledger | None, connect: ConnectClient | None
@@ -85,13 +88,13 @@ class Applier:
         self._connect = connect
 
     def check(self, changes: Sequence[PlannedChange]) -> None:
-        """Validate tenants, topics and groups on the broker; check the authorizer and passwords. Changes nothing.
+        """Validate planned changes without applying them. Raise PlanRejected with all problems found.
 
-        Raises PlanRejected with all problems that were found.
+        The broker validates tenants, topics and groups. New ACLs need an authorizer, and passwords must be available.
         """
         problems = tenant_problems(self._connection, changes)
-        new_limits = {each.key for each in changes if each.key.kind == TENANT_SETTING}
-        for part in _steps([each for each in changes if each.key.kind in (TOPIC, SETTING)]):
+        new_limits = {change.key for change in changes if change.key.kind == TENANT_SETTING}
+        for part in _steps([change for change in changes if change.key.kind in (TOPIC, SETTING)]):
             try:
                 self._topics(part, validate_only=True)
             except KafkaException as error:
@@ -115,24 +118,27 @@ class Applier:
                 password(change.value, dry=True)
 
     def apply(self, changes: Sequence[PlannedChange], done: Callable[[PlannedChange], None]) -> None:
-        """Make the changes, record each in the ledger before the next, and call `done`. Raises the first rejection."""
+        """Apply the changes in dependency order, and call `done` for each. The first rejection is raised.
+
+        Each step is recorded in the ledger before the next step begins.
+        """
         if self._ledger is not None and any(change.sign == CREATE for change in changes):
             self._ledger.prepare()  # fail first if the changes could not be recorded
-        shares = [each for each in changes if each.key.kind == SHARE]
+        shares = [change for change in changes if change.key.kind == SHARE]
         steps: list[tuple[Sequence[PlannedChange], Callable[[Sequence[PlannedChange]], None]]] = [
-            ([each for each in changes if is_tenant_change(each)], partial(change_tenant, self._connection)),
-            ([each for each in shares if each.sign == DELETE], partial(change_shares, self._connection)),
-            ([each for each in changes if each.key.kind in (TOPIC, SETTING)], self._topics),
-            ([each for each in shares if each.sign != DELETE], partial(change_shares, self._connection)),
-            ([each for each in changes if each.key.kind == GROUP_SETTING], partial(change_group, self._connection)),
-            ([each for each in changes if each.key.kind == USER], self._users),
-            ([each for each in changes if each.key.kind == ACL], self._acls),
-            ([each for each in changes if each.key.kind == QUOTA], self._quotas),
-            ([each for each in changes if each.key.kind == CONNECTOR], self._connectors),
-            ([each for each in changes if is_tenant_deletion(each)], partial(delete_tenants, self._connection)),
+            ([item for item in changes if is_tenant_change(item)], partial(change_tenant, self._connection)),
+            ([item for item in shares if item.sign == DELETE], partial(change_shares, self._connection)),
+            ([item for item in changes if item.key.kind in (TOPIC, SETTING)], self._topics),
+            ([item for item in shares if item.sign != DELETE], partial(change_shares, self._connection)),
+            ([item for item in changes if item.key.kind == GROUP_SETTING], partial(change_group, self._connection)),
+            ([item for item in changes if item.key.kind == USER], self._users),
+            ([item for item in changes if item.key.kind == ACL], self._acls),
+            ([item for item in changes if item.key.kind == QUOTA], self._quotas),
+            ([item for item in changes if item.key.kind == CONNECTOR], self._connectors),
+            ([item for item in changes if is_tenant_deletion(item)], partial(delete_tenants, self._connection)),
         ]
-        for some, carry_out in steps:
-            for part in _steps(some):
+        for selected, carry_out in steps:
+            for part in _steps(selected):
                 carry_out(part)
                 self._record(part)
                 for change in part:
@@ -148,30 +154,31 @@ class Applier:
         return True
 
     def _record(self, changes: Sequence[PlannedChange]) -> None:
+        """Record created and deleted items in the ledger, so that a later `--prune` knows what it may delete."""
         if self._ledger is None:
             return
-        noted: dict[ItemKey, str | None] = {}
-        made = {change.key.name for change in changes if change.sign == CREATE and change.key.kind in (TOPIC, SETTING)}
-        ids = {topic.name: topic.id for topic in self._cluster.new_topics(list(made))} if made else {}
+        entries: dict[ItemKey, str | None] = {}
+        names = {change.key.name for change in changes if change.sign == CREATE and change.key.kind in (TOPIC, SETTING)}
+        ids = {topic.name: topic.id for topic in self._cluster.new_topics(list(names))} if names else {}
         owners = TenantOwners(self._connection)
         for change in changes:
             if change.sign == CREATE and change.key.kind in TENANT_KINDS:
-                noted[change.key] = describe_tenant(self._connection, change.key.name).tenant.id
+                entries[change.key] = describe_tenant(self._connection, change.key.name).tenant.id
             elif change.sign == CREATE:
-                noted[change.key] = (
+                entries[change.key] = (
                     ids[change.key.name] if change.key.kind in (TOPIC, SETTING) else owners.ids_of(change.key)
                 )
             elif change.sign == DELETE:
-                noted[change.key] = None
+                entries[change.key] = None
                 if change.key.kind in (TOPIC, TENANT):  # its settings are deleted with it
-                    noted |= dict.fromkeys(
+                    entries |= dict.fromkeys(
                         key for key in self._ledger.made if (PARENTS.get(key.kind), key.name) == change.key[:2]
                     )
-        self._ledger.record(noted)
+        self._ledger.record(entries)
 
     def _topics(self, changes: Sequence[PlannedChange], *, validate_only: bool = False) -> None:
-        """A new topic is created together with its configs."""
-        made: dict[str, TopicSize] = {}
+        """Create, alter or delete topics. A new topic is created together with its configs."""
+        new_topics: dict[str, TopicSize] = {}
         setting: defaultdict[str, dict[str, str]] = defaultdict(dict)
         removing: defaultdict[str, list[str]] = defaultdict(list)
         for change in changes:
@@ -184,10 +191,10 @@ class Applier:
                 if not validate_only:
                     self._cluster.delete_topic(name)
             elif kind == TOPIC and isinstance(change.value, TopicSize) and change.sign == CREATE:
-                made[name] = change.value
+                new_topics[name] = change.value
             elif kind == TOPIC and isinstance(change.value, TopicSize):
                 self._cluster.add_partitions(name, change.value.partitions or 1, validate_only=validate_only)
-        for name, size in made.items():
+        for name, size in new_topics.items():
             configs = setting.pop(name, {})
             partitions, replicas = size.partitions or -1, size.replicas or -1
             self._cluster.create_topic(name, partitions, replicas, configs, validate_only=validate_only)
@@ -195,6 +202,7 @@ class Applier:
             self._cluster.alter_topic(name, setting[name], removing[name], validate_only=validate_only)
 
     def _users(self, changes: Sequence[PlannedChange]) -> None:
+        """Set the passwords of new or changed users, and delete the credentials of pruned users."""
         for change in changes:
             name, mechanism = change.key.name, MECHANISMS[change.key.part]
             if isinstance(change.value, PasswordSource):
@@ -203,6 +211,7 @@ class Applier:
                 delete_user(self._connection, name, [mechanism])
 
     def _acls(self, changes: Sequence[PlannedChange]) -> None:
+        """Create and delete the ACLs in `changes`."""
         bindings = [(change.sign, acl) for change in changes for acl in acl_text.parse(change.key.name)]
         create = [acl for sign, acl in bindings if sign == CREATE]
         delete = [AclFilter(*acl) for sign, acl in bindings if sign == DELETE]
@@ -212,6 +221,7 @@ class Applier:
             delete_acls(self._connection, delete)
 
     def _quotas(self, changes: Sequence[PlannedChange]) -> None:
+        """Set or remove the quotas in `changes`."""
         for change in changes:
             names = entity_of(change.key.name)
             entity = {kind: None if name == DEFAULT_ENTITY else name for kind, name in names.items()}
@@ -219,6 +229,7 @@ class Applier:
             alter_quotas(self._connection, entity, {change.key.part: value})
 
     def _connectors(self, changes: Sequence[PlannedChange]) -> None:
+        """Create, reconfigure or delete the connectors in `changes`."""
         assert self._connect is not None
         for change in changes:
             if isinstance(change.value, Mapping):
@@ -240,17 +251,17 @@ def _steps(changes: Sequence[PlannedChange]) -> list[list[PlannedChange]]:
 
 
 def password(source: PasswordSource, *, dry: bool = False) -> str:
-    """Read the password, or generate it into a file that only its owner can read. Raises InvalidDeclaration.
+    """Read a password from its source, or generate it into a file that only the owner can read.
 
-    `dry`: only check that it is available.
+    Raise InvalidDeclaration if the password is not available. With `dry`, no file is generated.
     """
     if source.text:
         return source.text
     if source.variable:
-        found = os.environ.get(source.variable, "")
-        if not found:
+        text = os.environ.get(source.variable, "")
+        if not text:
             raise InvalidDeclaration(f"the password variable {source.variable} is not set")
-        return found
+        return text
     path = source.file or source.made
     if source.made and not os.path.exists(path):
         if dry:
@@ -258,18 +269,18 @@ def password(source: PasswordSource, *, dry: bool = False) -> str:
         return _generate_password(path)
     try:
         with open(path, "rb") as file:
-            found = decode_text(file.read(), path).partition("\n")[0]
+            text = decode_text(file.read(), path).partition("\n")[0]
     except OSError as error:
         raise InvalidDeclaration(f"cannot read the password file {path}: {error.strerror}") from None
-    if not found:
+    if not text:
         raise InvalidDeclaration(f"the first line of the password file {path} is empty")
-    return found
+    return text
 
 
 def _generate_password(path: str) -> str:
-    made = secrets.token_urlsafe(PASSWORD_BYTES)
+    generated = secrets.token_urlsafe(PASSWORD_BYTES)
     with open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:
-        file.write(f"{made}\n")
+        file.write(f"{generated}\n")
         file.flush()
         sync_file(file.fileno())
-    return made
+    return generated

@@ -38,7 +38,8 @@ from moldau.core.base.errors import ErrorCode, KafkaError
 from moldau.security import acl_text
 
 FORBIDDEN = 403
-_OF_RESTORE = "moldau.remote.restore."  # they cannot change, and tie a topic to one folder of a bucket
+# These configs are skipped: they cannot change, and they tie a topic to one folder of a bucket.
+_OF_RESTORE = "moldau.remote.restore."
 _NOT_THERE = (ErrorCode.SECURITY_DISABLED, ErrorCode.UNSUPPORTED_VERSION)
 
 
@@ -49,42 +50,47 @@ def current_state(
     connect: ConnectClient | None,
     names: Collection[str] | None = None,
 ) -> tuple[dict[ItemKey, ItemValue], dict[str, TopicDescription]]:
-    """All items of these kinds except for `group_settings`, and the topics by name.
+    """Read the cluster's items of the given kinds. Return the items, and the topics by name.
 
-    `names`: the topics whose configs are needed (one request each); by default all. Internal topics are skipped unless
-    they are named.
+    `names` selects the topics whose configs are read, with one request each. The default is all topics. Internal topics
+    are skipped unless they are named. Group configs are read by `group_settings` instead.
     """
-    found: dict[ItemKey, ItemValue] = {}
+    items: dict[ItemKey, ItemValue] = {}
     topics: dict[str, TopicDescription] = {}
     if any(kind in kinds for kind in TENANT_KINDS):
-        with suppress(TenantsUnsupported):  # `Applier.check` rejects new ones
-            found |= tenant_items(list_tenants(connection))
+        with suppress(TenantsUnsupported):  # `Applier.check` then rejects declared tenants
+            items |= tenant_items(list_tenants(connection))
     if TOPIC in kinds or SETTING in kinds or (SHARE in kinds and names is not None):
-        topics = {each.name: each for each in cluster.topics() if not is_internal(each) or each.name in (names or ())}
+        topics = {
+            topic.name: topic for topic in cluster.topics() if not is_internal(topic) or topic.name in (names or ())
+        }
     for name, topic in topics.items():
-        found[ItemKey(TOPIC, name)] = TopicSize(len(topic.partitions), topic.replication_factor)
+        items[ItemKey(TOPIC, name)] = TopicSize(len(topic.partitions), topic.replication_factor)
         for config in cluster.topic_configs(name) if names is None or name in names else ():
             if config.own and config.value is not None and not config.name.startswith(_OF_RESTORE):
-                found[ItemKey(SETTING, name, config.name)] = config.value
+                items[ItemKey(SETTING, name, config.name)] = config.value
     if USER in kinds:
         for user in users(connection):
             for mechanism in user.mechanisms:
-                found[ItemKey(USER, user.name, mechanism)] = PasswordSource()
+                items[ItemKey(USER, user.name, mechanism)] = PasswordSource()
     if ACL in kinds:
-        found.update(dict.fromkeys(_entries(connection)))
+        items.update(dict.fromkeys(_entries(connection)))
     if QUOTA in kinds:
         for quota in quotas(connection):
             if set(quota.entity) <= set(ENTITIES):
                 entity = {kind: DEFAULT_ENTITY if name is None else name for kind, name in quota.entity.items()}
-                found[ItemKey(QUOTA, entity_text(entity), quota.key)] = quota.value
+                items[ItemKey(QUOTA, entity_text(entity), quota.key)] = quota.value
     if CONNECTOR in kinds and connect is not None:
         for connector in connect.connectors():
-            found[ItemKey(CONNECTOR, connector.name)] = {"name": connector.name, **connector.config}
-    return found, topics
+            items[ItemKey(CONNECTOR, connector.name)] = {"name": connector.name, **connector.config}
+    return items, topics
 
 
 def group_settings(connection: Connection, keys: Iterable[ItemKey] | None = None) -> dict[ItemKey, ItemValue]:
-    """The configs of the groups that `keys` name. Listing all groups instead needs DESCRIBE_CONFIGS on the cluster."""
+    """Return the configs of the groups that `keys` name, or of all groups.
+
+    Listing all groups needs DESCRIBE_CONFIGS on the cluster.
+    """
     with BrokerPool(connection) as brokers:
         names = (
             configured_groups(brokers)
@@ -102,9 +108,9 @@ def group_settings(connection: Connection, keys: Iterable[ItemKey] | None = None
 def fill_in_secrets(
     current: dict[ItemKey, ItemValue], wanted: Mapping[ItemKey, ItemValue], connect: ConnectClient
 ) -> list[str]:
-    """Replace the connectors' hidden values in `current` by the wanted ones, where the worker says that they are equal.
+    """Replace hidden connector secrets in `current` with the declared values, if the worker confirms a match.
 
-    Returns a warning for each connector whose values the user may not compare; these count as unchanged.
+    Return a warning for each connector whose secrets the user may not compare. Such secrets count as unchanged.
     """
     warnings = []
     for key, declared in wanted.items():
@@ -126,14 +132,15 @@ def fill_in_secrets(
 
 
 def is_internal(topic: TopicDescription) -> bool:
-    """Whether it is one of the cluster's internal topics or a ledger topic."""
+    """Return whether a topic is internal to the cluster, or holds the records of `moldau apply`."""
     return topic.internal or topic.name.startswith("__") or topic.name == NAME or topic.name.startswith(f"{NAME}-")
 
 
 def _entries(connection: Connection) -> list[ItemKey]:
+    """Return the cluster's ACLs as item keys. The list is empty if the cluster has no authorizer."""
     try:
-        return [ItemKey(ACL, acl_text.format_acl(each)) for each in acls(connection)]
+        return [ItemKey(ACL, acl_text.format_acl(acl)) for acl in acls(connection)]
     except KafkaError as error:
         if error.code not in _NOT_THERE:
             raise
-        return []  # no authorizer: `Applier.check` rejects new ones
+        return []  # `Applier.check` then rejects declared ACLs

@@ -23,13 +23,13 @@ SIZE_MAX = 16 << 20
 
 
 def documents(name: str, content: bytes) -> Iterator[dict[str, Any]]:
-    """The documents of a file. Raises InvalidDeclaration."""
+    """Parse a TOML, JSON or YAML file and yield its non-empty documents, or raise InvalidDeclaration."""
     if len(content) > SIZE_MAX:
         raise InvalidDeclaration(f"{name} has {len(content)} bytes, more than {SIZE_MAX}: split it")
     text = decode_text(content, name)
     ending = _detect_format(text) if name == STDIN else name.lower().rpartition(".")[2]
-    found = _toml(name, text) if ending == "toml" else _json(name, text) if ending == "json" else _yaml(name, text)
-    for document in found:
+    parsed = _toml(name, text) if ending == "toml" else _json(name, text) if ending == "json" else _yaml(name, text)
+    for document in parsed:
         if document in (None, "", {}):
             continue
         if not isinstance(document, dict):
@@ -44,7 +44,7 @@ def _detect_format(text: str) -> str:
         except (json.JSONDecodeError, tomllib.TOMLDecodeError):
             continue
         except ValueError:
-            pass  # it exceeds a limit, which the reader of this format reports
+            pass  # the text exceeds a limit; the parser reports that later
         return ending
     return "yaml"
 
@@ -79,6 +79,7 @@ def _repeated(names: Iterable[str]) -> list[str]:
 
 
 def _yaml(name: str, text: str) -> list[Any]:
+    """Parse the YAML documents of the file `name`, keeping scalars as strings, or raise InvalidDeclaration."""
     try:
         import yaml
     except ImportError:
@@ -96,7 +97,10 @@ def _yaml(name: str, text: str) -> list[Any]:
         merged_values = 0
 
         def flatten_mapping(self, node: Any) -> None:
-            """Count what `<<` copies, because that happens before there is a document to check."""
+            """Merge `<<` keys, and raise ValueError if they copy too many values.
+
+            The limit is checked here because merging happens before the finished document can be checked.
+            """
             super().flatten_mapping(node)
             self.merged_values += len(node.value)
             if self.merged_values > max(VALUES_MAX, len(text)):
@@ -119,9 +123,6 @@ def _yaml(name: str, text: str) -> list[Any]:
         raise InvalidDeclaration(f"{name} is not valid YAML: {error}") from None
 
 
-# -- taking values out of documents
-
-
 class DocumentTable:
     """One table of a document. Reading a key consumes it, and `end` rejects the keys that are left."""
 
@@ -130,8 +131,8 @@ class DocumentTable:
             content = {}
         if not isinstance(content, dict):
             # The value is not quoted, because it may be a password in the wrong place.
-            found = "a list" if isinstance(content, list) else "a single value"
-            raise InvalidDeclaration(f"{where}: a mapping is expected, not {found}")
+            actual = "a list" if isinstance(content, list) else "a single value"
+            raise InvalidDeclaration(f"{where}: a mapping is expected, not {actual}")
         self.where = where
         self.left: dict[str, Any] = {str(name): value for name, value in content.items()}
 
@@ -142,24 +143,26 @@ class DocumentTable:
         return DocumentTable(self.take(name), f"{self.where}: {name}")
 
     def tables(self, name: str) -> Iterator[tuple[str, DocumentTable]]:
-        """The named subtables of the table `name`."""
-        for each, content in self.table(name).left.items():
-            yield each, DocumentTable(content, f"{self.where}: {name}: {each}")
+        """Yield the name and content of each subtable of the table `name`."""
+        for key, content in self.table(name).left.items():
+            yield key, DocumentTable(content, f"{self.where}: {name}: {key}")
 
     def rows(self, name: str) -> list[Any]:
-        found = self.take(name)
-        if found is None:
+        """Consume the key `name` and return its list, which is empty if the key is missing."""
+        value = self.take(name)
+        if value is None:
             return []
-        if not isinstance(found, list):
+        if not isinstance(value, list):
             raise InvalidDeclaration(f"{self.where}: {name} must be a list")
-        return found
+        return value
 
     def text(self, name: str, default: str = "") -> str:
-        found = self.take(name)
-        return default if found is None else text_of(found, f"{self.where}: {name}")
+        """Consume the key `name` and return its value as text, or `default` if the key is missing."""
+        value = self.take(name)
+        return default if value is None else text_of(value, f"{self.where}: {name}")
 
     def positive_int(self, name: str) -> int | None:
-        """A positive integer, or None if the key is missing."""
+        """Consume the key `name` and return its positive integer, or None if the key is missing."""
         text = self.text(name)
         if not text:
             return None
@@ -168,28 +171,28 @@ class DocumentTable:
         return int(text)
 
     def end(self, known: str) -> None:
-        """Raises InvalidDeclaration for keys that were not read."""
+        """Raise InvalidDeclaration if a key was not consumed. `known` lists the valid keys for the message."""
         if self.left:
             raise InvalidDeclaration(f"{self.where}: {next(iter(self.left))} is unknown; valid keys are {known}")
 
 
 def text_of(value: Any, where: str) -> str:
-    """A scalar or list as a config value."""
+    """Convert a scalar or list to the text of a config value. Raise InvalidDeclaration for other types."""
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, str | int | float):
         return str(value)
-    if isinstance(value, list) and all(isinstance(each, str | int | float) for each in value):
-        return ",".join(text_of(each, where) for each in value)
+    if isinstance(value, list) and all(isinstance(item, str | int | float) for item in value):
+        return ",".join(text_of(item, where) for item in value)
     raise InvalidDeclaration(f"{where}: a string or a number is expected, not {json.dumps(value, default=str)}")
 
 
 def texts(table: Mapping[str, Any], where: str, start: str = "") -> dict[str, str]:
-    """Flatten configs: nested tables become dotted names, which is how TOML parses unquoted keys."""
-    found: dict[str, str] = {}
+    """Flatten nested tables into configs with dotted names. TOML parses an unquoted `a.b` as nested tables."""
+    configs: dict[str, str] = {}
     for name, value in table.items():
         if isinstance(value, dict):
-            found |= texts(value, where, f"{start}{name}.")
+            configs |= texts(value, where, f"{start}{name}.")
         elif value is not None:
-            found[start + name] = text_of(value, f"{where}: {start}{name}")
-    return found
+            configs[start + name] = text_of(value, f"{where}: {start}{name}")
+    return configs

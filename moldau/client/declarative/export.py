@@ -1,8 +1,7 @@
-"""`moldau export` writes TOML, JSON or YAML that reads back unchanged, without passwords and internal topics.
+"""Renders a cluster's state as TOML, JSON or YAML for `moldau export`.
 
-Applying an export to the same cluster changes nothing. In an empty cluster it creates everything, with new passwords in
-`NAME.password` files. The secrets of connectors are exported as `[hidden]`, also inside URLs. A Moldau worker keeps
-such a secret as long as the connector's addresses stay the same.
+Applying an export to the same cluster must change nothing. An export has no passwords, and the secrets of connectors
+appear as `[hidden]`.
 """
 
 from __future__ import annotations
@@ -39,7 +38,7 @@ _UNPRINTABLE = re.compile("[\x7f-\x9f\u2028\u2029\ufeff]")
 
 
 def document(items: Mapping[ItemKey, ItemValue]) -> dict[str, Any]:
-    """The items in the native format, in a stable order."""
+    """Arrange items as a document in the file format of `moldau apply`, in a stable order."""
     acls: list[str] = []
     quotas: dict[str, dict[str, Any]] = {}
     tables: dict[str, dict[str, Any]] = {
@@ -72,7 +71,7 @@ def document(items: Mapping[ItemKey, ItemValue]) -> dict[str, Any]:
 
 
 def render(items: Mapping[ItemKey, ItemValue], form: str) -> str:
-    """The text of a file."""
+    """Return the text of an export file. `form` is `toml`, `yaml` or `json`."""
     content = document(items)
     if form == "json":
         return json.dumps(content, indent=2, ensure_ascii=False) + "\n"
@@ -82,6 +81,7 @@ def render(items: Mapping[ItemKey, ItemValue], form: str) -> str:
 
 
 def _toml(content: Mapping[str, Any]) -> Iterator[str]:
+    """Yield the lines of an export document in TOML."""
     if "acls" in content:
         yield "acls = ["
         yield from (f"  {_text(line)}," for line in content["acls"])
@@ -104,7 +104,7 @@ def _pairs(table: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _yaml(value: Any, indent: str) -> Iterator[str]:
-    """Block style, with JSON scalars, which YAML reads identically."""
+    """Yield the lines of a mapping in YAML block style. Scalars are written as JSON, which is valid YAML."""
     for name, inner in value.items():
         if inner == {}:
             yield f"{indent}{_name(name)}: {{}}"
@@ -113,22 +113,24 @@ def _yaml(value: Any, indent: str) -> Iterator[str]:
             yield from _yaml(inner, indent + "  ")
         elif isinstance(inner, list) and inner and isinstance(inner[0], dict):
             yield f"{indent}{_name(name)}:"
-            for each in inner:
-                first, *rest = _yaml(each, "")
+            for row in inner:
+                first, *rest = _yaml(row, "")
                 yield f"{indent}  - {first}"
                 yield from (f"{indent}    {line}" for line in rest)
         elif isinstance(inner, list) and name == "acls":
             yield f"{indent}{_name(name)}:"
-            yield from (f"{indent}  - {_text(each)}" for each in inner)
+            yield from (f"{indent}  - {_text(acl)}" for acl in inner)
         else:
             yield f"{indent}{_name(name)}: {_scalar(inner)}"
 
 
 def _name(name: str) -> str:
+    """Return a TOML or YAML key, quoted if necessary."""
     return name if _BARE.fullmatch(name) else _text(name)
 
 
 def _scalar(value: Any) -> str:
+    """Format a value on one line for TOML or YAML."""
     if isinstance(value, float):
         return f"{value:.0f}" if value.is_integer() and value < 1e15 else repr(value)
     if isinstance(value, bool):
@@ -141,5 +143,5 @@ def _scalar(value: Any) -> str:
 
 
 def _text(text: str) -> str:
-    """A quoted string that is valid in JSON, TOML and YAML."""
-    return _UNPRINTABLE.sub(lambda found: f"\\u{ord(found[0]):04x}", json.dumps(text, ensure_ascii=False))
+    """Return a quoted string that is valid in JSON, TOML and YAML."""
+    return _UNPRINTABLE.sub(lambda match: f"\\u{ord(match[0]):04x}", json.dumps(text, ensure_ascii=False))

@@ -17,7 +17,11 @@ _REJECTIONS = (ErrorCode.INVALID_CONFIG, ErrorCode.INVALID_REQUEST, ErrorCode.PO
 
 
 def group_problems(connection: Connection, changes: Sequence[PlannedChange]) -> list[str]:
-    """What the broker would reject. It cannot yet check a dead-letter topic that the same plan creates or changes."""
+    """Validate the planned changes to group configs, and return the error messages.
+
+    If the same plan creates or changes a group's dead-letter topic, the broker cannot validate that topic yet. Its
+    planned configs are checked here instead.
+    """
     planned = {change.key.name for change in changes if change.key.kind in (TOPIC, SETTING)}
     groups: dict[str, list[PlannedChange]] = {}
     problems = []
@@ -32,6 +36,7 @@ def group_problems(connection: Connection, changes: Sequence[PlannedChange]) -> 
 
 
 def _rejection(connection: Connection, changes: Sequence[PlannedChange]) -> str:
+    """Return the broker's reason for rejecting one group's changes, or an empty string if they are valid."""
     try:
         change_group(connection, changes, validate_only=True)
     except KafkaError as error:
@@ -42,17 +47,20 @@ def _rejection(connection: Connection, changes: Sequence[PlannedChange]) -> str:
 
 
 def _name_problem(connection: Connection, change: PlannedChange) -> str:
-    """The broker's objection to a dead-letter topic, unless it is about the topic's present configs or absence."""
+    """Return the broker's reason for rejecting the name of a dead-letter topic, or an empty string.
+
+    A rejection because the topic is missing or has the wrong configs is ignored, since the plan may fix that.
+    """
     rejection = _rejection(connection, [change])
     return "" if ACCEPTS_DEAD_LETTERS in rejection or _CLEANUP_POLICY in rejection else rejection
 
 
 def _topic_problem(connection: Connection, topic: str, changes: Sequence[PlannedChange]) -> str:
-    """Why a topic cannot take dead letters after the changes, if so."""
-    own = [change for change in changes if change.key.name == topic]
-    is_new = any(change.key.kind == TOPIC and change.sign == CREATE for change in own)
+    """Return why a topic cannot take dead letters after the changes, or an empty string if it can."""
+    relevant = [change for change in changes if change.key.name == topic]
+    is_new = any(change.key.kind == TOPIC and change.sign == CREATE for change in relevant)
     configs = {} if is_new else {entry.name: entry.value or "" for entry in Admin(connection).topic_configs(topic)}
-    for change in own:
+    for change in relevant:
         if change.key.kind == SETTING:
             configs[change.key.part] = "" if change.sign == DELETE else str(change.value)
     if configs.get(ACCEPTS_DEAD_LETTERS, "").strip().lower() != "true":
@@ -63,7 +71,7 @@ def _topic_problem(connection: Connection, topic: str, changes: Sequence[Planned
 
 
 def change_group(connection: Connection, changes: Sequence[PlannedChange], *, validate_only: bool = False) -> None:
-    """Make all changes of one group in one request. Raises KafkaError."""
+    """Apply all config changes of one group in one request. Raise KafkaError if they are rejected."""
     setting = {change.key.part: str(change.value) for change in changes if change.sign != DELETE}
     removing = [change.key.part for change in changes if change.sign == DELETE]
     with BrokerPool(connection) as brokers:

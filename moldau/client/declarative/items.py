@@ -1,4 +1,4 @@
-"""What files can declare, split into items that are compared one by one.
+"""Defines the items that the files of `moldau apply` declare. Each is compared with the cluster separately.
 
 key                                     value
 tenant red                              TenantState(id, deleting)
@@ -45,7 +45,7 @@ class PlanRejected(MoldauError):
 
 
 class ItemKey(NamedTuple):
-    """`name`: the resource's name. `part`: its config, mechanism or quota key, if any."""
+    """Identifies one item. `name` is the resource, and `part` is its config, mechanism or quota key, if any."""
 
     kind: str
     name: str
@@ -56,7 +56,7 @@ class ItemKey(NamedTuple):
 
 
 class TopicSize(NamedTuple):
-    """None means the broker's default, or the current value."""
+    """A topic's partition and replica counts. None keeps the current value, or selects the broker's default."""
 
     partitions: int | None = None
     replicas: int | None = None
@@ -64,7 +64,7 @@ class TopicSize(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class TenantState:
-    """Of a tenant that exists. Files declare neither."""
+    """The id and deletion state of an existing tenant. Files cannot declare these fields."""
 
     id: str = ""
     deleting: bool = False
@@ -72,9 +72,10 @@ class TenantState:
 
 @dataclass(frozen=True, slots=True)
 class PasswordSource:
-    """The first line of a `file`, an environment `variable`, or a file that is generated once (`made`).
+    """Where a user's password comes from.
 
-    `text` is a password from a Kubernetes Secret. Without any source, the user must already exist.
+    The source is the first line of a `file`, an environment `variable`, a file that is generated once (`made`), or the
+    `text` of a Kubernetes Secret. Without any source, the user must already exist.
     """
 
     file: str = ""
@@ -100,7 +101,10 @@ class DeclaredState:
         self.empty: list[str] = []  # files without any content
 
     def limit_replicas(self, most: int) -> None:
-        """Cap replicas for a smaller cluster, and min.insync.replicas so that one broker may be down if possible."""
+        """Limit all topics to `most` replicas.
+
+        Lower min.insync.replicas too, so that one broker may be down if possible.
+        """
         for key, value in self.items.items():
             if isinstance(value, TopicSize) and (value.replicas or 0) > most:
                 self.items[key] = value._replace(replicas=most)
@@ -108,7 +112,7 @@ class DeclaredState:
                 self.items[key] = str(min(int(str(value)), max(1, most - 1)))
 
     def add(self, key: ItemKey, value: ItemValue, source: str) -> None:
-        """Raises InvalidDeclaration if two declarations conflict."""
+        """Add an item that the file `source` declares. Raise InvalidDeclaration if two declarations conflict."""
         if key in self.items and self.items[key] != value:
             raise InvalidDeclaration(f"{source}: {key} conflicts with its declaration in {self.sources[key]}")
         if key.kind in (TOPIC, SETTING) and key.name in INTERNAL_TOPICS:

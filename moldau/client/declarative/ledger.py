@@ -1,27 +1,16 @@
-"""`apply` records what it creates, so that `--prune` deletes nothing else.
+"""Records what `moldau apply` creates, so that `--prune` deletes nothing else.
 
-`--prune` deletes topics, topic and group settings, users, ACLs, quotas, connectors, shares, tenants and their limits.
-It rejects an empty file, which is often the output of a failed command.
-
-The records are in the topic `_moldau-applied`, or in `_moldau-applied-NAME` with `--set NAME`. `apply` needs the rights
-`read,write,create` on that topic. Anyone who can write to it decides what `--prune` deletes, so give each team access
-only to the topic of its own set.
-
-While its own topic does not exist, a named set uses `_moldau-applied` in two cases: version 0.2 stored the set there,
-or the user has access only to that topic. To move the set, create its compacted topic with one partition, and copy the
-records whose key starts with the set's name. Without that copy, `--prune` no longer deletes the older resources.
-
-Implementation:
-It is a compacted topic, so every machine sees it and it works on any Kafka. Labels would not: topics accept no unknown
-configs, and users and ACLs have none.
+The ledger is a compacted topic, so every machine sees it and it works on any Kafka. Labels on the resources would not
+work: topics accept no unknown configs, and users and ACLs have no configs. Anyone who can write to the topic decides
+what is pruned, so each named set of files (`--set`) has its own topic.
 
     topic  _moldau-applied-SET (_moldau-applied for the default set), one partition, cleanup.policy=compact
-    key    ["default","topic","orders",""]        the set of files, and the item
-    value  {"id":"V797..."}                       the topic's id, also for its configs: a topic that somebody else
-                                                  recreated is not ours
-                                                  likewise a tenant's id, for its settings and the shares it reads
-                                                  for users, ACLs and quotas: the ids of the tenants that they name
-                                                  null: the item was deleted
+    key    ["default","topic","orders",""]    the set of files, and the item
+    value  {"id":"V797..."}                   null if the item was deleted
+
+The id prevents pruning a resource that somebody else has recreated. A topic and its configs store the topic's id. A
+tenant, its settings and the shares that it reads store the tenant's id. Users, ACLs and quotas store the ids of the
+tenants that they name.
 """
 
 from __future__ import annotations
@@ -57,7 +46,10 @@ SHARED = (
 
 
 def topic_of(name: str) -> str:
-    """The topic of a set. Names with other characters get a hash, so that no two sets have colliding topics."""
+    """Return the ledger topic for the set of files `name`.
+
+    If the name must be altered to fit, a hash keeps the topic unique.
+    """
     if name == DEFAULT_SET:
         return NAME
     plain = re.sub(r"[^A-Za-z0-9-]", "-", name)[:200]
@@ -67,7 +59,7 @@ def topic_of(name: str) -> str:
 
 
 class Ledger:
-    """The records of one set. `made`: the created items, with their ids."""
+    """The record of what `moldau apply` created for one set of files. `made` maps those items to their ids."""
 
     def __init__(self, connection: Connection, cluster: Admin, name: str) -> None:
         self._connection = connection
@@ -79,22 +71,27 @@ class Ledger:
 
     @cached_property
     def topic(self) -> str:
-        """Where the set is stored. Raises Unreachable, KafkaException."""
-        own = topic_of(self._set)
-        if own == NAME or self._is_visible(own):
-            return own
-        writable = [topic for topic in (own, NAME) if self._is_allowed(topic, "write,create")]
+        """The topic that stores this set's records.
+
+        Until its own topic exists, a named set uses the shared topic in two cases: version 0.2 stored the set there, or
+        the user has access only to the shared topic. The lookup can raise Unreachable or KafkaException.
+        """
+        dedicated = topic_of(self._set)
+        if dedicated == NAME or self._is_visible(dedicated):
+            return dedicated
+        writable = [topic for topic in (dedicated, NAME) if self._is_allowed(topic, "write,create")]
         if len(writable) == 1:
             return writable[0]  # NAME for a user who has only the rights that earlier releases needed
-        if not self._is_allowed(own, "describe") and self._is_allowed(NAME, "describe"):
-            return NAME  # the same for a user who only runs `diff`
+        if not self._is_allowed(dedicated, "describe") and self._is_allowed(NAME, "describe"):
+            return NAME  # a user with those earlier rights who only runs `diff`
         if not self._is_visible(NAME) or not self._is_allowed(NAME, "read"):
-            return own
+            return dedicated
         self._read(NAME)
         has_records, self.made = bool(self.made), {}
-        return NAME if has_records else own
+        return NAME if has_records else dedicated
 
     def _right(self, operations: str, optional: str) -> RequiredAcl:
+        """Return the ACL that `operations` need on the ledger topic, with a warning if the topic is shared."""
         return RequiredAcl(
             operations, TOPIC, self.topic, optional=optional, warning=SHARED if self.topic == NAME else ""
         )
@@ -111,7 +108,10 @@ class Ledger:
             return False
 
     def load(self) -> None:
-        """Read the topic, if it exists. Raises Unreachable, KafkaError, KafkaException."""
+        """Load the created items from the ledger topic, if it exists.
+
+        Raise Unreachable, KafkaError or KafkaException if it cannot be read.
+        """
         needed = [self._right("read", optional="write,create")]
         try:
             self._cluster.topics([self.topic])
@@ -129,12 +129,13 @@ class Ledger:
                 self._take(record.key, record.value)
 
     def _take(self, key: bytes | None, value: bytes | None) -> None:
+        """Apply one ledger record to `made`. Ignore records of other sets and records in another format."""
         try:
-            own, kind, name, part = msgspec.json.decode(key or b"", type=tuple[str, str, str, str])
+            set_name, kind, name, part = msgspec.json.decode(key or b"", type=tuple[str, str, str, str])
             content = None if value is None else msgspec.json.decode(value, type=dict[str, str] | None)
         except msgspec.MsgspecError:
             return  # not a ledger record
-        if own != self._set:
+        if set_name != self._set:
             return
         if content is None:
             self.made.pop(ItemKey(kind, name, part), None)
@@ -142,7 +143,10 @@ class Ledger:
             self.made[ItemKey(kind, name, part)] = content.get("id", "")
 
     def record(self, changes: Mapping[ItemKey, str | None]) -> None:
-        """Record created items (with their id, or empty) and deleted ones (None). Raises KafkaException."""
+        """Write changes to the ledger topic, and raise if they are not acknowledged.
+
+        `changes` maps a created item to its id, which may be empty, and a deleted item to None.
+        """
         if not changes:
             return
         self.prepare()
@@ -165,7 +169,7 @@ class Ledger:
             raise failures[0]
 
     def prepare(self) -> None:
-        """Create the topic if it is missing. Raises KafkaException."""
+        """Check that the user may write the ledger topic, and create the topic if it is missing."""
         if self._exists:
             return
         require_permissions(self._connection, [self._right("write,create", optional="read")])

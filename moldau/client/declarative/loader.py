@@ -13,9 +13,10 @@ from moldau.client.declarative.items import DeclaredState, InvalidDeclaration
 
 
 def read(paths: Sequence[str], strimzi_cluster: str = "") -> DeclaredState:
-    """Load files, directories (recursively) and standard input (-). Raises InvalidDeclaration, OSError.
+    """Load the declared state from files, directories (recursively) and standard input (-).
 
-    `strimzi_cluster`: the cluster to select if the files have resources of several.
+    `strimzi_cluster` selects a cluster if the files have Strimzi resources for several. Raise InvalidDeclaration for an
+    invalid file, and OSError for an unreadable one.
     """
     wanted = DeclaredState()
     resources: list[strimzi.Document] = []
@@ -34,6 +35,7 @@ def read(paths: Sequence[str], strimzi_cluster: str = "") -> DeclaredState:
 
 
 def _files(paths: Sequence[str]) -> Iterator[str]:
+    """Yield the files to load. A directory is searched recursively, and its hidden entries are skipped."""
     for path in paths:
         if path == STDIN:
             yield path
@@ -43,13 +45,13 @@ def _files(paths: Sequence[str]) -> Iterator[str]:
                 raise InvalidDeclaration(f"{path}: unknown file extension; use one of .{', .'.join(EXTENSIONS)}")
             yield path
             continue
-        found: list[str] = []
+        files: list[str] = []
         for folder, folders, names in os.walk(path):
             folders[:] = [name for name in folders if not name.startswith(".")]  # such as .git
-            found += [os.path.join(folder, name) for name in names if _has_extension(name) and not name.startswith(".")]
-        if not found:
+            files += [os.path.join(folder, name) for name in names if _has_extension(name) and not name.startswith(".")]
+        if not files:
             raise InvalidDeclaration(f"{path} has no file that ends with .{', .'.join(EXTENSIONS)}")
-        yield from sorted(found)
+        yield from sorted(files)
 
 
 def _has_extension(name: str) -> bool:

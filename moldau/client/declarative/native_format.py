@@ -1,30 +1,7 @@
-"""The sections of a file are the same in TOML, JSON and YAML. The file's extension selects the format.
+"""Converts a document in the file format of `moldau apply` to declared items.
 
-| Section | Content |
-|---|---|
-| `topics` | By name: `partitions`, `replicas`, and `config` with the topic's settings |
-| `groups` | By name: `config` with the group's settings, which are applied after the topics |
-| `users` | By name: `password`, and `mechanisms` (default `SCRAM-SHA-512`) |
-| `acls` | A list of rules, such as `allow User:alice read,describe on topic prefixed team-a.` |
-| `roles` | A list, such as `[{principal = "User:app", role = "reader", topics = ["orders"]}]` |
-| `quotas` | A list with `user`, `client-id` or `ip`, such as `[{user = "<default>", producer_byte_rate = 1048576}]` |
-| `connectors` | By name: the settings. `--connect URL` names a worker of Moldau or Kafka Connect. |
-| `tenants` | By name: administrators, limits and shared topics |
-| `x-...` | Ignored, so that it can hold YAML's anchors |
-
-YAML values are read literally: `012` and `yes` stay strings.
-
-Depending on the role, an entry of `roles` takes `topics`, `groups`, `transactional_ids`, `name`, `reads`, `writes`,
-`dead_letters` or `worker_group`. With `tenant`, all names are that tenant's own. A role is planned and exported as its
-ACLs.
-
-Passwords are never shown. They are salted and hashed before they are sent.
-
-| `password` | Source |
-|---|---|
-| `{file = "NAME"}` | The first line of a file, relative to the declaring file |
-| `{env = "NAME"}` | An environment variable |
-| `{generate = "NAME"}` | That file. If it is missing, a new password is written to it with the mode 0600. |
+The sections are the same in TOML, JSON and YAML. A section named `x-...` is ignored, so that it can hold YAML anchors.
+A role is converted to its ACLs.
 """
 
 from __future__ import annotations
@@ -59,14 +36,14 @@ from moldau.security.tenants.tenant import Tenant, tenant_name_problem
 
 SECTIONS = ("tenants", "topics", "groups", "users", "acls", "roles", "quotas", "connectors")
 ENTITIES = ("user", "client-id", "ip")
-DEFAULT_ENTITY = "<default>"  # the default entity
-MECHANISMS = {each.sasl_name: each for each in ScramMechanism}
+DEFAULT_ENTITY = "<default>"
+MECHANISMS = {mechanism.sasl_name: mechanism for mechanism in ScramMechanism}
 _PASSWORD = ("file", "env", "generate")
 _ENTITY = re.compile(r'([a-z-]+)=("(?:[^"\\]|\\.)*"|[^,]*)(?:,|$)', re.DOTALL)
 
 
 def declare(document: dict[str, Any], source: str, wanted: DeclaredState) -> None:
-    """Add the items of one document. Raises InvalidDeclaration."""
+    """Add the items of one document to `wanted`. Raise InvalidDeclaration if the document is invalid."""
     whole = DocumentTable({name: part for name, part in document.items() if not str(name).startswith("x-")}, source)
     for name, tenant in whole.tables("tenants"):
         declare_tenant(name, tenant, source, wanted)
@@ -100,7 +77,7 @@ def declare(document: dict[str, Any], source: str, wanted: DeclaredState) -> Non
 
 
 def declare_topic(name: str, table: DocumentTable, source: str, wanted: DeclaredState) -> None:
-    """Take `partitions`, `replicas` and `config` from the table. Raises InvalidDeclaration."""
+    """Add a topic and its configs to `wanted`, from the table's `partitions`, `replicas` and `config`."""
     size = TopicSize(table.positive_int("partitions"), table.positive_int("replicas"))
     wanted.add(ItemKey(TOPIC, name), size, source)
     config = table.table("config")
@@ -109,18 +86,19 @@ def declare_topic(name: str, table: DocumentTable, source: str, wanted: Declared
 
 
 def _password(user: DocumentTable, source: str) -> PasswordSource:
+    """Parse a user's `password` table. Paths are relative to the declaring file `source`."""
     if not isinstance(user.left.get("password"), dict | None):
         raise InvalidDeclaration(
             f"{user.where}: password: a mapping is expected that says where the password is, "
             f"with one of the keys {', '.join(_PASSWORD)}"
         )
     where = user.table("password")
-    given = {kind: where.text(kind) for kind in _PASSWORD if kind in where.left}
+    options = {kind: where.text(kind) for kind in _PASSWORD if kind in where.left}
     where.end(", ".join(_PASSWORD))
-    if len(given) > 1:
+    if len(options) > 1:
         raise InvalidDeclaration(f"{where.where}: give only one of {', '.join(_PASSWORD)}")
-    paths = {kind: relative_to_source(source, text) for kind, text in given.items()}
-    return PasswordSource(file=paths.get("file", ""), variable=given.get("env", ""), made=paths.get("generate", ""))
+    paths = {kind: relative_to_source(source, text) for kind, text in options.items()}
+    return PasswordSource(file=paths.get("file", ""), variable=options.get("env", ""), made=paths.get("generate", ""))
 
 
 def relative_to_source(source: str, name: str) -> str:
@@ -129,15 +107,18 @@ def relative_to_source(source: str, name: str) -> str:
 
 
 def acl_keys(line: str, where: str) -> list[ItemKey]:
-    """The ACLs of one line. Raises InvalidDeclaration."""
+    """Parse one ACL rule into an item key per ACL. Raise InvalidDeclaration if the rule is invalid."""
     try:
-        return [ItemKey(ACL, acl_text.format_acl(each)) for each in acl_text.parse(line)]
+        return [ItemKey(ACL, acl_text.format_acl(acl)) for acl in acl_text.parse(line)]
     except AclSyntaxError as error:
         raise InvalidDeclaration(f"{where}: acls: {line}: {error}") from None
 
 
 def _role_keys(row: DocumentTable) -> list[ItemKey]:
-    """A role is its ACLs. With `tenant`, the principal and the names are as that tenant sees them."""
+    """Return the item keys of the ACLs that a declared role needs.
+
+    If the row has a `tenant`, its names are relative to that tenant.
+    """
     principal, tenant = row.text("principal"), row.text("tenant")
     if not principal:
         raise InvalidDeclaration(f"{row.where}: `principal` is missing, such as User:app")
@@ -145,12 +126,13 @@ def _role_keys(row: DocumentTable) -> list[ItemKey]:
         raise InvalidDeclaration(f"{row.where}: {problem}")
     stored = Tenant(name=tenant).stored_principal(principal) if tenant else principal
     try:
-        return [ItemKey(ACL, acl_text.format_acl(each)) for each in role_acls(stored, row.left, tenant)]
+        return [ItemKey(ACL, acl_text.format_acl(acl)) for acl in role_acls(stored, row.left, tenant)]
     except ValueError as error:
         raise InvalidDeclaration(f"{row.where}: {principal}: {error}") from None
 
 
 def _quota(row: DocumentTable, source: str, wanted: DeclaredState) -> None:
+    """Add the limits of one entry of `quotas` to `wanted`."""
     entity = {kind: row.text(kind) for kind in ENTITIES if kind in row.left}
     if not entity or "" in entity.values():
         raise InvalidDeclaration(f"{row.where}: the quota has no entity: give one of {', '.join(ENTITIES)}")
@@ -159,7 +141,7 @@ def _quota(row: DocumentTable, source: str, wanted: DeclaredState) -> None:
 
 
 def entity_text(entity: dict[str, str]) -> str:
-    """A quota entity as one word: user=alice,client-id=a
+    """Format a quota entity as one string, such as `user=alice,client-id=a`.
 
     A name with a comma is quoted, such as the certificate principal CN=alice,O=Moldau.
     """
@@ -167,22 +149,23 @@ def entity_text(entity: dict[str, str]) -> str:
 
 
 def _written(name: str) -> str:
+    """Return a quota entity's name, quoted if it has a comma or starts with a quote."""
     return json.dumps(name, ensure_ascii=False) if "," in name or name.startswith('"') else name
 
 
 def entity_of(text: str) -> dict[str, str]:
-    """The inverse of `entity_text`."""
+    """Parse a quota entity such as `user=alice,client-id=a` into names by type."""
     return {
-        found[1]: json.loads(found[2]) if found[2].startswith('"') else found[2] for found in _ENTITY.finditer(text)
+        match[1]: json.loads(match[2]) if match[2].startswith('"') else match[2] for match in _ENTITY.finditer(text)
     }
 
 
 def number(text: str, where: str) -> float:
-    """Raises InvalidDeclaration."""
+    """Parse a finite, non-negative number, or raise InvalidDeclaration."""
     try:
-        found = float(text)
+        value = float(text)
     except ValueError:
-        found = math.nan
-    if not math.isfinite(found) or found < 0:
+        value = math.nan
+    if not math.isfinite(value) or value < 0:
         raise InvalidDeclaration(f"{where}: {text} is not a non-negative number")
-    return found
+    return value

@@ -1,4 +1,4 @@
-"""Compares the declared state with the current one, and plans the changes. Pure."""
+"""Compares the declared state with the cluster's current state, and plans the changes. It does no I/O."""
 
 from __future__ import annotations
 
@@ -31,14 +31,14 @@ from moldau.security.tenants.tenant import NAME_SEPARATOR, USER_SEPARATOR
 
 CREATE, CHANGE, DELETE = "+", "~", "-"
 
-# These items are deleted with the item of the same name, and are recorded under its id.
+# Child kind -> parent kind. A child is deleted with its parent, and is recorded under the parent's id.
 PARENTS = {SETTING: TOPIC, TENANT_SETTING: TENANT, SHARE: TENANT}
 _TIERING = "remote.storage.enable"
 _EVERYTHING = " with all its topics, groups, users and ACLs, whoever created them"
 
 
 class PlannedChange(NamedTuple):
-    """`sign`: CREATE, CHANGE or DELETE. `text`: the line that is shown to the user."""
+    """One change to one item. `sign` is CREATE, CHANGE or DELETE, and `text` is the line that the user sees."""
 
     sign: str
     key: ItemKey
@@ -47,7 +47,10 @@ class PlannedChange(NamedTuple):
 
 
 class ApplyPlan(NamedTuple):
-    """`problems`: why the plan cannot be applied. `skipped`: differences that it leaves. Each names the next step."""
+    """The changes that bring a cluster to its declared state.
+
+    `problems` says why the plan cannot be applied. `skipped` describes differences that the plan leaves unchanged.
+    """
 
     changes: list[PlannedChange]
     problems: list[str]
@@ -61,7 +64,11 @@ def plan(
     *,
     new_passwords: bool = False,
 ) -> ApplyPlan:
-    """`made`: the items of earlier runs that may be pruned; empty if nothing is to be pruned."""
+    """Plan the changes that turn the `current` items into the `wanted` items.
+
+    `made` has the items that earlier runs created. They are deleted if they are no longer wanted, so an empty `made`
+    disables pruning.
+    """
     changes: list[PlannedChange] = []
     problems: list[str] = []
     skipped = _replica_changes(wanted, current)
@@ -74,7 +81,7 @@ def plan(
         elif key not in current:
             change, problem = _created(key, value)
         elif key.kind == SHARE and key in made and value != current[key]:
-            # The cluster does not move a name in one step.
+            # The cluster cannot point a share's name at another topic in one step.
             changes.append(PlannedChange(DELETE, key, None, f"{key} (was {current[key]})"))
             change, problem = _created(key, value)
         else:
@@ -87,7 +94,7 @@ def plan(
         if key in current and key not in wanted and not gone_with_parent:
             changes.append(PlannedChange(DELETE, key, None, f"{key}{_EVERYTHING if key.kind == TENANT else ''}"))
     changes = [_with_loss(change, current) for change in changes]
-    pruned = {each.key for each in changes if each.sign == DELETE}
+    pruned = {change.key for change in changes if change.sign == DELETE}
     problems += _tenant_problems(wanted, current, pruned)
     problems += [
         f"{key} names the topic {topic}, which would be pruned: remove both or neither"
@@ -95,13 +102,18 @@ def plan(
         for topic in dead_letter_topics(key, value)
         if ItemKey(TOPIC, topic) in pruned
     ]
-    problems += limit_problems({each.key: each.value for each in changes if each.sign != DELETE}, current, pruned)
+    problems += limit_problems(
+        {change.key: change.value for change in changes if change.sign != DELETE}, current, pruned
+    )
     changes.sort(key=lambda change: (change.sign == DELETE, KINDS.index(change.key.kind), change.key))
     return ApplyPlan(changes, problems, list(skipped.values()))
 
 
 def dead_letter_topics(key: ItemKey, value: ItemValue) -> list[str]:
-    """The topics that an item may name for dead letters. A tenant's group names its topic without the prefix."""
+    """Return the topics that an item may refer to, if the item sets a group's dead-letter topic.
+
+    A tenant's group names its topic without the tenant's prefix, so the prefixed name is a candidate too.
+    """
     if key.kind != GROUP_SETTING or key.part != DEAD_LETTER_TOPIC or not value:
         return []
     owner, separator, _ = key.name.partition(NAME_SEPARATOR)
@@ -109,23 +121,26 @@ def dead_letter_topics(key: ItemKey, value: ItemValue) -> list[str]:
 
 
 def _replica_changes(wanted: Mapping[ItemKey, ItemValue], current: Mapping[ItemKey, ItemValue]) -> dict[ItemKey, str]:
-    """Other replication factors, which are left to `moldau reassign`, and the settings that must wait for them."""
+    """Return a message for each item that is skipped because a topic's replication factor differs.
+
+    Changing the factor is left to `moldau reassign`. A higher `min.insync.replicas` must wait for the new replicas.
+    """
     skipped = {}
     for key, size in wanted.items():
-        there, name = current.get(key), key.name
-        if not (isinstance(size, TopicSize) and isinstance(there, TopicSize)) or size.replicas in (
+        actual, name = current.get(key), key.name
+        if not (isinstance(size, TopicSize) and isinstance(actual, TopicSize)) or size.replicas in (
             None,
-            there.replicas,
+            actual.replicas,
         ):
             continue
         skipped[key] = (
-            f"topic {name} has {there.replicas} replicas, but {size.replicas} are declared: that moves data. Run "
+            f"topic {name} has {actual.replicas} replicas, but {size.replicas} are declared: that moves data. Run "
             f"`moldau reassign plan --topic {name} --replication-factor {size.replicas} --save plan.json`, then "
             "`moldau reassign apply plan.json`"
         )
         minimum = ItemKey(SETTING, name, "min.insync.replicas")
         text = str(wanted.get(minimum, "")).strip()
-        if text.isdecimal() and int(text) > (there.replicas or 0) and text != current.get(minimum):
+        if text.isdecimal() and int(text) > (actual.replicas or 0) and text != current.get(minimum):
             skipped[minimum] = f"{minimum} = {text} needs the new replicas: apply again when they are in sync"
     return skipped
 
@@ -133,7 +148,7 @@ def _replica_changes(wanted: Mapping[ItemKey, ItemValue], current: Mapping[ItemK
 def _tenant_problems(
     wanted: Mapping[ItemKey, ItemValue], current: Mapping[ItemKey, ItemValue], pruned: Collection[ItemKey]
 ) -> list[str]:
-    """Shares without their topic or reader, and declarations that would be deleted with a pruned tenant."""
+    """Return errors for shares that lack their topic or reader, and for declared items of a pruned tenant."""
     problems: list[str] = []
     doomed = {key.name for key in pruned if key.kind == TENANT}
     for key, value in wanted.items():
@@ -149,17 +164,18 @@ def _tenant_problems(
 
 
 def _created(key: ItemKey, value: ItemValue) -> tuple[PlannedChange | None, str]:
+    """Plan the creation of an item. Return (change, ""), or (None, the reason why it cannot be created)."""
     text = str(key)
     if isinstance(value, TopicSize):
         words = zip(value, ("partition", "replica"), strict=True)
-        said = [f"{number} {word}{'s' if number > 1 else ''}" for number, word in words if number]
-        text += f" ({', '.join(said)})" if said else ""
+        counts = [f"{number} {word}{'s' if number > 1 else ''}" for number, word in words if number]
+        text += f" ({', '.join(counts)})" if counts else ""
     elif isinstance(value, PasswordSource):
         if not value.known:
             return None, f"{key} does not exist and has no password source: add password: {{file: ...}}"
         text += f" (its password goes to {value.made})" if value.made else ""
     elif isinstance(value, Mapping):
-        hidden = [name for name, each in value.items() if HIDDEN in each]
+        hidden = [name for name, setting in value.items() if HIDDEN in setting]
         if hidden:
             return None, f"{key} does not exist, and {hidden[0]} is {HIDDEN}: write ${{file:...}} or ${{env:...}}"
     elif value is not None and key.kind != TENANT:
@@ -168,32 +184,35 @@ def _created(key: ItemKey, value: ItemValue) -> tuple[PlannedChange | None, str]
 
 
 def _changed(
-    key: ItemKey, value: ItemValue, there: ItemValue, *, new_passwords: bool
+    key: ItemKey, value: ItemValue, actual: ItemValue, *, new_passwords: bool
 ) -> tuple[PlannedChange | None, str]:
-    if isinstance(value, TopicSize) and isinstance(there, TopicSize):
-        return _resized(key, value, there)
-    if isinstance(there, TenantState):
+    """Compare an item's declared value with its actual value. Return (change or None, problem or "")."""
+    if isinstance(value, TopicSize) and isinstance(actual, TopicSize):
+        return _resized(key, value, actual)
+    if isinstance(actual, TenantState):
         return (
             None,
-            f"{key} is being deleted: run `moldau tenant delete {key.name}` to finish" if there.deleting else "",
+            f"{key} is being deleted: run `moldau tenant delete {key.name}` to finish" if actual.deleting else "",
         )
-    if key.kind == SHARE and value != there:
+    if key.kind == SHARE and value != actual:
         return None, (
-            f"{key} is {there}, not {value}: --prune moves a share that apply has created. Otherwise end it with "
+            f"{key} is {actual}, not {value}: --prune moves a share that apply has created. Otherwise end it with "
             "`moldau tenant unshare` first, or use another name"
         )
     if key.kind == USER:
         known = isinstance(value, PasswordSource) and value.known
         return (PlannedChange(CHANGE, key, value, f"{key}: the password") if new_passwords and known else None), ""
-    if key.kind == CONNECTOR and isinstance(value, Mapping) and isinstance(there, Mapping):
-        return _reconfigured(key, value, there)
-    if value == there or (key.kind in (SETTING, GROUP_SETTING) and _normalized(str(value)) == _normalized(str(there))):
+    if key.kind == CONNECTOR and isinstance(value, Mapping) and isinstance(actual, Mapping):
+        return _reconfigured(key, value, actual)
+    if value == actual or (
+        key.kind in (SETTING, GROUP_SETTING) and _normalized(str(value)) == _normalized(str(actual))
+    ):
         return None, ""
-    return PlannedChange(CHANGE, key, value, f"{key} = {_shown(value)} (was {_shown(there)})"), ""
+    return PlannedChange(CHANGE, key, value, f"{key} = {_shown(value)} (was {_shown(actual)})"), ""
 
 
 def _with_loss(change: PlannedChange, current: Mapping[ItemKey, ItemValue]) -> PlannedChange:
-    """Say so if the change of a setting deletes records."""
+    """Return the change, with a warning added if it disables tiered storage and so deletes remote records."""
     key = change.key
     is_tiering = (key.kind, key.part) == (SETTING, _TIERING) and _normalized(str(current.get(key))) == ["true"]
     return change._replace(text=f"{change.text}; the remote records are deleted") if is_tiering else change
@@ -201,41 +220,49 @@ def _with_loss(change: PlannedChange, current: Mapping[ItemKey, ItemValue]) -> P
 
 def _normalized(text: str) -> list[str | Decimal]:
     """Normalize a config, as brokers do: `compact, delete` and `compact,delete`, `0.50` and `0.5` are equal."""
-    found: list[str | Decimal] = []
+    values: list[str | Decimal] = []
     for part in text.split(","):
         word = part.strip()
         try:
-            found.append(Decimal(word))
+            values.append(Decimal(word))
         except InvalidOperation:
-            found.append(word.lower() if word.lower() in ("true", "false") else word)
-    return found
+            values.append(word.lower() if word.lower() in ("true", "false") else word)
+    return values
 
 
-def _resized(key: ItemKey, value: TopicSize, there: TopicSize) -> tuple[PlannedChange | None, str]:
+def _resized(key: ItemKey, value: TopicSize, actual: TopicSize) -> tuple[PlannedChange | None, str]:
+    """Plan a change of a topic's partition count. Return (change or None, problem or "")."""
     name = key.name
-    if value.partitions is None or value.partitions == there.partitions:
+    if value.partitions is None or value.partitions == actual.partitions:
         return None, ""
-    if there.partitions is not None and value.partitions < there.partitions:
+    if actual.partitions is not None and value.partitions < actual.partitions:
         return None, (
-            f"topic {name} has {there.partitions} partitions, but {value.partitions} are declared: partitions "
-            f"cannot be removed. Write {there.partitions}, or copy the records to a new topic"
+            f"topic {name} has {actual.partitions} partitions, but {value.partitions} are declared: partitions "
+            f"cannot be removed. Write {actual.partitions}, or copy the records to a new topic"
         )
-    text = f"{key}: {value.partitions} partitions (was {there.partitions}); keys go to other partitions from now on"
+    text = f"{key}: {value.partitions} partitions (was {actual.partitions}); keys go to other partitions from now on"
     return PlannedChange(CHANGE, key, value, text), ""
 
 
-def _reconfigured(key: ItemKey, value: Mapping[str, str], there: Mapping[str, str]) -> tuple[PlannedChange | None, str]:
-    """A hidden secret keeps its current value: Kafka Connect shows that, and our worker restores it."""
-    kept = {name: there[name] for name, each in value.items() if each == HIDDEN and name in there}
-    settings, problems = restore_secrets({**value, **kept}, there)
+def _reconfigured(
+    key: ItemKey, value: Mapping[str, str], actual: Mapping[str, str]
+) -> tuple[PlannedChange | None, str]:
+    """Plan a change of a connector's config. Return (change or None, problem or "").
+
+    A secret that is declared as hidden keeps its current value. Kafka Connect reveals that value, so it is sent back.
+    Moldau's worker restores the value itself.
+    """
+    kept = {name: actual[name] for name, text in value.items() if text == HIDDEN and name in actual}
+    settings, problems = restore_secrets({**value, **kept}, actual)
     if problems:
         return None, "; ".join(f"{key}: {name}: {why}" for name, why in problems.items())
-    names = [name for name in {**there, **settings} if there.get(name) != settings.get(name)]
-    said = "; ".join(_setting(name, there.get(name), settings.get(name)) for name in names)
-    return (PlannedChange(CHANGE, key, settings, f"{key}: {said}") if names else None), ""
+    names = [name for name in {**actual, **settings} if actual.get(name) != settings.get(name)]
+    summary = "; ".join(_setting(name, actual.get(name), settings.get(name)) for name in names)
+    return (PlannedChange(CHANGE, key, settings, f"{key}: {summary}") if names else None), ""
 
 
 def _setting(name: str, before: str | None, after: str | None) -> str:
+    """Describe the change of one connector setting without revealing a secret."""
     if after is None:
         return f"{name} is removed"
     before, after = before and hide_value(name, before), hide_value(name, after)
@@ -245,6 +272,7 @@ def _setting(name: str, before: str | None, after: str | None) -> str:
 
 
 def _shown(value: ItemValue) -> str:
+    """Format an item's value for one line of the plan."""
     if isinstance(value, float):
         return f"{value:g}" if value < 1e6 else f"{value:.0f}"
     return str(value).replace("\n", "; ")
