@@ -1,1 +1,1 @@
-"""Shared by the layers above the client: HTTP server, logins, shutdown, tracing, the expression language."""
+"""Holds what Moldau's services and programs share: the HTTP server, logins, shutdown, tracing and expressions."""

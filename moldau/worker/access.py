@@ -1,4 +1,4 @@
-"""Who may use a route of a listener that requires logins.
+"""Defines the access rules for the routes of an HTTP listener that requires logins.
 
     route("GET", "/health", health, anyone)
     route("PUT", "/connectors/{name}/pause", pause, on_cluster(AclOperation.ALTER))
@@ -22,32 +22,32 @@ _CHALLENGE = {"WWW-Authenticate": 'Basic realm="moldau", charset="UTF-8"'}
 
 
 def anyone(_request: RestRequest) -> None:
-    """The login is optional. A caller without one has no permissions."""
+    """Allow every request. A caller who does not log in has no permissions."""
 
 
 def any_user(_request: RestRequest) -> None:
-    """Every user of the cluster."""
+    """Allow every caller who has logged in as a user of the cluster."""
 
 
 def on_cluster(operation: AclOperation) -> AccessRule:
-    """Users with this permission on the cluster."""
+    """Return an access rule that requires this permission on the cluster."""
     return lambda request: require_cluster(request, operation)
 
 
 def require_cluster(request: RestRequest, operation: AclOperation) -> None:
-    """Raises RestError unless the caller has this permission on the cluster."""
+    """Raise RestError if the caller lacks this permission on the cluster."""
     if not request.caller.allows_cluster(operation):
         raise _denied(operation, "the cluster")
 
 
 def require_topics(request: RestRequest, operation: AclOperation, topics: Collection[str]) -> None:
-    """Raises RestError unless the caller has this permission on all of these topics."""
+    """Raise RestError if the caller lacks this permission on any of the topics."""
     if missing := set(topics).difference(request.caller.allowed_topics(operation, topics)):
         raise _denied(operation, f"topic {min(missing)}")
 
 
 def require_group(request: RestRequest, group: str) -> None:
-    """Raises RestError unless the caller may describe this consumer group."""
+    """Raise RestError if the caller may not describe this consumer group."""
     if not request.caller.visible_groups([group]):
         raise _denied(AclOperation.DESCRIBE, f"group {group}")
 
@@ -59,7 +59,10 @@ def _denied(operation: AclOperation, resource: str) -> RestError:
 
 
 def metrics_route(metrics: Gauges) -> RestRoute:
-    """`/metrics`. Labels name topics and connectors, so callers without DESCRIBE on the cluster get only totals."""
+    """Return the `/metrics` route.
+
+    Labels reveal the names of topics and connectors, so callers without DESCRIBE on the cluster get only totals.
+    """
 
     def respond(request: RestRequest) -> RestResponse:
         text = metrics.text() if request.caller.allows_cluster(AclOperation.DESCRIBE) else metrics.totals()
@@ -69,7 +72,10 @@ def metrics_route(metrics: Gauges) -> RestRoute:
 
 
 def guarded(routes: Sequence[RestRoute], log_in: Callable[[str | None], Permissions]) -> list[RestRoute]:
-    """The routes behind their rules. `log_in` authenticates an `Authorization` header, or raises RestError."""
+    """Wrap routes so that each request is authenticated and checked against its route's access rule.
+
+    `log_in` authenticates an `Authorization` header, or raises RestError.
+    """
 
     def guard(inner: RestRoute) -> RestRoute:
         def handle(request: RestRequest) -> object:
@@ -90,4 +96,4 @@ def guarded(routes: Sequence[RestRoute], log_in: Callable[[str | None], Permissi
 
         return inner._replace(handler=handle)
 
-    return [guard(each) for each in routes]
+    return [guard(inner) for inner in routes]

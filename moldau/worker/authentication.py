@@ -1,17 +1,9 @@
-"""The broker checks each HTTP login, and its ACLs decide what the caller may do. This works with Apache Kafka too.
+"""Authenticates HTTP callers and looks up their permissions, by connecting to the broker with their credentials.
 
-Results are cached for 15 seconds, so suspending a tenant takes that long to reach a listener. While the broker is
-unreachable, the response is 503. On a cluster without an authorizer, every user may do everything.
+This also works with Apache Kafka. Results are cached for `CACHE_S` seconds, but credentials are never cached.
 
-A worker or program belongs to the tenant of its own login. With `--login`, it rejects users of other tenants with 403,
-and a tenant's listener also rejects operators. Without `--login`, anyone who reaches the listener can use it. Restart
-the process if its tenant is deleted and created again.
-
-Implementation:
-Authenticates HTTP callers and looks up their permissions, both at the broker and with their own credentials.
-
-Results are cached for a few seconds; credentials are not. Permissions are checked by name, and names repeat between
-tenants, so a caller must be in the server's own tenant. Each tenant has its own cluster id, which tells.
+Permissions are checked by resource name, and different tenants can use the same names. A caller must therefore be in
+the server's own tenant. Each tenant has its own cluster id, so the ids are compared.
 """
 
 from __future__ import annotations
@@ -43,7 +35,7 @@ from moldau.worker.rest import RestError
 CACHE_S = 15.0
 CALLERS_MAX = 1000
 NAMES_MAX = 20_000  # topics, and groups, cached per caller
-TOPICS_PER_REQUEST = 1000  # topics in one request
+TOPICS_PER_REQUEST = 1000
 CLIENT_ID = "moldau-http-caller"
 UNAUTHORIZED = 401
 FORBIDDEN = 403
@@ -54,13 +46,13 @@ _MAY_DESCRIBE = (ErrorCode.NONE, ErrorCode.COORDINATOR_NOT_AVAILABLE)
 
 
 def uses_sasl(connection: Connection) -> bool:
-    """Whether the connection's listener can check logins."""
+    """Return whether the connection uses SASL, so that its listener can check logins."""
     return connection.settings.get("security.protocol", "").lower().startswith("sasl")
 
 
 @dataclass
 class _AuthorizedOperations:
-    """Kafka's authorized-operations bit fields for one login. `mechanism`: the one that the broker accepted."""
+    """The cached permissions of one login, as Kafka's bit fields, with the SASL mechanism that it used."""
 
     until_s: float
     mechanism: str = ""
@@ -72,10 +64,10 @@ class _AuthorizedOperations:
 
 
 class BrokerAuthenticator:
-    """Logs in to the broker with a caller's credentials: Bearer by OAUTHBEARER, Basic by `connection`'s mechanism.
+    """Authenticates HTTP callers by logging in to the broker with their credentials.
 
-    If that fails, the broker's other password mechanisms are tried: administrators may be in the broker's settings
-    (PLAIN) and all other users in the metadata (SCRAM).
+    A Bearer token uses OAUTHBEARER. Basic credentials use the mechanism of `connection` first, and then the broker's
+    other password mechanisms, because administrators may use PLAIN while other users use SCRAM.
     """
 
     def __init__(
@@ -94,14 +86,20 @@ class BrokerAuthenticator:
         self._lock = threading.Lock()
 
     def log_in(self, authorization: str | None) -> Permissions:
-        """Authenticate the value of an `Authorization` header. Raises RestError, also for another tenant's user."""
+        """Authenticate an `Authorization` header, and return the caller's permissions.
+
+        Raise RestError if the login fails, or if the user belongs to another tenant.
+        """
         caller = self.log_in_any_tenant(authorization)
         if foreign_cluster_id(caller):
             raise RestError(FORBIDDEN, "This server does not run in your tenant; use a login of the tenant it runs in")
         return caller
 
     def log_in_any_tenant(self, authorization: str | None) -> Permissions:
-        """For a server that keeps tenants apart itself, by `foreign_cluster_id`. Raises RestError."""
+        """Authenticate a user of any tenant, and return the caller's permissions. Raise RestError if that fails.
+
+        The server must then keep tenants apart itself, with `foreign_cluster_id`.
+        """
         credentials = _credentials(authorization)
         name = hashlib.blake2b((authorization or "").encode(), key=self._secret).digest()
         rights = self._rights(name)
@@ -126,7 +124,7 @@ class BrokerAuthenticator:
         return self._cluster_id
 
     def _try_mechanisms(self, credentials: Mapping[str, str], first: str, rights: _AuthorizedOperations) -> Permissions:
-        """Log in with one mechanism after the other. Raises RestError if all fail."""
+        """Try each suitable SASL mechanism until a login succeeds. Raise RestError if all fail."""
         rejections = []
         for mechanism in [first] if "sasl.mechanism" in credentials else self._password_mechanisms(first):
             caller = self._caller_for(credentials, mechanism, rights)
@@ -162,7 +160,7 @@ class BrokerAuthenticator:
         return _BrokerCaller(replace(self._connection, settings=settings), rights)
 
     def _rights(self, name: bytes) -> _AuthorizedOperations:
-        """The cached entry, or an empty one that remembers the last mechanism that worked."""
+        """Return a login's cached permissions, or an empty entry that keeps the last mechanism that worked."""
         with self._lock:
             known = self._known.get(name)
             if known is not None and known.until_s > self._now_s():
@@ -173,7 +171,7 @@ class BrokerAuthenticator:
 
 
 class _BrokerCaller:
-    """The Permissions of an authenticated caller, for one request. Raises RestError if the broker cannot tell them."""
+    """Looks up an authenticated caller's permissions at the broker. A failed lookup raises RestError."""
 
     def __init__(self, connection: Connection, rights: _AuthorizedOperations) -> None:
         self._rights = rights
@@ -207,14 +205,15 @@ class _BrokerCaller:
         if missing := sorted(set(names) - known.keys()):
             with self._brokers() as brokers:
                 request = FindCoordinatorRequest(key_type=GROUP_KEY, coordinator_keys=missing)
-                found = brokers.any.ask(request, FindCoordinatorResponse).coordinators
-            known.update({each.key: each.error_code in _MAY_DESCRIBE for each in found})
+                results = brokers.any.ask(request, FindCoordinatorResponse).coordinators
+            known.update({result.key: result.error_code in _MAY_DESCRIBE for result in results})
             if len(known) > NAMES_MAX:
                 self._rights.groups = {}
         return [name for name in names if known.get(name)]
 
     @contextmanager
     def _brokers(self) -> Iterator[BrokerPool]:
+        """Connect to the brokers as the caller, and convert failures to the HTTP errors 401 and 503."""
         try:
             with BrokerPool(self._connection) as brokers:
                 yield brokers
@@ -229,7 +228,7 @@ class _BrokerCaller:
 
 
 def foreign_cluster_id(caller: Permissions) -> str:
-    """The id of a caller's cluster or tenant, if that is not the server's own; otherwise empty."""
+    """Return the cluster id of a caller from another tenant, or "" for a caller from the server's own."""
     return caller.foreign_cluster_id if isinstance(caller, _BrokerCaller) else ""
 
 
@@ -238,14 +237,17 @@ def _has(bits: int, operation: AclOperation) -> bool:
 
 
 def _authorized_operations(brokers: BrokerPool, topics: list[str]) -> Mapping[str, int]:
-    """The authorized operations per topic, also for topics that do not exist."""
-    answer = topic_metadata(brokers, topics)
-    found = {topic.name: topic.topic_authorized_operations for topic in answer.topics if topic.name is not None}
-    return {name: found.get(name, 0) for name in topics}
+    """Return the bit field of authorized operations for each topic, even if the topic does not exist."""
+    response = topic_metadata(brokers, topics)
+    bits = {topic.name: topic.topic_authorized_operations for topic in response.topics if topic.name is not None}
+    return {name: bits.get(name, 0) for name in topics}
 
 
 def _credentials(authorization: str | None) -> dict[str, str]:
-    """The client settings for an `Authorization` header; Basic leaves the mechanism open. Raises RestError."""
+    """Convert an `Authorization` header to SASL client settings. Raise RestError if it is missing or invalid.
+
+    For Basic credentials, the caller chooses the mechanism.
+    """
     scheme, _, value = (authorization or "").strip().partition(" ")
     if scheme.lower() == "bearer" and value:
         return {"sasl.mechanism": "OAUTHBEARER", "sasl.password": value.strip()}

@@ -1,4 +1,4 @@
-"""The TLS certificate of an HTTP server, reloaded when its files change."""
+"""Loads the TLS certificate of an HTTP server, and reloads it when its files change."""
 
 from __future__ import annotations
 
@@ -12,12 +12,13 @@ from moldau.security.tls.reloading import Reloading, ReloadingContext
 
 
 def peer_context(certificate: str, ca_file: str | None, ca_pem: str | None = None) -> ssl.SSLContext:
-    """Verifies other instances of a server: by the given CAs, the system's, or the server's own certificate and CA.
+    """Return a TLS client context for connecting to other instances of this server.
 
-    Raises ConfigError.
+    It trusts the given CAs or the system's, and also the server's own certificate and CA. Raise ConfigError if the CAs
+    cannot be loaded.
     """
-    own = Path(certificate)
-    own_files = (own / "tls.crt", own / "ca.crt", own) if certificate else ()
+    path = Path(certificate)
+    own_files = (path / "tls.crt", path / "ca.crt", path) if certificate else ()
 
     def load() -> ssl.SSLContext:
         context = load_trust(ca_file, ca_pem)
@@ -30,9 +31,10 @@ def peer_context(certificate: str, ca_file: str | None, ca_pem: str | None = Non
 
 
 class ReloadingCertificate:
-    """A PEM file with key and certificate, or a directory with tls.key and tls.crt. Raises ConfigError.
+    """A server's TLS certificate, which is reloaded when its files change.
 
-    `client_ca`: a PEM file. With it, clients need a certificate from one of its CAs.
+    `path` is a PEM file with the key and the certificate, or a directory with tls.key and tls.crt. With the PEM file
+    `client_ca`, clients need a certificate from one of its CAs. The constructor raises ConfigError for invalid files.
     """
 
     def __init__(self, path: str, password: str = "", client_ca: str | None = None) -> None:
@@ -45,7 +47,7 @@ class ReloadingCertificate:
         self._contexts = Reloading(map(str, filter(None, (self._chain, self._key, client_ca))), self._read)
 
     def context(self) -> ssl.SSLContext:
-        """The context for the next connection. If the changed files are invalid, the previous one is kept."""
+        """Return the context for the next connection. If changed files are invalid, keep the previous context."""
         return self._contexts.get()
 
     def _read(self) -> ssl.SSLContext:

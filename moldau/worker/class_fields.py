@@ -1,4 +1,4 @@
-"""The fields of structs, dataclasses, pydantic models and named tuples, described alike. It never imports pydantic."""
+"""Lists the fields of structs, dataclasses, pydantic models and named tuples uniformly, without importing pydantic."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from uuid import UUID
 
 import msgspec
 
-# Immutable and without parts. Test for the exact type: a subclass may have attributes.
+# Immutable scalar types. Test for the exact type, because a subclass may have attributes.
 ATOMS = frozenset({str, bytes, bool, int, float, Decimal, datetime, date, time, timedelta, UUID, type(None)})
 ROW_FORMAT = "__row_format__"  # the attribute in which a generated class of SQL rows has its format
 
 
 class Field(NamedTuple):
-    """`key` leads to the field in its object's JSON: a name, an index, or None if it is the whole value."""
+    """A field of a class. `key` is its name or index in the JSON, or None if the field is the whole value."""
 
     name: str
     key: str | int | None
@@ -36,13 +36,16 @@ def is_pydantic(kind: Any) -> bool:
 
 @functools.lru_cache(maxsize=4096)
 def fields_of(kind: Any) -> tuple[Field, ...] | None:
-    """None for a class that has no declared fields. Raises NameError if an annotation cannot be resolved."""
+    """Return a class's declared fields, or None for other kinds of classes.
+
+    Raise NameError if an annotation cannot be resolved.
+    """
     if issubclass(kind, msgspec.Struct):
         config, declared = kind.__struct_config__, msgspec.structs.fields(kind)
         first = int(config.tag is not None)
         return tuple(
-            Field(each.name, at if config.array_like else each.encode_name, each.type)
-            for at, each in enumerate(declared, first)
+            Field(field.name, at if config.array_like else field.encode_name, field.type)
+            for at, field in enumerate(declared, first)
         )
     if is_pydantic(kind):
         whole = getattr(kind, "__pydantic_root_model__", False)
@@ -52,9 +55,9 @@ def fields_of(kind: Any) -> tuple[Field, ...] | None:
     if positional:
         names = list(kind._fields)
     elif dataclasses.is_dataclass(kind):
-        names = [each.name for each in dataclasses.fields(kind)]
+        names = [field.name for field in dataclasses.fields(kind)]
     elif hasattr(kind, "__attrs_attrs__"):
-        names = [each.name for each in kind.__attrs_attrs__]
+        names = [field.name for field in kind.__attrs_attrs__]
     else:
         return None
     hints = typing.get_type_hints(kind, include_extras=True)
@@ -63,7 +66,7 @@ def fields_of(kind: Any) -> tuple[Field, ...] | None:
 
 @functools.lru_cache(maxsize=4096)
 def resolved_fields(kind: Any) -> tuple[Field, ...] | None:
-    """As `fields_of`, for the class of any value: fields whose annotations cannot be resolved are `Any`."""
+    """Return a class's declared fields, or None. If their annotations cannot be resolved, use `Any` instead."""
     try:
         return fields_of(kind)
     except NameError:
@@ -74,7 +77,7 @@ def resolved_fields(kind: Any) -> tuple[Field, ...] | None:
 
 
 def resolved(annotation: Any) -> Any:
-    """Without `NewType`, `type` aliases and `Final`."""
+    """Return an annotation with `NewType`, `type` aliases and `Final` unwrapped."""
     while True:
         if get_origin(annotation) is typing.Final:
             (annotation,) = get_args(annotation)
@@ -87,7 +90,7 @@ def resolved(annotation: Any) -> Any:
 
 
 def annotation_parts(annotation: Any, seen: set[Any], *, deep: bool) -> Iterator[Any]:
-    """An annotation and all that it is made of; if `deep`, also the annotations of its classes' fields."""
+    """Yield an annotation and all its components, recursively. `deep` includes the fields of classes."""
     yield annotation
     inner = [*get_args(annotation), *filter(None, [get_origin(annotation)])]
     if (target := resolved(annotation)) is not annotation or isinstance(annotation, type):
@@ -100,14 +103,15 @@ def annotation_parts(annotation: Any, seen: set[Any], *, deep: bool) -> Iterator
             inner = list(typing.get_type_hints(annotation, include_extras=True).values())
         elif deep:
             inner = [field.annotation for field in fields_of(annotation) or ()]
-    for each in inner:
-        yield from annotation_parts(each, seen, deep=deep)
+    for part in inner:
+        yield from annotation_parts(part, seen, deep=deep)
 
 
 def attribute_names(value: Any) -> set[str]:
+    """Return the names of an object's instance attributes and slots, without internal ones."""
     names = set(getattr(value, "__dict__", ()))
     for base in type(value).__mro__:
         slots = vars(base).get("__slots__", ())
         names.update([slots] if isinstance(slots, str) else slots)
-    # A stored model has all its fields set.
+    # `__pydantic_fields_set__` is left out, because it changes when a model is stored and read back.
     return names - {"__dict__", "__weakref__", "__orig_class__", "__pydantic_fields_set__"}

@@ -1,4 +1,4 @@
-"""The expression language of console filters and log transforms: a subset of Python's syntax.
+"""Compiles the expressions of console filters and log transforms, which use a subset of Python's syntax.
 
 Python only parses the text. Each node of the tree becomes one closure, so an expression can reach nothing but the
 record's data, and evaluates each node at most once.
@@ -15,14 +15,16 @@ from typing import Any, ClassVar, NoReturn
 
 from moldau.worker.python_syntax import parsing
 
-Expression = Callable[[Any, Any], Any]  # of a record's value, and the record
+Expression = Callable[[Any, Any], Any]  # called with a record's value and the record
 Binary = Callable[[Any, Any], Any]
 
 CONSTANTS = {"true": True, "false": False, "null": None}
 
 
 class ExpressionCompiler(ABC):
-    """Compiles one text. A subclass says what names mean, and how values of different types compare and compute.
+    """Compiles the text of an expression to a function.
+
+    A subclass defines what names mean, and how comparisons and arithmetic treat different types.
 
     `error` builds the exception to raise from the description of a mistake.
     """
@@ -40,11 +42,11 @@ class ExpressionCompiler(ABC):
         self._depth = 0
 
     def parse(self) -> ast.expr:
-        """Return the tree of the text, or raise the error for its syntax."""
+        """Parse the expression and return its syntax tree. Report a syntax error with its position."""
         if not any(map(str.strip, self._lines)):
             raise self._error("must not be empty")
         try:
-            with parsing():  # "\d" is what a pattern needs, and deserves no warning
+            with parsing():  # hides the warning about escapes such as "\d", which patterns need
                 return ast.parse(self.text, mode="eval").body
         except SyntaxError as error:
             line, column = (error.lineno or 2) - 1, error.offset or 1
@@ -56,7 +58,7 @@ class ExpressionCompiler(ABC):
             raise self._error("the expression is nested too deeply, or has a null character") from None
 
     def compile(self, node: ast.expr, *, is_test: bool = False) -> Expression:
-        """Return the function for a node. `is_test`: the result is its truth."""
+        """Return a function that evaluates a node. With `is_test`, that function returns a boolean."""
         self._depth += 1
         if self._depth > self.depth_max:
             self._reject(node, f"the expression is nested more than {self.depth_max} levels deep")
@@ -80,7 +82,10 @@ class ExpressionCompiler(ABC):
         """Return the function that compares the values of these nodes."""
 
     def _value(self, node: ast.expr) -> Expression:
-        """A subclass adds names, fields, and the value of `and` and `or`."""
+        """Compile a constant, list, arithmetic operation, conditional or call. Reject any other node.
+
+        Subclasses extend this with names, fields, and the values of `and` and `or`.
+        """
         match node:
             case ast.Constant(value=None | bool() | int() | float() | str() as constant):
                 return lambda _value, _record: constant
@@ -127,14 +132,14 @@ def written_name(text: str, node: ast.Name | ast.Attribute) -> str:
 
 
 def applied(function: Callable[..., Any], first: Expression, second: Expression | None = None) -> Expression:
-    """Return the expression that calls a function with the results of one or two others."""
+    """Return an expression that calls `function` with the results of one or two other expressions."""
     if second is None:
         return lambda value, record: function(first(value, record))
     return lambda value, record: function(first(value, record), second(value, record))
 
 
 def first_with_truth(parts: list[Expression], truth: bool, truth_of: Callable[[Any], bool] = bool) -> Expression:
-    """Return Python's `or` or `and`: the first result that has this truth, or else the last."""
+    """Combine expressions like Python's `or` if `truth` is True, or like `and` if it is False."""
 
     def evaluate(value: Any, record: Any) -> Any:
         result = None
@@ -147,7 +152,7 @@ def first_with_truth(parts: list[Expression], truth: bool, truth_of: Callable[[A
 
 
 def _chain(operands: list[Expression], comparisons: list[Binary]) -> Expression:
-    """`a < b < c`, which evaluates `b` once."""
+    """Return an expression for a chained comparison such as `a < b < c`, which evaluates `b` only once."""
     first, links = operands[0], list(zip(comparisons, operands[1:], strict=True))
 
     def evaluate(value: Any, record: Any) -> bool:

@@ -1,4 +1,4 @@
-"""Errors as a part reports them: with the record that caused them, bounded, and across a restart."""
+"""Prepares errors for status reports: attaches the failing record, limits the text, and keeps it across restarts."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _without_passwords = Redactor(())
 
 
 def caused_by(error: E, record: RecordPosition | None, origin: str = "") -> E:
-    """Attach the record to any exception, also to one of a user's function, whose type must stay as it is."""
+    """Attach the position of the failing record to an exception, and return the same exception."""
     vars(error)[_CAUSE] = record, origin
     return error
 
@@ -40,23 +40,23 @@ def record_of(error: BaseException) -> RecordPosition | None:
 
 
 def reported_error(message: str, record: RecordPosition | None = None, origin: str = "") -> PipelineError:
-    """An error that occurs now."""
+    """Return an entry for a status report, with the current time."""
     return PipelineError(printable(message), time.time_ns() // 1_000_000, record, printable(origin))
 
 
 def printable(text: str) -> str:
-    """Bounded, and without lone surrogates, which JSON cannot hold."""
+    """Truncate a message, and replace lone surrogates, which JSON cannot hold."""
     return text[:MESSAGE_MAX].encode(errors="replace").decode()
 
 
 def fatal_error(error: BaseException, message: str = "") -> PipelineError:
-    """The error that stopped a task or a process."""
+    """Return the status entry for an exception that has stopped a task or a process."""
     record, origin = vars(error).get(_CAUSE, (None, ""))
     return replace(reported_error(message or _message(error), record, origin), fatal=True)
 
 
 def _message(error: BaseException) -> str:
-    if isinstance(error, MoldauError) or hasattr(error, "hint"):  # the latter is the command line's own
+    if isinstance(error, MoldauError) or hasattr(error, "hint"):  # the command line's errors have a hint
         return str(error)
     if error.args and hasattr(error.args[0], "str"):  # a KafkaException
         return str(error.args[0].str())
@@ -66,9 +66,10 @@ def _message(error: BaseException) -> str:
 def readable_errors(
     errors: list[PipelineError], inputs: list[str], caller: Permissions, joined: Sequence[str] = ()
 ) -> list[PipelineError]:
-    """A message may quote a record, so it needs READ on its topic, or on all `inputs` if the record is not known.
+    """Return the errors, with the messages removed that `caller` may not read.
 
-    It needs READ on the `joined` topics too, because a join adds their fields to a record.
+    A message may quote a record, so the caller needs READ on that record's topic, or on all `inputs` if the record is
+    unknown. The caller also needs READ on the `joined` topics, because a join adds their fields to a record.
     """
     if not errors:
         return errors
@@ -87,16 +88,19 @@ def _redacted(error: PipelineError) -> PipelineError:
 
 
 class LastFailure(Generic[R]):
-    """The error that ended the previous process on this HTTP port. See `moldau.client.pipeline`."""
+    """Remembers the error that ended the previous process on this HTTP port. See `moldau.client.pipeline`."""
 
     def __init__(self, port: int, kind: type[R]) -> None:
         self._file = LastReportFile(port)
         self.report: R = self._file.read(kind) or kind()
         self._error = next((error for error in self.report.errors if error.fatal), None)
-        self._has_failed = False  # this process too: a request while it exits must not remove the new report
+        self._has_failed = False  # once this process has failed, a late request must not remove its report
 
     def added_to(self, report: R, is_past: Callable[[RecordPosition | None], bool]) -> R:
-        """The report, FAILED with the previous error until `is_past` says that its record is processed."""
+        """Return the report, marked as FAILED with the previous process's error.
+
+        Once `is_past` says that the failing record was processed, the error is forgotten and the report is unchanged.
+        """
         if (error := self._error) is None:
             return report
         if not self._has_failed and is_past(error.record):
@@ -110,13 +114,16 @@ class LastFailure(Generic[R]):
 
     @contextmanager
     def recording(self, report: Callable[[], R] | None = None) -> Iterator[None]:
-        """Store the report if the block raises. Without `report`, the previous process's is kept with the new error."""
+        """Write a failure report to disk if the block raises.
+
+        `report` supplies the current status. Without it, the previous process's report is reused with the new error.
+        """
         try:
             yield
         except Exception as error:
             self._has_failed = True
             last: R = self.report if report is None else report()
             self._error = fatal_error(error)
-            errors = [self._error, *(each for each in last.errors if not each.fatal)]
+            errors = [self._error, *(earlier for earlier in last.errors if not earlier.fatal)]
             self._file.write(structs.replace(last, state=NodeState.FAILED, errors=list(map(_redacted, errors))))
             raise

@@ -1,18 +1,8 @@
-"""Connect workers, stream programs and projections listen on 127.0.0.1 without a login by default.
+"""Opens the HTTP listener of a Connect worker, stream program or projection, with optional TLS and logins.
 
-- `--certificate PATH` turns on HTTPS. The path is a PEM file with key and certificate, or a directory with `tls.key`
-  and `tls.crt`. Renewed files are used without a restart.
-- `--login` makes callers log in as users of the cluster: with Basic for PLAIN and SCRAM, or Bearer for OAUTHBEARER. The
-  process itself must connect with SASL.
-- `--name HOST` adds a host name that callers may use without `--login`, besides addresses and the machine's name. Other
-  names are rejected, to prevent DNS rebinding.
-
-A listener that other machines can reach prints a warning if it has no login, or a login without TLS.
-
-`/health` and `/metrics` need no login, so that probes and Prometheus keep working. With `--login`, an anonymous caller
-gets only totals, because labels name topics and connectors. For the labels, let Prometheus log in as a user with
-`describe on cluster`. A projection's `/status` needs `describe` on the event store's topic, and its error messages need
-`read`.
+Logins are checked at the broker, so they require a SASL connection. Without logins, only known host names are accepted,
+to prevent DNS rebinding. A listener that other machines can reach logs a warning if it has no login, or a login without
+TLS.
 """
 
 from __future__ import annotations
@@ -38,10 +28,11 @@ logger = logging.getLogger("moldau.worker")
 
 @dataclass(frozen=True, slots=True)
 class ListenerSecurity:
-    """`certificate`: for https, a PEM file with key and certificate, or a directory with tls.key and tls.crt.
+    """The TLS and login options of an HTTP listener.
 
-    `login`: whether callers log in as users of the cluster. `names`: accepted host names, if they do not.
-    `key_password`: by default the connection's `ssl.key.password`.
+    `certificate` is a PEM file with the key and the certificate, or a directory with tls.key and tls.crt.
+    `key_password` defaults to the connection's `ssl.key.password`. `login` makes callers log in as users of the
+    cluster. `names` lists further host names to accept when there is no login.
     """
 
     certificate: str = ""
@@ -50,7 +41,7 @@ class ListenerSecurity:
     key_password: str = ""
 
     def over(self, settings: ListenerSecurity) -> ListenerSecurity:
-        """These options, from the command line, on top of those from settings."""
+        """Merge these command-line options with `settings`. The command line takes precedence."""
         return ListenerSecurity(
             self.certificate or settings.certificate,
             self.login or settings.login,
@@ -76,7 +67,9 @@ def open_listener(
     exposure: str,
     json_depth_max: int = JSON_DEPTH_MAX,
 ) -> RestServer:
-    """A server that is ready to `start`. Raises ConfigError, and CannotListen.
+    """Return an HTTP server that is bound and ready to `start`.
+
+    Raise ConfigError for invalid security options, and CannotListen if the address cannot be bound.
 
     `exposure` completes the warning "anyone who reaches it can ...". For the routes' rules see `moldau.worker.access`.
     """

@@ -1,4 +1,4 @@
-"""Log levels of this process, read and changed through Kafka Connect's `/admin/loggers` API.
+"""Reads and changes this process's log levels, for Kafka Connect's `/admin/loggers` API.
 
 A level applies to a logger and its descendants: `moldau.connect` for every connector, `root` for everything.
 """
@@ -26,12 +26,12 @@ _changed_ms: dict[str, int] = {}
 
 
 def levels() -> dict[str, Any]:
-    """Every logger whose level was set, and the root."""
+    """Return the levels of the root logger and of every logger whose level was set."""
     return {name: _describe(name, logger) for name, logger in _loggers().items() if logger.level or name == "root"}
 
 
 def level(name: str) -> dict[str, Any]:
-    """The effective level of a logger. Raises RestError if it does not exist."""
+    """Return the effective level of a logger. Raise RestError if the logger does not exist."""
     logger = _loggers().get(name)
     if logger is None:
         raise RestError(404, f"Logger {name} not found.")
@@ -39,23 +39,23 @@ def level(name: str) -> dict[str, Any]:
 
 
 def set_level(name: str, level: str) -> list[str]:
-    """Set the level of a logger and its descendants, and return their names. Raises RestError."""
+    """Set the level of a logger and its descendants, and return their names. Raise RestError for a bad level."""
     number = _LEVELS.get(level.upper())
     if number is None:
         raise RestError(404, f"invalid log level '{level}'.")
     everything = _loggers()
-    below = [each for each in everything if name == "root" or each == name or each.startswith(f"{name}.")]
-    for each in {*below, name}:
-        logging.getLogger(None if each == "root" else each).setLevel(number)
-        _changed_ms[each] = time.time_ns() // 1_000_000
+    below = [other for other in everything if name == "root" or other == name or other.startswith(f"{name}.")]
+    for target in {*below, name}:
+        logging.getLogger(None if target == "root" else target).setLevel(number)
+        _changed_ms[target] = time.time_ns() // 1_000_000
     return sorted({*below, name})
 
 
 def _loggers() -> dict[str, logging.Logger]:
-    found = {
+    loggers = {
         name: logger for name, logger in logging.root.manager.loggerDict.items() if isinstance(logger, logging.Logger)
     }
-    return {"root": logging.root, **dict(sorted(found.items()))}
+    return {"root": logging.root, **dict(sorted(loggers.items()))}
 
 
 def _describe(name: str, logger: logging.Logger) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""Parses Python source in any thread."""
+"""Makes parsing Python source safe in any thread."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ _LOCK = threading.RLock()
 
 @contextmanager
 def parsing() -> Iterator[None]:
-    """Surround calls of `ast.parse`. Syntax warnings are hidden.
+    """Make calls of `ast.parse` in the block thread-safe, and hide their syntax warnings.
 
-    Some releases of Python 3.11 have one depth counter for all threads that build a tree (CPython issue 106905). A
-    finalizer that the collector runs meanwhile lets another thread parse, and the first then raises SystemError.
+    Some releases of Python 3.11 share one depth counter between all threads that build a tree (CPython issue 106905).
+    If garbage collection switches threads during a parse, SystemError can result, so collection is paused.
     """
     with _LOCK, warnings.catch_warnings(action="ignore"):
         was_enabled = gc.isenabled()

@@ -1,7 +1,7 @@
-"""Warns of a record that lacks a field of its class and has an unknown one, as after a field was renamed.
+"""Warns when a field seems to have been renamed: a record lacks one of its class's fields, and has an unknown one.
 
-Decoders would give the first field its default and ignore the second. They cannot report that without becoming slower,
-so only samples of the records are checked.
+Decoders silently use the default for the missing field, and ignore the unknown one. Checking every record would be
+slow, so only samples are checked.
 """
 
 from __future__ import annotations
@@ -25,14 +25,17 @@ def sampling(period: int) -> Iterator[bool]:
 
 
 class RenamedFields:
-    """Logs one warning for each missing field of a class. It names fields, and never quotes a value."""
+    """Warns once for each field that seems to have been renamed. The warning never quotes a value."""
 
     def __init__(self, logger: str, advice: str) -> None:
         self._log, self._advice = logging.getLogger(logger), advice
         self._warned: set[tuple[type, str]] = set()
 
     def check(self, kind: Any, value: Any, place: str) -> None:
-        """Compare a record, decoded to builtin values, with its type. Of a collection, the first element counts."""
+        """Look for renamed fields by comparing a record's builtin values with its type, `kind`.
+
+        In a collection, only the first element is checked.
+        """
         kind = resolved(kind)
         origin, parts = get_origin(kind), [part for part in get_args(kind) if part is not NoneType]
         if origin in (Union, UnionType, Annotated):
@@ -48,14 +51,15 @@ class RenamedFields:
             self._check_object(kind, value, place)
 
     def _check_object(self, kind: type, value: dict[Any, Any], place: str) -> None:
+        """Warn if a dict both lacks fields of its class and has unknown keys. Check nested values too."""
         fields, tag_field, tag = _layout(kind)
         if value.get(tag_field, tag) != tag:
             return
         unknown, missing = value.keys() - {tag_field}, []
         for keys, field_type in fields:
             unknown.difference_update(keys)
-            if given := [value[key] for key in keys if key in value]:
-                self.check(field_type, given[0], place)
+            if present := [value[key] for key in keys if key in value]:
+                self.check(field_type, present[0], place)
             elif (kind, keys[0]) not in self._warned:
                 missing.append(keys[0])
         if unknown and missing:
@@ -67,7 +71,10 @@ class RenamedFields:
 
 @lru_cache(maxsize=4096)
 def _layout(kind: Any) -> tuple[list[tuple[list[str], Any]], str | None, Any]:
-    """Return the accepted keys and the type of each field that is found by a plain name, the tag field and the tag."""
+    """Return a class's fields as `(accepted keys, type)` pairs, followed by its tag field and its tag.
+
+    Fields that are not stored under a plain name are left out.
+    """
     fields, config = [], class_options(kind)
     for name, options in field_options(kind).items():
         keys = [options.get("validation_alias", options.get("key", name)), options.get("key", name)]

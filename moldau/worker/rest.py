@@ -1,4 +1,4 @@
-"""Requests, responses and routes of the REST APIs. `moldau.worker.rest_server` serves them."""
+"""Defines the requests, responses and routes of the REST APIs. `moldau.worker.rest_server` serves them."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import msgspec
 from moldau.client.permissions import ALL_PERMISSIONS, Permissions
 
 JSON_DEPTH_MAX = 100
-JSON_DEPTH_CEILING = 250  # of the setting: routes must copy and compare what they accept within the recursion limit
+JSON_DEPTH_CEILING = 250  # the highest configurable depth: handlers copy and compare values recursively
 REQUESTS_MAX = 32  # handled at the same time
 
 JSON = "application/json"
@@ -22,7 +22,7 @@ _NAME = re.compile(r"\{(\w+)\}")
 
 
 class RestError(Exception):
-    """Becomes an error response in Kafka Connect's format: `{"error_code", "message"}`."""
+    """An error that is sent as a response in Kafka Connect's format: `{"error_code", "message"}`."""
 
     def __init__(self, status: int, message: str) -> None:
         super().__init__(message)
@@ -30,10 +30,11 @@ class RestError(Exception):
 
 
 class RestRequest(NamedTuple):
-    """`path` and `query` hold the decoded parameters; `query_pairs` also has those that are repeated.
+    """An HTTP request, as a route's handler receives it.
 
-    Header names are case-insensitive. `target` is the path and query string as received. `caller`: what the user
-    may do; everything, unless the listener requires logins.
+    `path` and `query` hold the decoded parameters, and `query_pairs` also keeps repeated ones. Header names are
+    case-insensitive. `target` is the path and query string as received. `caller` holds the user's permissions, which
+    are unlimited on a listener without logins.
     """
 
     path: Mapping[str, str]
@@ -47,7 +48,7 @@ class RestRequest(NamedTuple):
     caller: Permissions = ALL_PERMISSIONS
 
     def json(self) -> Any:
-        """The decoded body. Raises RestError if it is not JSON or is nested too deeply."""
+        """Return the decoded body. Raise RestError if it is not JSON or is nested too deeply."""
         too_deep = RestError(400, f"the request's body is nested deeper than {self.json_depth_max} levels")
         try:
             value = msgspec.json.decode(self.body)
@@ -60,7 +61,7 @@ class RestRequest(NamedTuple):
         return value
 
     def json_object(self) -> dict[str, Any]:
-        """As `json`, for a body that must be an object."""
+        """Return the decoded body. Raise RestError if it is not a JSON object."""
         if not isinstance(body := self.json(), dict):
             raise RestError(400, "the request's body is not a JSON object")
         return body
@@ -69,13 +70,13 @@ class RestRequest(NamedTuple):
 def _is_too_deep(value: Any, depth_max: int) -> bool:
     level = [value]
     for _ in range(depth_max):
-        containers = (each.values() if isinstance(each, dict) else each for each in level if type(each) in (dict, list))
+        containers = (node.values() if isinstance(node, dict) else node for node in level if type(node) in (dict, list))
         level = [item for items in containers for item in items]
-    return any(isinstance(each, dict | list) for each in level)
+    return any(isinstance(node, dict | list) for node in level)
 
 
 class RestResponse(NamedTuple):
-    """`body`: bytes are sent unchanged, None is an empty body, anything else is encoded as JSON."""
+    """An HTTP response. A `body` of bytes is sent unchanged, None is empty, and anything else becomes JSON."""
 
     body: Any = None
     status: int = 200
@@ -95,9 +96,10 @@ class RestRoute(NamedTuple):
 
 
 def route(method: str, path: str, handler: RestHandler, access: AccessRule | None = None) -> RestRoute:
-    """`path` is a template such as `/connectors/{name}`. `handler` may block; it returns a RestResponse or a body.
+    """Return a route for a path template such as `/connectors/{name}`.
 
-    `access`: who may use it on a listener with logins; by default nobody.
+    `handler` may block, and returns a RestResponse or just a body. `access` decides who may use the route on a listener
+    with logins. By default, nobody may.
     """
     pattern = "".join(
         f"(?P<{piece}>[^/]+)" if index % 2 else re.escape(piece) for index, piece in enumerate(_NAME.split(path))
@@ -106,16 +108,16 @@ def route(method: str, path: str, handler: RestHandler, access: AccessRule | Non
 
 
 def find_route(routes: Sequence[RestRoute], method: str, path: str) -> tuple[RestHandler, dict[str, str]]:
-    """The handler and the decoded path parameters. Raises RestError.
+    """Return a request's handler and its decoded path parameters. Raise RestError if no route matches.
 
     `path` is matched while still percent-encoded, so a parameter may contain `/`. Starlette's router decodes it first.
     """
     allowed = set()
-    for each in routes:
-        if found := each.pattern.fullmatch(path):
-            if each.method == ("GET" if method == "HEAD" else method):
-                return each.handler, {name: unquote(value) for name, value in found.groupdict().items()}
-            allowed.add(each.method)
+    for candidate in routes:
+        if match := candidate.pattern.fullmatch(path):
+            if candidate.method == ("GET" if method == "HEAD" else method):
+                return candidate.handler, {name: unquote(value) for name, value in match.groupdict().items()}
+            allowed.add(candidate.method)
     if allowed:
         raise RestError(405, f"{path} takes {', '.join(sorted(allowed))}, not {method}")
     raise RestError(404, f"there is nothing at {path}")

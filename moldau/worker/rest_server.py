@@ -58,7 +58,7 @@ _uvicorn_logger.parent = logger
 
 
 def listen(host: str, port: int) -> socket.socket:
-    """A listening socket: clients can connect before the server runs. Raises OSError."""
+    """Return a listening socket, to which clients can connect even before the server runs."""
     listening = socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET)
     try:
         listening.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -72,10 +72,11 @@ def listen(host: str, port: int) -> socket.socket:
 
 
 class RestServer:
-    """Serves `routes` from `start` to `close`. Raises OSError if it cannot listen.
+    """An HTTP server that serves `routes` in a background thread, from `start` until `close`.
 
-    `names`: accepted host names besides IP addresses and this machine's name; "*" accepts all, for routes that require
-    credentials. `tls` is called for every new connection, so that it can return a renewed certificate.
+    The constructor raises OSError if it cannot listen. `names` lists the host names to accept besides IP addresses and
+    this machine's name. "*" accepts all, and is meant for routes that require credentials. `tls` is called for each new
+    connection, so that it can return a renewed certificate.
     """
 
     def __init__(
@@ -127,6 +128,7 @@ class RestServer:
             runner.run(self._run())
 
     async def _run(self) -> None:
+        """Accept connections until `close` is called, and then wait briefly for running requests."""
         loop = asyncio.get_running_loop()
         self._socket.setblocking(False)
         loop.add_reader(self._socket.fileno(), self._accept)
@@ -166,10 +168,13 @@ class RestServer:
 
 
 class _StrictParser(h11.Connection):
-    """Also rejects what a proxy might read differently, and large headers that arrive in one piece."""
+    """An HTTP parser that also rejects oversized headers, and requests that a proxy might read differently."""
 
     def receive_data(self, data: bytes) -> None:
-        """Give a request without Host an empty one. h11 would reject it, but health checks and scripts send such."""
+        """Feed data to the parser, adding an empty Host header to a request that has none.
+
+        h11 would reject such requests, but health checks and scripts send them.
+        """
         if self.their_state is h11.IDLE:
             earlier = self.trailing_data[0]
             end = _HEAD_END.search(earlier + data)
@@ -194,7 +199,7 @@ class _StrictParser(h11.Connection):
 
 
 class _HttpConnection(H11Protocol):
-    """Adds a timeout for clients that send no request or read no response, and malformed-request errors in JSON."""
+    """A uvicorn connection that disconnects inactive clients, and reports malformed requests in JSON."""
 
     def __init__(self, config: uvicorn.Config, state: ServerState) -> None:
         super().__init__(config, state, {})
@@ -247,6 +252,7 @@ class _HttpConnection(H11Protocol):
         return self.cycle is not None and not (self.cycle.response_complete or self.cycle.disconnected)
 
     def _check_activity(self) -> None:
+        """Abort the connection if the client has been inactive too long, and otherwise schedule the next check."""
         is_our_turn = self._is_responding() and not self.flow.write_paused
         left_s = INACTIVITY_S if is_our_turn else self._active_s + INACTIVITY_S - self.loop.time()
         if left_s > 0:
@@ -283,6 +289,7 @@ class _RestApplication:
             await asyncio.sleep(0)  # the server stops: let the connection be aborted, or uvicorn logs an error
 
     async def _respond(self, incoming: requests.Request) -> Response:
+        """Validate a request, run its handler in a thread, and return the response or a JSON error."""
         method, query, headers = incoming.method, incoming.scope["query_string"].decode(), _merged_headers(incoming)
         path = incoming.scope["raw_path"].decode()
         target = ("/" + path.lstrip("/") if path.startswith("//") else path) + (f"?{query}" if query else "")
@@ -307,6 +314,7 @@ class _RestApplication:
         return _response(reply, close=has_unread_body or not self._may_keep_alive())
 
     def _check_origin(self, headers: Headers) -> None:
+        """Raise RestError for an unknown host name or a cross-origin request."""
         host = headers.get("Host", "")
         name = urlsplit(f"//{host}").hostname or ""
         if not (name in self._names or "*" in self._names or _is_address(name)):
@@ -351,7 +359,7 @@ class _HandlerThreads:
 
 
 def _merged_headers(incoming: requests.Request) -> Headers:
-    """The values of a repeated header are joined with commas."""
+    """Return the request's headers, with the values of repeated headers joined by commas."""
     merged: dict[bytes, bytes] = {}
     for name, value in incoming.scope["headers"]:
         merged[name] = merged[name] + b", " + value if name in merged else value

@@ -13,7 +13,7 @@ from types import FrameType
 
 
 class ShutdownFlag:
-    """Whether shutdown was requested. Shared by all threads."""
+    """A flag that tells all threads whether shutdown was requested."""
 
     def __init__(self) -> None:
         self._requested = threading.Event()
@@ -32,12 +32,12 @@ class ShutdownFlag:
         return self._requested.is_set()
 
     def wait(self, seconds: float) -> bool:
-        """Sleep until the time is over or shutdown is requested. Returns whether it was requested."""
+        """Sleep for `seconds` or until shutdown is requested, and return whether it was requested."""
         return self._requested.wait(seconds)
 
 
 def shutdown_on_signals(stopping: ShutdownFlag) -> AbstractContextManager[None]:
-    """Within this block, SIGTERM and SIGINT request shutdown. Main thread only."""
+    """Return a context manager in which SIGTERM and SIGINT request shutdown. Use it only in the main thread."""
 
     def ask(number: int, _frame: FrameType | None) -> None:
         if stopping.is_requested and number == signal.SIGINT:
@@ -49,7 +49,7 @@ def shutdown_on_signals(stopping: ShutdownFlag) -> AbstractContextManager[None]:
 
 @contextmanager
 def signal_handler(handler: Callable[[int, FrameType | None], object], numbers: Iterable[int]) -> Iterator[None]:
-    """Within this block, `handler` handles these signals. Main thread only."""
+    """Install `handler` for these signals while the block runs. Use it only in the main thread."""
     before = {number: signal.signal(number, handler) for number in numbers}
     try:
         yield

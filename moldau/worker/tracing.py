@@ -27,7 +27,7 @@ class TracingNotInstalled(MoldauError):
 
 
 class Span:
-    """The processing of one batch. `traceparent` is the header value for its output records."""
+    """A tracing span for one batch. `traceparent` is the header value for the batch's output records."""
 
     def __init__(self, span: Any) -> None:
         self._span = span
@@ -51,18 +51,21 @@ class Span:
 
 
 class Tracer:
-    """Starts spans."""
+    """Starts spans with an OpenTelemetry tracer provider."""
 
     def __init__(self, provider: Any) -> None:
         self._provider = provider
         self.opentelemetry_tracer = provider.get_tracer("moldau")  # also for a library that creates its own spans
 
     def start(self, name: str, parents: Iterable[str | bytes | None], **attributes: str | int) -> Span:
-        """`parents`: the `traceparent` headers of the records in the batch. One is the parent, several are links."""
+        """Start a span for a batch whose records have the `traceparent` headers `parents`.
+
+        A single distinct header becomes the span's parent. Several become links.
+        """
         from opentelemetry import trace
 
-        found = {context.span_id: context for parent in parents if (context := _context(parent)) is not None}
-        contexts = list(found.values())[:LINKS_MAX]
+        by_id = {context.span_id: context for parent in parents if (context := _context(parent)) is not None}
+        contexts = list(by_id.values())[:LINKS_MAX]
         parent = trace.set_span_in_context(trace.NonRecordingSpan(contexts[0])) if len(contexts) == 1 else None
         links = [trace.Link(context) for context in contexts] if len(contexts) > 1 else []
         named = _dotted_names({"messaging.system": "kafka", **attributes})
@@ -74,14 +77,17 @@ class Tracer:
 
 
 def ambient_tracer() -> Tracer | None:
-    """For libraries: the tracer of a program that has set up OpenTelemetry itself, else None."""
+    """Return a tracer if the application has set up OpenTelemetry itself, or else None."""
     trace = sys.modules.get("opentelemetry.trace")
     provider = None if trace is None else trace.get_tracer_provider()
     return None if trace is None or isinstance(provider, trace.ProxyTracerProvider) else Tracer(provider)
 
 
 def tracer_from_environment(service: str, environment: Mapping[str, str] = os.environ) -> Tracer | None:
-    """The tracer that the environment configures, or None. Raises TracingNotInstalled."""
+    """Return the tracer that the `OTEL_*` variables configure, or None if tracing is off.
+
+    Raise TracingNotInstalled if its packages are missing.
+    """
     kind = environment.get("OTEL_TRACES_EXPORTER", "otlp")
     if environment.get("OTEL_SDK_DISABLED", "").lower() == "true" or kind == "none":
         return None
@@ -108,7 +114,7 @@ def tracer_from_environment(service: str, environment: Mapping[str, str] = os.en
 
 
 def _context(header: str | bytes | None) -> Any:
-    """The span context in a `traceparent` header; None if the header is invalid."""
+    """Return the span context in a `traceparent` header, or None if the header is invalid."""
     from opentelemetry.trace import SpanContext, TraceFlags
 
     text = header.decode("ascii", "replace") if isinstance(header, bytes) else header or ""

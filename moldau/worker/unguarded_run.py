@@ -1,7 +1,8 @@
-"""What `app.run()` does when a command imports a module that calls it without a `__main__` guard.
+"""Handles a user's module that calls `app.run()` without a `__main__` guard, when a command imports it.
 
-If the module does nothing after the call, it is skipped. Later code may close what the program needs, or call it again
-in a loop. Then only `moldau streams run` lets the call run the program, and other commands stop with an error.
+If the call is the module's last action, it is skipped. Otherwise skipping is unsafe, because later code may close
+resources or call `run` in a loop. In that case, `moldau streams run` lets the call run the program, and other commands
+stop with an error.
 """
 
 from __future__ import annotations
@@ -25,14 +26,14 @@ _WITHOUT_EFFECT = frozenset(("POP_TOP", "LOAD_CONST", "NOP", "EXTENDED_ARG"))
 
 @dataclass(slots=True)
 class UserImport:
-    """`http`: that argument of a call that was skipped."""
+    """The state of an import of a user's module. `http` keeps the `http` argument of a skipped `run()` call."""
 
     may_run: bool
     http: str | None = None
 
 
 class _RunRejected(BaseException):
-    """Passes the user's `except Exception`, which may retry forever."""
+    """Aborts the import. It is a BaseException, so that a user's retry loop cannot catch it with `except Exception`."""
 
 
 _current: ContextVar[UserImport | None] = ContextVar("user_import", default=None)
@@ -40,7 +41,11 @@ _current: ContextVar[UserImport | None] = ContextVar("user_import", default=None
 
 @contextmanager
 def importing_user_code(*, may_run: bool = False) -> Iterator[UserImport]:
-    """Mark a command's import of a user's module. The outermost block decides. Raises ConfigError."""
+    """Mark the block as a command's import of a user's module, so that unguarded `run()` calls are noticed.
+
+    A call that cannot be skipped raises ConfigError, unless `may_run` is set. In nested blocks, the outermost setting
+    applies.
+    """
     current = _current.get() or UserImport(may_run)
     token = _current.set(current)
     try:
@@ -68,7 +73,7 @@ def skips_run(caller: FrameType, http: str | None) -> bool:
 
 
 def _ends_module(frame: FrameType | None) -> bool:
-    """Whether each frame up to the module's only returns after its current call."""
+    """Return whether the current call is the last thing that this frame and its callers in the module do."""
     while frame is not None:
         later = [step.opname for step in dis.get_instructions(frame.f_code) if step.offset > frame.f_lasti]
         if next(dropwhile(_WITHOUT_EFFECT.__contains__, later), "") not in ("RETURN_VALUE", "RETURN_CONST"):

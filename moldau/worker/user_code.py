@@ -1,4 +1,4 @@
-"""Calls into users' code (a connector, a stream program, a projection): what is rejected, and how errors are shown."""
+"""Describes exceptions from users' code, and rejects async functions where synchronous ones are required."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from typing import NamedTuple, TypeVar
 T = TypeVar("T")
 
 _PACKAGE_DIR = str(Path(__file__).parents[1])
-# Moldau calls these itself, so a frame of theirs does not mean that a user's function ran.
+# Moldau calls these libraries itself, so their frames do not show that a user's function ran.
 _LIBRARIES = frozenset(("polars", "numpy", "numba", "msgspec", "pydantic", "pydantic_core", "fastavro", "google"))
 _STDLIB_DIR = str(Path(traceback.__file__).parent)
 _CAUSES_MAX = 10
@@ -20,7 +20,7 @@ _POLARS_CONTEXT = "\n\nThis error occurred in the following expression"
 
 
 class UserFailure(NamedTuple):
-    """An exception that came out of a user's function. `frames`: file, line and function, the innermost last."""
+    """An exception from a user's function. `frames` holds `(file, line, function)` tuples, innermost last."""
 
     error: BaseException
     frames: list[tuple[str, int, str]]
@@ -36,7 +36,7 @@ class UserFailure(NamedTuple):
 
 
 def user_failure(error: BaseException | None) -> UserFailure | None:
-    """Return `error`, or the cause that Moldau has wrapped in it, if a user's function raised that."""
+    """Return the first exception in `error`'s chain of causes that came from user code, or None."""
     for _ in range(_CAUSES_MAX):
         if error is None:
             break
@@ -47,7 +47,10 @@ def user_failure(error: BaseException | None) -> UserFailure | None:
 
 
 def _user_frames(error: BaseException) -> list[tuple[str, int, str]]:
-    """Without those of libraries. The user's own package may be installed too: it is the one that Moldau called."""
+    """Return the frames of a traceback that belong to the user's code.
+
+    The first package that Moldau called counts as the user's, even if it is installed like a library.
+    """
     frames: list[tuple[str, int, str]] = []
     own_package = None
     for frame, line in traceback.walk_tb(error.__traceback__):
@@ -64,7 +67,7 @@ def _user_frames(error: BaseException) -> list[tuple[str, int, str]]:
 
 
 def error_text(error: BaseException) -> str:
-    """Return `str(error)`, also for an exception whose `__str__` fails. Omits the plan that polars appends."""
+    """Return `str(error)` without the query plan that polars appends, or a placeholder if `__str__` fails."""
     try:
         return str(error).partition(_POLARS_CONTEXT)[0]
     except Exception:  # noqa: BLE001 - it is a user's method
@@ -83,7 +86,7 @@ def describe_failure(error: BaseException) -> str:
 
 
 def describe_user_error(error: BaseException) -> str:
-    """`FILE, line N: ValueError: message`, for the innermost frame outside Moldau and Python's import system."""
+    """Format an error as `FILE, line N: ValueError: message`, for the innermost frame outside Moldau."""
     place = ""
     if isinstance(error, SyntaxError) and error.filename:
         place = f"{error.filename}, line {error.lineno}: "
@@ -97,7 +100,7 @@ def describe_user_error(error: BaseException) -> str:
 
 
 def sync_result(result: T, role: str) -> T:
-    """Return `result`. Raises TypeError if it is a coroutine or async generator, which would never run."""
+    """Return `result`. Raise TypeError if it is a coroutine or async generator, which would never run."""
     if isinstance(result, CoroutineType | AsyncGeneratorType):
         if isinstance(result, CoroutineType):
             result.close()
@@ -106,7 +109,7 @@ def sync_result(result: T, role: str) -> T:
 
 
 def require_sync(function: object, role: str) -> None:
-    """Raises TypeError for an `async def`, also in a partial or as `__call__`."""
-    for each in (function, type(function).__call__):
-        if inspect.iscoroutinefunction(each) or inspect.isasyncgenfunction(each):
+    """Raise TypeError if a function, partial or callable object is async."""
+    for target in (function, type(function).__call__):
+        if inspect.iscoroutinefunction(target) or inspect.isasyncgenfunction(target):
             raise TypeError(f"{role} is an `async def`, which would never be awaited: use a plain function")

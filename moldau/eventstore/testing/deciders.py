@@ -1,4 +1,4 @@
-"""Scenarios for deciders: past events, a command, and its events or its error."""
+"""Given/when/then test scenarios for deciders, which check the events or the error that a command leads to."""
 
 from __future__ import annotations
 
@@ -137,8 +137,8 @@ class Decision(Generic[C, S]):
         error = self._error
         if not isinstance(error, kind) or not re.search(match or "", str(error)):
             wanted = kind.__name__ + ("" if match is None else f" matching {match!r}")
-            found = listed("decided", self._events) if error is None else f"raised {error!r}"
-            raise AssertionError(f"expected {wanted}, but the command {found}\n{self._story}") from error
+            outcome = listed("decided", self._events) if error is None else f"raised {error!r}"
+            raise AssertionError(f"expected {wanted}, but the command {outcome}\n{self._story}") from error
         self._error_expected = True
         return self
 

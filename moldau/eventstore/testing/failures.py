@@ -1,4 +1,4 @@
-"""The assertion errors of scenarios."""
+"""Compares values in test scenarios, and formats the assertion errors."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ __tracebackhide__ = True  # pytest shows the test's line instead
 
 
 def require_equal(what: str, expected: Sequence[Any], actual: Sequence[Any], story: str) -> None:
-    """Raises AssertionError with one line for each item. Equal tuples of different classes differ too."""
-    if [(type(each), each) for each in expected] == [(type(each), each) for each in actual]:
+    """Raise AssertionError with a diff if two sequences differ in their items' values or classes."""
+    if [(type(item), item) for item in expected] == [(type(item), item) for item in actual]:
         return
-    wanted, found = list(map(repr, expected)), list(map(repr, actual))
+    wanted, got = list(map(repr, expected)), list(map(repr, actual))
     lines = []
-    for change, start, end, found_start, found_end in SequenceMatcher(None, wanted, found, False).get_opcodes():
+    for change, start, end, got_start, got_end in SequenceMatcher(None, wanted, got, False).get_opcodes():
         lines += [("  " if change == "equal" else "- ") + line for line in wanted[start:end]]
-        lines += ["+ " + line for line in found[found_start:found_end] if change != "equal"]
-    if wanted == found:
+        lines += ["+ " + line for line in got[got_start:got_end] if change != "equal"]
+    if wanted == got:
         lines.append("They print alike, but are not equal: compare their classes and their __eq__.")
     raise AssertionError("\n".join([f"unexpected {what} (- expected, + actual):", *lines, story]))
 

@@ -1,4 +1,4 @@
-"""Scenarios for process managers: events, passing time and rejections, and the commands that they lead to."""
+"""Given/when/then test scenarios for process managers, with simulated events, time and rejections."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from moldau.eventstore.writing.arguments import text_of
 __tracebackhide__ = True
 
 START = datetime(2030, 1, 1, tzinfo=UTC)
-TIMEOUTS_MAX = 100_000  # in one `when_time_passes`, which ends a timeout that sets itself again for the same moment
+TIMEOUTS_MAX = 100_000  # per `when_time_passes`; stops a timeout that keeps setting itself for the same moment
 
 S = TypeVar("S")
 
@@ -39,7 +39,7 @@ class ProcessScenario(Generic[S]):
             raise ValueError("now needs a time zone, such as datetime.UTC")
         self.now = now or START
         self._manager = manager
-        self._processes: dict[str, Process[S]] = {}  # the one that ran last is last
+        self._processes: dict[str, Process[S]] = {}  # the most recently run process comes last
         self._versions = Counter[str]()
         self._story = [listed("given", events)]
         self._sent: list[tuple[Process[S], Sent]] = []
@@ -82,7 +82,9 @@ class ProcessScenario(Generic[S]):
         self._begin(f"when {duration} passes")
         end = self.now + duration
         for _ in range(TIMEOUTS_MAX):
-            waiting = [(at, id, name) for id, each in self._processes.items() for name, at in each.timeouts.items()]
+            waiting = [
+                (at, id, name) for id, process in self._processes.items() for name, at in process.timeouts.items()
+            ]
             if not waiting or min(waiting)[0] > end:
                 self.now = end
                 return self
@@ -123,8 +125,8 @@ class ProcessScenario(Generic[S]):
         Raises:
             AssertionError: The commands differ.
         """
-        expected = [InStream(name, (each,)) if name else each for name, each in with_streams(commands, "")]
-        bare = {at for at, each in enumerate(expected) if not isinstance(each, InStream)}
+        expected = [InStream(name, (command,)) if name else command for name, command in with_streams(commands, "")]
+        bare = {at for at, command in enumerate(expected) if not isinstance(command, InStream)}
         actual = [
             sent.command if at in bare else InStream(sent.stream, (sent.command,))
             for at, sent in enumerate(self.commands)

@@ -1,4 +1,4 @@
-"""Scenarios for projections: events, and the rows that they lead to. The real runner fills a temporary SQLite file."""
+"""Given/when/then test scenarios for projections. The real runner fills a temporary SQLite database."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ __tracebackhide__ = True
 
 
 class _NoEvent(msgspec.Struct):
-    """A store needs at least one event type."""
+    """A placeholder for scenarios without events, because a store needs at least one event type."""
 
 
 class ProjectionScenario:
@@ -89,6 +89,7 @@ class ProjectionScenario:
 
     @cached_property
     def _tables(self) -> dict[Table, list[dict[str, Any]]]:
+        """The rows of each table after the projection has applied all events."""
         import sqlalchemy
 
         with tempfile.TemporaryDirectory(prefix="moldau-scenario-") as directory:
@@ -104,12 +105,13 @@ class ProjectionScenario:
                 }
 
     def _project(self, directory: Path) -> None:
+        """Append the scenario's events to an in-memory store, and project them into a SQLite file in `directory`."""
         events, view = with_streams(self._events), f"sqlite:///{directory}/view.db"
         kinds = dict.fromkeys([*self._projection._handlers.by_type, *(type(event) for _, event in events)])
         used = {type(event) for _, event in events}
         # A handler's base class need not be a type that can be stored.
-        own = [kind for kind in kinds if kind not in (Forgotten, Deleted) and kind in used] or [_NoEvent]
-        types = {tag_of(kind) or f"{kind.__name__}-{n}": kind for n, kind in enumerate(own)}
+        classes = [kind for kind in kinds if kind not in (Forgotten, Deleted) and kind in used] or [_NoEvent]
+        types = {tag_of(kind) or f"{kind.__name__}-{n}": kind for n, kind in enumerate(classes)}
         private = Forgotten in kinds or EventCodec(types, {}).personal_types
         keys = f"sqlite:///{directory}/keys.db" if private else None
         with SyncStore("scenario", types, keys=keys, log=MemoryLog()) as store:

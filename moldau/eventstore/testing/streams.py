@@ -40,5 +40,6 @@ def stream(name: str | UUID, *items: Any) -> InStream:
 
 
 def with_streams(items: Iterable[Any], default: str = DEFAULT_STREAM) -> list[tuple[str, Any]]:
-    groups = (each if isinstance(each, InStream) else InStream(default, (each,)) for each in items)
+    """Return a `(stream name, item)` pair for each item. Items outside `stream(...)` get the default name."""
+    groups = (item if isinstance(item, InStream) else InStream(default, (item,)) for item in items)
     return [(group.name, item) for group in groups for item in group.items]

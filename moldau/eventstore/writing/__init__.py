@@ -1,1 +1,1 @@
-"""Appends, commands and transactions: ids, conflicts and retries."""
+"""Writes events through appends, commands and transactions, and handles ids, conflicts and retries."""

@@ -31,7 +31,7 @@ def writable_stream(name: object) -> str:
 
 
 def checked_id(id: object) -> str:
-    """The id as it is stored; empty for None."""
+    """Validate a write's id and return its stored form: "" for None, or a hash if the id is too long."""
     if id is None:
         return ""
     text = text_of(id, "id")

@@ -1,16 +1,8 @@
-"""A deletion appends a permanent marker, and up to 54 kB of checksums of the stream's events.
+"""Deletes a stream by appending a permanent marker, and an entry in the partition's list of deleted streams.
 
-- Writes to the stream raise `StreamDeleted`, even with a repeated id.
-- Readers of all events skip the stream's events that they have not fetched yet. They get one `Deleted` event, whose
-  version is 999999999999999999. `Projection.wait_for` accepts the result of `delete`.
-- A lagging reader holds the names of the deletions ahead of it in memory. On Apache Kafka, it finds them by fetching
-  the rest of the partition once more.
-- The stream's name and the names of its event types stay in the topic. Its snapshots expire after 14 days.
-- On a tiered topic, the cleaner removes only local copies. Uploaded events are hidden from event stores, but stay in
-  the bucket, and plain Kafka consumers get them. Uploads wait only for deletions from before the topic was tiered.
-  `delete` logs a warning, and its result has `removes_events=False`. To erase personal data there, mark it as
-  `Personal` and use `forget`.
-- Upgrade all brokers and programs to 0.4 first. Older replicas keep the events, and older programs still see them.
+The marker names the stream's event types, so that a view can tell whether it is affected. The entry holds up to 54 kB
+of checksums of the stream's events, so that readers can verify their positions after the log cleaner has removed those
+events.
 """
 
 from __future__ import annotations
@@ -30,7 +22,7 @@ from moldau.eventstore.writing.retries import ConflictRetries
 
 
 class _Summary:
-    """What readers must know of a stream's events once these are gone."""
+    """Collects the types, first offset and checksums of a stream's events, which readers need after its deletion."""
 
     def __init__(self, history: int) -> None:
         self.history = history
@@ -40,7 +32,7 @@ class _Summary:
         self.anchors: deque[Anchor] = deque(maxlen=DIGESTS_MAX)
 
     def add(self, page: StreamPage) -> None:
-        if self.version < (page.events[0].version - 1 if page.events else page.version):  # the others are trimmed
+        if self.version < (page.events[0].version - 1 if page.events else page.version):  # earlier events were trimmed
             self.types.add("")
             self.first_offset = 0
         self.version = page.events[-1].version if page.events else page.version
@@ -53,7 +45,10 @@ class _Summary:
 async def delete_stream(
     log: EventLog, stream: str, expected: int | None, *, metadata: bytes = b"", conflict_timeout_s: float = 30.0
 ) -> int:
-    """Return an offset after the marker, also if the stream was deleted before. Raises Conflict."""
+    """Delete a stream, and return an offset after its deletion marker. Repeating the call changes nothing.
+
+    Raise Conflict if the stream is not at the `expected` version.
+    """
     partition, retries, summary = log.partition_of(stream), ConflictRetries(conflict_timeout_s), _Summary(log.history)
     listed = StreamQuery(list_name(partition), limit=0)
     while True:

@@ -1,7 +1,7 @@
-"""An import keeps the events' ids, metadata and times, and their order within a partition.
+"""Imports events from another store, keeping their ids, metadata, times, and order within a partition.
 
-An import can be repeated and continued. It encrypts personal fields. Plain Kafka consumers also see a random
-`moldau.import` in the metadata.
+An import can be repeated or continued: events that are already stored are compared and skipped. Each event gets a
+random `moldau.import` value in its metadata, so that readers can tell when a lost event was imported again.
 """
 
 from __future__ import annotations
@@ -56,9 +56,9 @@ class Imported(NamedTuple):
     """The result of `Store.import_history`, as numbers of events.
 
     Attributes:
-        written: Those that this call has stored.
-        existing: Those that were stored before.
-        deleted: Those that were left out, because their stream was deleted here.
+        written: The events that this call has stored.
+        existing: The events that were stored before.
+        deleted: The events that were left out, because their stream was deleted here.
     """
 
     written: int = 0
@@ -73,7 +73,7 @@ class _Encoded(EncodedEvent, DatedEvent):
 
 
 class ImportRun:
-    """One call of `import_history`."""
+    """Imports the events of one `import_history` call chunk by chunk, and counts them."""
 
     def __init__(self) -> None:
         self.counts = Imported()
@@ -107,6 +107,7 @@ async def _encode_by_partition(parts: StoreParts, chunk: Sequence[PastEvent]) ->
 
 
 async def _encode(parts: StoreParts, past: PastEvent) -> _Encoded:
+    """Validate an event for import, and encode it with its original version, time and id."""
     if not isinstance(past, PastEvent):
         raise TypeError(f"import_history takes PastEvent objects, not {type(past).__name__}")
     stream, id = writable_stream(past.stream), text_of(past.id, "id")
@@ -139,15 +140,16 @@ def _members(metadata: bytes) -> dict[str, msgspec.Raw]:
 def _batches(events: Sequence[_Encoded]) -> Iterator[Sequence[_Encoded]]:
     start = size = 0
     for index, event in enumerate(events):
-        own = len(event.stream) + len(event.data) + len(event.metadata)
-        if size and size + own > _BATCH_BYTES:
+        length = len(event.stream) + len(event.data) + len(event.metadata)
+        if size and size + length > _BATCH_BYTES:
             yield events[start:index]
             start, size = index, 0
-        size += own
+        size += length
     yield events[start:]
 
 
 async def _write(parts: StoreParts, partition: int, events: Sequence[_Encoded], retries: ConflictRetries) -> Imported:
+    """Commit the imported events that are new, verify the ones that already exist, and return the counts."""
     log, streams = parts.log, list({event.stream for event in events})
     while True:
         heads = await log.read_streams([StreamQuery(stream, limit=0) for stream in streams])
@@ -181,6 +183,7 @@ def _require_consecutive(events: Sequence[_Encoded], stored: Mapping[str, int]) 
 
 
 async def _require_stored(parts: StoreParts, events: Sequence[_Encoded]) -> None:
+    """Raise StoreError if the stored events at these versions differ from the imported events."""
     queries = [StreamQuery(event.stream, event.version - 1, event.version) for event in events]
     for event, page in zip(events, await parts.log.read_streams(queries) if queries else (), strict=True):
         if not page.events or not await _is_same(parts, event, page.events[0]):
@@ -191,7 +194,10 @@ async def _require_stored(parts: StoreParts, events: Sequence[_Encoded]) -> None
 
 
 async def _is_same(parts: StoreParts, event: _Encoded, stored: StoredEvent) -> bool:
-    """Encrypted values and sets are not stored as the same bytes each time."""
+    """Return whether a stored event equals an imported one.
+
+    If the bytes differ, the decoded events are compared, because encrypted values and sets vary in their encoding.
+    """
     if (stored.id, stored.time_ms, _members(stored.metadata)) != (event.id, event.time_ms, _members(event.metadata)):
         return False
     if stored.data == event.data or isinstance(event.decoded, SubjectForgotten):

@@ -13,7 +13,7 @@ RECEIPT_TYPE = "moldau.receipt"
 
 
 class Receipt(msgspec.Struct, tag=RECEIPT_TYPE):
-    """The versions of the streams afterwards."""
+    """The record that proves a commit, with the versions that its streams had afterwards."""
 
     versions: dict[str, int]
 
@@ -26,7 +26,7 @@ def receipt_write(name: str, versions: Mapping[str, int]) -> StreamWrite:
 
 
 def versions_in(receipt: StreamPage) -> dict[str, int]:
-    """Raises EventsDeleted if only the receipt's version is left."""
+    """Return the stream versions in a receipt. Raise EventsDeleted if its record was deleted from the topic."""
     if not receipt.events:
         raise EventsDeleted("this id has taken effect before, but its result was deleted from the topic")
     return _DECODER.decode(receipt.events[0].data).versions

@@ -24,7 +24,7 @@ class ConflictRetries:
         self._deadline = 0.0
 
     async def pause(self, conflict: Conflict) -> None:
-        """Wait before the next attempt; the first retry is immediate. Raises `conflict` when the time is up."""
+        """Wait before the next attempt, or raise `conflict` if the time is up. The first retry is immediate."""
         now = time.monotonic()
         self._conflicts += 1
         if self._conflicts == 1:

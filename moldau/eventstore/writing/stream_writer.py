@@ -1,4 +1,4 @@
-"""`append` and `handle` write one record batch to one stream.
+"""Implements `append` and `handle`, each of which writes one record batch to one stream.
 
 A store runs the commands for the same stream one at a time. New events pass through `evolve` before they are stored.
 After a conflict, `handle` retries with backoff for `conflict_timeout` seconds.
@@ -33,7 +33,10 @@ T = TypeVar("T")
 
 @dataclass(eq=False)
 class StreamWriter:
-    """The methods are those of `Store`, with checked arguments. An empty `id` means that the caller gave none."""
+    """Appends events and handles commands for single streams.
+
+    `Store` has already validated the arguments. An empty `id` means that the caller gave none.
+    """
 
     parts: StoreParts
     loader: StateLoader
@@ -50,16 +53,20 @@ class StreamWriter:
     async def _look_up_and_append(
         self, stream: str, events: Sequence[EncodedEvent], expected: int | None, id: str
     ) -> Appended:
-        own = id or new_id()
+        """Append events, or return the earlier result if the stream already has an append with this `id`.
+
+        Without `expected`, use the stream's current version, and retry after conflicts.
+        """
+        write_id = id or new_id()
         if expected is not None:
-            # A restarted caller reads the version first, and so expects the one that this very append produced.
+            # A restarted caller may expect the version that its own first attempt produced, so check the id first.
             history = self.parts.log.history
-            found = (await self._head(stream, id)).found
-            if found is None and history != self.parts.log.history:
+            earlier = (await self._head(stream, id)).found
+            if earlier is None and history != self.parts.log.history:
                 raise HistoryChanged(stream, expected)
-            if found is not None:
-                return self._earlier(stream, found, id)
-            return await self._append(stream, events, expected, own)
+            if earlier is not None:
+                return self._earlier(stream, earlier, id)
+            return await self._append(stream, events, expected, write_id)
         retries = ConflictRetries(self.conflict_timeout_s)
         async with self.queues.take(stream):
             while True:
@@ -67,15 +74,15 @@ class StreamWriter:
                 if head.found is not None:
                     return self._earlier(stream, head.found, id)
                 try:
-                    return await self._append(stream, events, head.version, own)
+                    return await self._append(stream, events, head.version, write_id)
                 except Conflict as conflict:
                     await retries.pause(conflict)
 
     async def handle(self, decider: Decider[Any, Any], stream: str, command: Any, id: str, metadata: bytes) -> Appended:
-        own, retries = id or new_id(), ConflictRetries(self.conflict_timeout_s)
+        write_id, retries = id or new_id(), ConflictRetries(self.conflict_timeout_s)
         async with self.queues.take(stream):
             while True:
-                outcome = await self._try_command(decider, stream, command, id, own, metadata)
+                outcome = await self._try_command(decider, stream, command, id, write_id, metadata)
                 if not isinstance(outcome, Conflict):
                     return outcome
                 await retries.pause(outcome)
@@ -83,7 +90,10 @@ class StreamWriter:
     async def _try_command(
         self, decider: Decider[Any, Any], stream: str, command: Any, id: str, own: str, metadata: bytes
     ) -> Appended | Conflict:
-        """A conflict is returned, so that one that `decide` raises is not retried."""
+        """Make one attempt at a command: load the state, decide, and append the events.
+
+        A write conflict is returned instead of raised, so that a Conflict from `decide` itself is not retried.
+        """
         parts = self.parts
         receipt = [StreamQuery(receipt_name(parts.log.partition_of(stream), id, stream), limit=1)] if id else []
         loaded = await self.loader.load(decider, stream, id=id, others=receipt, rebuilds=1)
@@ -100,7 +110,8 @@ class StreamWriter:
             appended = await self._append(stream, events, loaded.version, own)
         except Conflict as conflict:
             return conflict
-        # With a caller's id, the stored events may be those of another attempt. Personal fields may read as masks.
+        # Do not cache a state that may differ from a load: with an id, another attempt's events may be stored, and
+        # personal fields may be masked.
         if not id and parts.privacy is None:
             self.loader.remember(decider, stream, state, appended.version, loaded)
         self.loader.snapshots.reached(decider, stream, appended.version)
@@ -109,7 +120,10 @@ class StreamWriter:
     async def _without_events(
         self, stream: str, loaded: LoadedState, receipt: Sequence[StreamQuery], id: str
     ) -> Appended:
-        """Remember the id, so that a repeated command is not decided on a later state."""
+        """Return the result of a command that produced no events.
+
+        If it has an id, write a receipt, so that a repeat is not decided again on a later state.
+        """
         parts, end = self.parts, loaded.page.end_offset
         if receipt and self.writes_receipts:
             versions = {stream: loaded.version}
@@ -117,6 +131,7 @@ class StreamWriter:
         return Appended(loaded.version, parts.position_after(stream, end))
 
     async def _append(self, stream: str, events: Sequence[EncodedEvent], expected: int, id: str) -> Appended:
+        """Append events at version `expected`. After a conflict, check whether this append has already succeeded."""
         parts = self.parts
         try:
             if parts.tracer is None:
@@ -125,10 +140,10 @@ class StreamWriter:
                 offset = await traced(parts, lambda trace: parts.log.append(stream, events, expected, id, trace))
         except Conflict as conflict:
             # This append may have succeeded with its response lost, and another writer appended since.
-            found = (await self._head(stream, id)).found if conflict.actual >= expected else None
-            if found is None:
+            earlier = (await self._head(stream, id)).found if conflict.actual >= expected else None
+            if earlier is None:
                 raise
-            return self._earlier(stream, found, id)
+            return self._earlier(stream, earlier, id)
         return Appended(expected + len(events), parts.position_after(stream, offset + len(events)).of_write(id))
 
     async def _head(self, stream: str, id: str) -> StreamPage:
@@ -137,8 +152,9 @@ class StreamWriter:
             raise StreamDeleted(stream) from None
         return head
 
-    def _earlier(self, stream: str, found: IdMatch, id: str) -> Appended:
-        return Appended(found.version, self.parts.position_after(stream, found.offset + 1).of_write(id))
+    def _earlier(self, stream: str, match: IdMatch, id: str) -> Appended:
+        """Return the result of an earlier append with the same id."""
+        return Appended(match.version, self.parts.position_after(stream, match.offset + 1).of_write(id))
 
 
 async def decide(
@@ -150,7 +166,10 @@ async def decide(
     rebuild: Callable[[], Any],
     metadata: bytes,
 ) -> tuple[list[EncodedEvent], Any]:
-    """The events of a command, and the state after them if there are any."""
+    """Decide a command, and return its encoded events and the state after them.
+
+    `rebuild` must return the state as it was loaded.
+    """
     result = sync_result(decider.decide(command, state), "a decider's decide")
     if result is None or type(result) in parts.codec.names:  # a pydantic model would iterate over its fields
         raise TypeError(f"decide must return a list of events, not {type(result).__name__}; [] changes nothing")
@@ -158,7 +177,7 @@ async def decide(
     if not decided:
         return [], state
     events, read_back = await parts.encode(stream, decided, metadata)
-    # `decide` may have changed a mutable state, so the events are tried on the one that a load would give.
+    # `decide` may have changed a mutable state, so apply the events to a fresh copy.
     state = rebuild()
     try:
         return events, evolve(decider, state, read_back)

@@ -1,4 +1,4 @@
-"""What the function of `Store.atomically` works with: it collects reads and writes, and stores nothing itself."""
+"""Defines `Transaction`, which collects the reads and writes of `Store.atomically` until the commit."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ class Transaction:
         self._cache = cache
         self._may_guess = may_guess
         self._guessed: list[str] = []
-        self._oldest_guesses: dict[int, Guess] = {}  # by partition: its receipt is the first to be deleted
+        self._oldest_guesses: dict[int, Guess] = {}  # by partition; retention deletes the oldest receipt first
         self._reads = 0
         self._ended = False
 
@@ -146,6 +146,10 @@ class Transaction:
             return self._add(touched, encoded)
 
     def _end(self) -> Mapping[str, TouchedStream]:
+        """Close the transaction, and return the streams that its commit must write or check.
+
+        They include the receipts on which any cached states depend.
+        """
         self._ended = True
         touched = dict(self._touched)
         for guess in self._oldest_guesses.values():
@@ -169,7 +173,7 @@ class Transaction:
         return touched.version + len(touched.events)
 
     async def _state(self, decider: Decider[Any, S], stream: str) -> tuple[TouchedStream, S, Callable[[], S]]:
-        """The state with the transaction's events, and a function that builds it again."""
+        """Return a stream's entry, its state including this transaction's events, and a function that rebuilds it."""
         touched = self._touched.get(stream)
         if touched is None and self._may_guess:
             if stream in self._cache.committing:
@@ -191,7 +195,7 @@ class Transaction:
             if not touched.events:
                 return touched, loaded.state, loaded.rebuild
         _, stored_state = touched.rebuilds[id(decider)]
-        own = await self._parts.reveal(
+        pending = await self._parts.reveal(
             [
                 StoredEvent(stream, version, -1, -1, 0, type, "", data)
                 for version, (type, data, _) in enumerate(touched.events, touched.version + 1)
@@ -200,6 +204,6 @@ class Transaction:
 
         def rebuild() -> S:
             state: S = stored_state()
-            return evolve(decider, state, self._parts.codec.decode_many(own))
+            return evolve(decider, state, self._parts.codec.decode_many(pending))
 
         return touched, rebuild(), rebuild

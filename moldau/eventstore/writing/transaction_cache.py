@@ -1,4 +1,4 @@
-"""What a store's transactions know of each other, which saves a busy store most of its reads.
+"""Caches the states that transactions leave behind, which saves a busy store most of its reads.
 
 A commit checks every stream anyway, so a transaction may start from the state that an earlier one left, without asking
 the broker. If that guess is stale, the commit fails and the function runs again on loaded states.
@@ -13,17 +13,18 @@ from typing import Any, NamedTuple
 from moldau.eventstore.decider import Decider
 from moldau.eventstore.states.state_cache import MAX_STATES, is_cacheable
 
-BUSY = 8  # running transactions. Below that, requests cost little, and a function is never run on a guess.
+BUSY = 8  # guesses are used only with this many running transactions; with fewer, reads are cheap
 
-# Guesses are used while the credit is positive, which it stays while at most one in five is stale.
+# Guesses are used while the credit is positive. It stays positive if at most one guess in five is stale.
 _CREDIT_MAX, _STALE_COST = 32, 4
 _WAITS_MAX = 3
 
 
 class Guess(NamedTuple):
-    """A state at `version`, written in one batch with `receipt`, which ends at offset `end` of `partition`.
+    """A stream's state after an earlier transaction, which is probably still current.
 
-    A trimmed stream can start again and reach the same version. Then the receipt is gone too, so it is also checked.
+    That transaction wrote `receipt` in the same batch, ending at the offset `end` of `partition`. A commit checks the
+    receipt as well as `version`, because a trimmed stream can start again and reach the same version.
     """
 
     decider: Decider[Any, Any]
@@ -43,8 +44,9 @@ class TransactionCache:
         self.committing: dict[str, asyncio.Event | None] = {}  # streams being written; an event if somebody waits
 
     def guess(self, decider: Decider[Any, Any], stream: str, history: int) -> Guess | None:
-        found = self._guesses.get(stream)
-        return found if found and found.history == history and found.decider is decider and self._credit > 0 else None
+        """Return a stream's cached state, or None if there is none or too many recent guesses were stale."""
+        guess = self._guesses.get(stream)
+        return guess if guess and guess.history == history and guess.decider is decider and self._credit > 0 else None
 
     def remember(self, stream: str, guess: Guess) -> None:
         self._guesses.pop(stream, None)
@@ -54,11 +56,11 @@ class TransactionCache:
                 del self._guesses[next(iter(self._guesses))]
 
     def saw(self, stream: str, version: int) -> None:
-        """The stream was at this version: judge its guess, whether or not it was used."""
-        found = self._guesses.get(stream)
-        if found is not None and found.version == version:
+        """Compare a stream's cached state with its actual version, and adjust how much the cache is trusted."""
+        guess = self._guesses.get(stream)
+        if guess is not None and guess.version == version:
             self._credit = min(self._credit + 1, _CREDIT_MAX)
-        elif found is not None and found.version < version:
+        elif guess is not None and guess.version < version:
             del self._guesses[stream]
             self._credit = max(self._credit - _STALE_COST, -_CREDIT_MAX)
 
@@ -75,7 +77,7 @@ class TransactionCache:
                 ended.set()
 
     async def settled(self, stream: str) -> None:
-        """Wait, a few times at most, for this store's commits to a stream: what is read before would conflict."""
+        """Wait for this store's running commits to a stream, at most a few times. An earlier read would conflict."""
         for _ in range(_WAITS_MAX):
             if stream not in self.committing:
                 return

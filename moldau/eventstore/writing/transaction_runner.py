@@ -1,23 +1,10 @@
-"""`Store.atomically` runs its function until the transaction commits.
+"""Runs the function of `Store.atomically` until its transaction commits.
 
-Only the last run counts. Earlier runs may see stale states, or a mix of old and new states.
+Transactions are optimistic. Only the last run counts, and earlier runs may see stale or inconsistent states. The
+function's exception reaches the caller only if the states that it saw were all current at one moment.
 
-| Outcome | Meaning |
-|---|---|
-| A result | The transaction is committed, and as durable as any append. |
-| The function's exception | Nothing was appended. The states that it saw were current at one moment. |
-| `Conflict` | Nothing was appended. A lost response is never reported as a conflict. |
-| `Unreachable`, a retriable `KafkaError`, cancellation | The outcome is unknown. Call again with the same id. |
-| `StoreError` "still open" or "still not replicated" | A stream stayed unreadable. Call again with the same id. |
-
-Cancelling the task or closing the store does not undo a commit that has begun. On Moldau, closing waits for commits
-across partitions. With brokers before 0.3, `atomically` raises a `StoreError` that asks for an upgrade.
-
-Implementation:
-Runs the function of `Store.atomically` until its transaction commits.
-
-Transactions are optimistic. The receipt in each commit makes its outcome findable after a lost response, and lets only
-one of several runs with the same id commit.
+Each commit includes a receipt record. The receipt shows the outcome after a lost response, and lets only one of several
+runs with the same id commit.
 """
 
 from __future__ import annotations
@@ -52,14 +39,17 @@ _RUNNING: ContextVar[Transaction | None] = ContextVar("moldau_transaction", defa
 
 
 def require_no_transaction(parts: StoreParts) -> None:
-    """A direct write would not be part of the transaction, and would be repeated with its function."""
+    """Raise RuntimeError if the caller is inside the function of `Store.atomically`.
+
+    A direct write there would not be part of the transaction, and would be repeated with each retry.
+    """
     running = _RUNNING.get()
     if running is not None and running._parts is parts and not running._ended:
         raise RuntimeError("the store was written to inside `atomically`: use the methods of the transaction instead")
 
 
 class TransactionRun:
-    """One call of `Store.atomically`. An empty `id` means that the caller gave none."""
+    """Carries out one call of `Store.atomically`, with retries. An empty `id` means that the caller gave none."""
 
     def __init__(
         self, writer: StreamWriter, function: TransactionFunction, id: str, metadata: Mapping[str, Any] | None
@@ -86,9 +76,10 @@ class TransactionRun:
             self._cache.running -= 1
 
     async def _first_outcome(self) -> Committed | Conflict:
+        """Make the first attempt. A busy store tries cached states first, and loads them if they were stale."""
         if self._cache.running < BUSY:
             return await self._earlier() or await self._attempt()
-        # A known id is found when the commit conflicts. With personal fields, a cached state may have been forgotten.
+        # A repeated id shows up as a conflict at the commit. Cached states could hold forgotten personal values.
         outcome = await self._attempt(may_guess=self._parts.privacy is None)
         if isinstance(outcome, Conflict) and self._guessed:
             self._cache.saw(outcome.stream, outcome.actual)
@@ -100,7 +91,7 @@ class TransactionRun:
     async def _retry(self, outcome: Committed | Conflict, retries: ConflictRetries) -> Committed:
         while isinstance(outcome, Conflict):
             await retries.pause(outcome)
-            # Writers of this process now take turns on the contended streams. One order for all prevents deadlocks.
+            # Take turns with this process's other writers. Locking in sorted order prevents deadlocks.
             async with AsyncExitStack() as turns:
                 for stream in sorted(self._touched):
                     await turns.enter_async_context(self._writer.queues.take(stream))
@@ -108,7 +99,10 @@ class TransactionRun:
         return outcome
 
     async def _attempt(self, *, may_guess: bool = False) -> Committed | Conflict:
-        """A conflict is returned, so that one that the function raises is not retried."""
+        """Call the transaction's function once, and try to commit.
+
+        A write conflict is returned instead of raised, so that a Conflict from the function itself is not retried.
+        """
         try:
             value = await self._call_function(may_guess)
         except Unreachable:
@@ -119,7 +113,7 @@ class TransactionRun:
             if outcome is None:
                 raise
             return outcome
-        if self._receipt in self._touched:  # an earlier run with its id; a stream cannot be both checked and written
+        if self._receipt in self._touched:  # a cached state came from an earlier commit with this id
             return await self._earlier() or Conflict(self._receipt, 1, 0)
         writes = [StreamWrite(name, seen.version, seen.events) for name, seen in self._touched.items() if seen.events]
         if not writes and not self._caller_gave_id:
@@ -148,6 +142,7 @@ class TransactionRun:
             _RUNNING.reset(token)
 
     async def _commit(self, writes: list[StreamWrite], value: Any) -> Committed:
+        """Commit the writes with a receipt, checking the streams that were only read, and update the caches."""
         log = self._parts.log
         self._receipt = self._receipt or receipt_name(log.partition_of(writes[0].stream), self._id)
         checks = {name: seen.version for name, seen in self._touched.items() if not seen.events}
@@ -175,7 +170,7 @@ class TransactionRun:
         return Committed(versions, Position(offsets, log.identity).of_write(self._id), value)
 
     async def _earlier(self) -> Committed | None:
-        """The result in the receipt, if there is one."""
+        """Return the result of an earlier commit with this id, or None if there is no receipt."""
         if not self._receipt:
             return None
         log = self._parts.log
@@ -184,12 +179,12 @@ class TransactionRun:
             return None
         versions, offsets = versions_in(page), [0] * log.partitions
         last = await self._read([StreamQuery(stream, version - 1, limit=1) for stream, version in versions.items()])
-        for event in (event for each in (page, *last.values()) for event in each.events):
+        for event in (event for result in (page, *last.values()) for event in result.events):
             offsets[event.partition] = max(offsets[event.partition], event.offset + 1)
         return Committed(versions, Position(tuple(offsets), log.identity).of_write(self._id), None, repeated=True)
 
     async def _changed_stream(self) -> Conflict | None:
-        """A conflict, unless there was a moment at which all streams had the versions that the function saw."""
+        """Return a Conflict if the function may have seen an inconsistent mix of versions, or else None."""
         if not self._is_consistent:
             heads = await self._read([StreamQuery(stream, limit=0) for stream in self._touched])
             for stream, seen in self._touched.items():
@@ -198,12 +193,12 @@ class TransactionRun:
         return None
 
     async def _read(self, queries: Sequence[StreamQuery]) -> dict[str, StreamPage]:
-        """The pages by stream, for queries about any partitions."""
+        """Run stream queries for any partitions, and return the pages by stream name."""
         log, pages = self._parts.log, dict[str, StreamPage]()
         by_partition: dict[int, list[StreamQuery]] = {}
         for query in queries:
             by_partition.setdefault(log.partition_of(query.stream), []).append(query)
-        for own in by_partition.values():
-            for asked in batched(own, _QUERIES_AT_ONCE):
-                pages.update(zip((query.stream for query in asked), await log.read_streams(asked), strict=True))
+        for group in by_partition.values():
+            for batch in batched(group, _QUERIES_AT_ONCE):
+                pages.update(zip((query.stream for query in batch), await log.read_streams(batch), strict=True))
         return pages

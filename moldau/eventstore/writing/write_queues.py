@@ -1,4 +1,7 @@
-"""Queues a store's writers of one stream. Run together, n commands would conflict and be decided n * n / 2 times."""
+"""Makes a store's writers take turns on each stream.
+
+If n commands ran at once, their conflicts would cause about n * n / 2 calls of `decide`.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +27,10 @@ class WriteQueues:
 
     @asynccontextmanager
     async def take(self, stream: str) -> AsyncIterator[None]:
-        """Wait for the earlier writers. Raises Unreachable if one of them does, so that time-outs do not add up."""
+        """Wait for the stream's earlier writers, and hold its turn during the block.
+
+        If an earlier writer fails with Unreachable, the waiting writers fail too, so that timeouts do not add up.
+        """
         queue = self._queues.get(stream)
         if queue is None:
             queue = self._queues[stream] = _WriteQueue()

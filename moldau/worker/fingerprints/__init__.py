@@ -1,1 +1,1 @@
-"""Fingerprints of users' Python functions and types, with which stream programs and projections notice edits."""
+"""Computes fingerprints of users' functions and types, so that stream programs and projections can detect edits."""

@@ -1,18 +1,11 @@
-"""The fingerprint of a function covers its syntax tree, and your own helper functions and constants that it uses.
+"""Computes fingerprints of users' functions and types, which change only when their logic changes.
 
-That includes values that are read from the environment at import. Start once with `--rebuild-all` if one of these
-changes a result:
+A function's fingerprint covers its syntax tree, and the user's helper functions and constants that it uses. Library
+code, including Moldau's, counts only by its name. Values that can differ between runs are left out, such as clock
+readings, clients, and variables that change while the program runs.
 
-- installed packages, modules that are imported inside a function, and library objects such as clients and models;
-- data that is read while the program runs, and values from the clock, randomness or the host;
-- variables that a step, a callback or a thread can change.
-
-Implementation:
-
-Fingerprints of users' functions and types. They change with the logic, and with nothing else.
-
-They are stored with a program's state, so a change to the hashed text stops every program at its next upgrade. The
-user's code is described by its content; a library's, including Moldau's, only by its name. Does not import polars.
+Fingerprints are stored with a program's state, so any change to the hashed text would stop every program at its next
+upgrade. This module does not import polars.
 """
 
 from __future__ import annotations
@@ -87,7 +80,10 @@ def type_fingerprint(annotation: object) -> str:
 
 
 def _fingerprint(describe: Callable[[_Description], str], *, is_type: bool) -> str:
-    """Start again if the step turns out to call a function that was taken for setup code."""
+    """Build a description with `describe`, and return its hash.
+
+    Start again if the described code turns out to call a function that was assumed to run only at import.
+    """
     running: set[ast.AST] = set()
     while True:
         description = _Description(running, is_type=is_type)
@@ -98,7 +94,9 @@ def _fingerprint(describe: Callable[[_Description], str], *, is_type: bool) -> s
 
 
 class _Description:
-    """Functions, classes and objects may refer to each other, so each is described once and referred to by number.
+    """Builds the text that is hashed for a fingerprint.
+
+    Functions, classes and objects may refer to each other, so each is described once and referred to by number.
 
     A method or attribute counts only if described code uses its name.
     """
@@ -121,6 +119,7 @@ class _Description:
         self._uses_getattr = False
 
     def digest(self, root: str) -> str:
+        """Describe everything that the text `root` refers to, and return the hash of the whole description."""
         lines = [root]
         self._queue_used_members()
         while self._pending:
@@ -140,6 +139,7 @@ class _Description:
         self._packages.add(_package(getattr(code, "__module__", None)))
 
     def add_argument_type(self, annotation: Any) -> None:
+        """Register the members of an argument's type and its nested types, so that they count if code uses them."""
         annotation = resolved(annotation)
         parts = list(typing.get_args(annotation))
         if isinstance(annotation, type) and annotation not in self._argument_types and has_structure(annotation):
@@ -155,6 +155,7 @@ class _Description:
         return self.used(UsedValue(value))
 
     def used(self, used: UsedValue) -> str:
+        """Return the fingerprint text of a value. A value that varies between runs gets a placeholder."""
         value, traits = used.value, self.setup.traits(used)
         if _is_proxy(value) and Trait.REASSIGNED not in traits:
             return _NOT_LOGIC
@@ -177,7 +178,7 @@ class _Description:
         return self._library_callable(value) if callable(value) else _NOT_LOGIC
 
     def member(self, owner: UsedValue, name: str, *, is_key: bool) -> UsedValue | None:
-        """Return None if the member cannot be described without its owner."""
+        """Return an attribute or dict entry of `owner`, or None if it cannot be described without its owner."""
         value = owner.value
         if _is_proxy(value) or _varies(value, self.setup.traits(owner)):
             return None
@@ -191,6 +192,7 @@ class _Description:
         return dict(self._instance_members(owner)).get(name) if self._is_users_object(value) else None
 
     def _initial(self, used: UsedValue) -> str:
+        """Describe the initial value of a variable that changes at run time, guarding against cycles."""
         if used.holders in self._open_variables:
             return ""
         self._open_variables.add(used.holders)
@@ -208,6 +210,7 @@ class _Description:
         return function_text(function, self)
 
     def _code(self, used: UsedValue) -> str | None:
+        """Describe a user's function or class, a module, or a wrapper such as a partial. Otherwise return None."""
         match value := used.value:
             case FunctionType() if self._is_users(value.__globals__):
                 return self._reference(value, lambda label: self._function(used, label))
@@ -225,8 +228,8 @@ class _Description:
                 return value.__name__
             case functools.partial():
                 self.keywords.update(value.keywords)
-                given: list[tuple[str | int, Any]] = [*enumerate(value.args), *sorted(value.keywords.items())]
-                arguments = [f"{name}={self.used(argument(value.func, name, each))}" for name, each in given]
+                bound: list[tuple[str | int, Any]] = [*enumerate(value.args), *sorted(value.keywords.items())]
+                arguments = [f"{name}={self.used(argument(value.func, name, item))}" for name, item in bound]
                 return f"partial({self.value(value.func)},{','.join(arguments)})"
             case MethodType():
                 return f"method({self.value(value.__func__)},{self.value(value.__self__)})"
@@ -239,6 +242,7 @@ class _Description:
         return None
 
     def _library_callable(self, value: Any) -> str:
+        """Describe a library's callable by its name, or by the user's functions that it wraps."""
         self._uses_getattr |= value is getattr or value is vars
         attributes = {} if isinstance(value, type) else getattr(value, "__dict__", {})
         if "__wrapped__" in attributes:  # a cache or a retry does not change the result
@@ -257,8 +261,8 @@ class _Description:
             return f"{self.value(owner) if is_read else _NOT_LOGIC}.{name}"
         package = _package(getattr(value, "__module__", None) or "builtins").lstrip("_")
         if isinstance(value, FunctionType) and "<" in value.__qualname__ and name == value.__code__.co_name:
-            # The names inside a library change with its version. Only the user's functions that it wraps count,
-            # unless it names the closure, as `explode` does after its field.
+            # The names of a library's inner functions change between versions, so only the wrapped user functions
+            # count. A closure that was given a name, as by `explode`, is described by that name instead.
             cells = [outer_value(value, cell).value for cell in value.__code__.co_freevars]
             return package + self.value(
                 [cell for cell in cells if isinstance(cell, FunctionType) and self._is_users(cell.__globals__)]
@@ -266,6 +270,7 @@ class _Description:
         return f"{package}.{name}"
 
     def _annotation(self, annotation: Any) -> str | None:
+        """Describe a type annotation such as a union or a generic, or return None for any other value."""
         if annotation is type(None):
             return "None"
         if isinstance(annotation, typing.NewType):
@@ -285,6 +290,7 @@ class _Description:
         return self.value(origin) + (self.value(arguments) if arguments else "")
 
     def _collection(self, used: UsedValue) -> str:
+        """Describe a collection's contents, in an order that is the same in every process."""
         value = used.value
         if id(value) in self._open_collections:
             return "..."
@@ -304,6 +310,7 @@ class _Description:
         return f"{kind}[{','.join(parts)}]"
 
     def _entries(self, used: UsedValue) -> list[str]:
+        """Describe a mapping's entries. Their order counts only in a dict literal."""
         entries, traits = dict(used.value), self.setup.traits(used)
         is_ordered = Trait.LITERAL_DICT in traits and Trait.FROM_SET not in traits
         parts = []
@@ -320,6 +327,7 @@ class _Description:
         return sorted(self.value(value) for value in sorted(values, key=_sort_key))
 
     def _class(self, used: UsedValue, label: str) -> str:
+        """Describe a class's fields and options. Its other members count only if described code uses them."""
         cls = used.value
         members = self._class_members(used)
         self._defer(label, [(_SUBCLASSES, UsedValue(_subclasses(cls)))])
@@ -337,9 +345,13 @@ class _Description:
         return f"record{self.value([list(fields.items()), class_options(cls)])}"
 
     def _object(self, used: UsedValue, label: str) -> str:
+        """Describe an instance of a user's class by its fields.
+
+        Other members count only if described code uses them.
+        """
         value = used.value
         attributes = dict(self._instance_members(used))
-        # What the constructor did shows in the attributes.
+        # The constructor is left out, because the attributes show its effects.
         members = [pair for pair in self._class_members(used) if not is_hook(pair[0]) and pair[0] not in attributes]
         fields = [field.name for field in declared_fields(value.__class__) or () if field.name in attributes]
         parts = [f"{name}={self.used(attributes.pop(name))}" for name in fields]
@@ -360,7 +372,7 @@ class _Description:
         ]
 
     def _class_members(self, used: UsedValue) -> list[tuple[str, UsedValue]]:
-        """The methods and constants that the user wrote, including overridden ones, which `super` may call."""
+        """Return the methods and constants that the user wrote, including overridden ones, which `super` may call."""
         cls = used.value if isinstance(used.value, type) else used.value.__class__
         classes = self._user_classes(cls)
         owner, fields = used.with_classes(classes), {field.name for field in declared_fields(cls) or ()}
@@ -373,7 +385,7 @@ class _Description:
         return sorted(members, key=lambda pair: pair[0])
 
     def _is_written(self, name: str, member: Any) -> bool:
-        """False for what Python, `dataclass` and other libraries add to a class: that depends on their versions."""
+        """Return whether the user wrote a class member. Generated members vary with Python and library versions."""
         if not _is_special(name) and not is_hook(name):
             is_internal = name in _GENERATED or name[0] == name[-1] == "_"
             return not is_internal and not isinstance(member, Enum | types.MemberDescriptorType)
@@ -385,6 +397,7 @@ class _Description:
         return not is_generated and self._is_users(function.__globals__)
 
     def _reference(self, value: object, describe: Callable[[str], str]) -> str:
+        """Return the numbered label of an object, and queue its description on first use."""
         is_new = id(value) not in self._numbers
         label = f"#{self._numbers.setdefault(id(value), (len(self._numbers), value))[0]}"
         if is_new:
@@ -392,10 +405,12 @@ class _Description:
         return label
 
     def _defer(self, label: str, members: list[tuple[str, UsedValue]]) -> str:
+        """Register members that are described only if code uses their names. Return an empty text."""
         self._members += [(label, name, member) for name, member in members]
         return ""
 
     def _queue_used_members(self) -> None:
+        """Queue the descriptions of the deferred members that the described code may use."""
         members, self._members = self._members, []
         for label, name, member in members:
             is_implied = self._uses_getattr or _is_special(name) or is_hook(name)
@@ -413,13 +428,14 @@ class _Description:
         return [base for base in cls.__mro__ if self._is_users(_namespace(base))]
 
     def _is_users(self, namespace: dict[str, Any]) -> bool:
+        """Return whether a module's namespace belongs to the user's code rather than to a library."""
         if _is_built_in(namespace):
             return False
         return not _is_installed(namespace) or _package(namespace.get("__name__")) in {"__main__", *self._packages}
 
 
 def _varies(value: Any, traits: Trait) -> bool:
-    """Whether a value may differ between two runs of the same logic."""
+    """Return whether a value may differ between two runs of the same code."""
     if Trait.REASSIGNED in traits or is_clock_reading(value):
         return True
     if type(value) in (list, tuple) and all(type(part) is FunctionType for part in value) and value:
@@ -432,7 +448,7 @@ def _varies(value: Any, traits: Trait) -> bool:
 
 
 def _without_locations(collection: Any) -> Any:
-    """Absolute paths depend on where the program is deployed."""
+    """Return a collection with its absolute paths replaced by None, because they depend on the deployment."""
 
     def kept(part: object) -> object:
         return None if type(part) is str and os.path.isabs(part) else part
@@ -443,30 +459,36 @@ def _without_locations(collection: Any) -> Any:
 
 
 def _subclasses(cls: type) -> list[type]:
-    """A class replaced by `dataclass(slots=True)` is listed until it is collected. The last one counts."""
+    """Return the direct subclasses of a class, sorted by name.
+
+    If names repeat, the newest class wins: `dataclass(slots=True)` leaves the old class listed until it is collected.
+    """
     children: list[type] = type.__subclasses__(cls)
     latest = {(child.__qualname__, child.__module__): child for child in children}
     return [latest[name] for name in sorted(latest)]
 
 
 def _is_data_class(cls: type) -> bool:
-    """Not for enums such as `HTTPStatus`, whose members depend on the Python version."""
+    """Return whether a class is described by its fields or enum members.
+
+    Built-in enums such as `HTTPStatus` are not, because their members depend on the Python version.
+    """
     return has_structure(cls) and not (issubclass(cls, Enum) and _is_built_in(_namespace(cls)))
 
 
 def _is_proxy(value: object) -> bool:
-    """A lazy object or a mock: even `isinstance` would run its code, which may connect or fail."""
+    """Return whether a value is a lazy object or a mock, for which even `isinstance` may run code."""
     return any("__class__" in vars(base) for base in type(value).__mro__[:-1])
 
 
 def _default_entry(factory: Callable[[], object]) -> object:
-    """What a lookup adds to a defaultdict. A factory that may have side effects is not called."""
+    """Return the default value of a defaultdict, or `UNDEFINED` if its factory may have side effects."""
     is_constant = isinstance(factory, FunctionType) and not (factory.__code__.co_names or factory.__closure__)
     return factory() if is_constant or factory in (int, float, str, bool, list, set, dict, Decimal) else UNDEFINED
 
 
 def _is_built_in(namespace: dict[str, Any]) -> bool:
-    """Whether a module belongs to Python or Moldau. A user's module may have the name of a standard one."""
+    """Return whether a module belongs to Python or Moldau. A user's module may have a standard module's name."""
     package, path = _package(namespace.get("__name__")), namespace.get("__file__") or ""
     is_standard = package in sys.stdlib_module_names and (
         path.startswith(_STANDARD_LIBRARY) or not path.endswith(".py")
@@ -493,12 +515,15 @@ def _is_special(name: str) -> bool:
 
 
 def _unmangled(name: str) -> str:
-    """The name of a private member as the source has it, without that of its class."""
+    """Undo Python's name mangling, turning `_Class__name` into `__name`."""
     return re.sub(r"^_[A-Z][A-Za-z0-9]*(?=__)", "", name)
 
 
 def _sort_key(value: Any) -> str:
-    """Without addresses, module names and, where fields tell classes apart, class names."""
+    """Return a sort key that does not depend on memory addresses or module names.
+
+    Classes sort by their field names first, so that renaming a class rarely changes the order.
+    """
     if parts := value if isinstance(value, tuple) else typing.get_args(value):
         return ",".join(map(_sort_key, parts))
     if isinstance(value, type):

@@ -1,4 +1,6 @@
-"""A function as text that is the same in every Python version. Its hash is stored, so the text must never change.
+"""Converts a function to a canonical text that is the same in every Python version.
+
+The text's hash is stored, so its format must never change.
 
 Local names are numbered, and other names are replaced by their values. Annotations, docstrings and logging are omitted.
 """
@@ -34,7 +36,7 @@ class Describer(Protocol):
     """Describes what a function refers to."""
 
     attributes: set[str]  # the attribute names that the code uses
-    keywords: set[str | None]  # those of its calls; None stands for `**`
+    keywords: set[str | None]  # the keyword names in its calls; None stands for `**`
     functions: set[ast.AST]  # the definitions that were described
 
     def used(self, used: UsedValue) -> str: ...
@@ -43,6 +45,7 @@ class Describer(Protocol):
 
 
 def function_text(function: FunctionType, describer: Describer) -> str:
+    """Return the canonical text of a function and its defaults, from its source or else from its bytecode."""
     code = function.__code__
     definition = _definition(function)
     positional = zip(
@@ -61,7 +64,7 @@ def function_text(function: FunctionType, describer: Describer) -> str:
 
 
 def initial_text(used: UsedValue, describer: Describer) -> str:
-    """The literals and constants that a global variable starts with. Its present value may no longer show them."""
+    """Describe a global variable's initial value from the source, because its current value may have changed."""
     return "".join(
         _Writer(_function_in(holder.namespace), holder.file, value, describer).write(value)
         for holder in used.holders
@@ -71,7 +74,7 @@ def initial_text(used: UsedValue, describer: Describer) -> str:
 
 
 def code_text(code: CodeType, describer: Describer) -> str:
-    """For a result of `compile`."""
+    """Return the fingerprint text of a code object from `compile`."""
     return _bytecode(_function_in({}), code, describer)
 
 
@@ -80,7 +83,7 @@ def _function_in(namespace: dict[str, Any]) -> FunctionType:
 
 
 def _only_calls(expression: ast.AST, names: set[str]) -> bool:
-    """Whether it does nothing but read values and call functions with these names."""
+    """Return whether an expression only reads values and calls functions with these names."""
     return not any(
         isinstance(node, ast.NamedExpr | ast.Await | ast.Yield | ast.YieldFrom)
         or (isinstance(node, ast.Call) and last_name(node.func) not in names)
@@ -89,7 +92,7 @@ def _only_calls(expression: ast.AST, names: set[str]) -> bool:
 
 
 def _name_pattern(node: ast.AST) -> str:
-    """A glob pattern for the strings that an expression can have as its value."""
+    """Return a glob pattern that matches every string that an expression can evaluate to."""
     match node:
         case ast.Constant(str(text)):
             return text
@@ -101,7 +104,10 @@ def _name_pattern(node: ast.AST) -> str:
 
 
 def argument(function: object, parameter: str | int, value: object) -> UsedValue:
-    """A default or a partial's argument, which the function may use as a cache."""
+    """Link the value of a default or a partial's argument to its parameter in the source.
+
+    The link shows whether the function changes the value, for example by using it as a cache.
+    """
     if not isinstance(function, FunctionType) or (definition := _definition(function)) is None:
         return UsedValue(value)
     file, node = definition
@@ -110,6 +116,7 @@ def argument(function: object, parameter: str | int, value: object) -> UsedValue
 
 
 def _definition(function: FunctionType) -> tuple[SourceFile, FunctionNode] | None:
+    """Return a function's source file and syntax node, or None if the source is missing or outdated."""
     code = function.__code__
     file = source_file(code.co_filename, function.__globals__)
     is_rewritten = "@pytest_ar" in function.__globals__  # pytest compiles `assert` in its own way
@@ -120,7 +127,10 @@ def _definition(function: FunctionType) -> tuple[SourceFile, FunctionNode] | Non
 
 
 def _bytecode(function: FunctionType, code: CodeType, describer: Describer) -> str:
-    """For a function without source. This depends on the Python version, which is safer than to miss an edit."""
+    """Describe a function by its bytecode, when its source is not available.
+
+    The text changes with the Python version, but a false alarm is safer than a missed edit.
+    """
     describer.attributes.update(code.co_names)
     parts = []
     for instruction in dis.get_instructions(code):
@@ -138,6 +148,8 @@ def _bytecode(function: FunctionType, code: CodeType, describer: Describer) -> s
 
 
 class _Writer:
+    """Writes a function's syntax tree as canonical text."""
+
     def __init__(self, function: FunctionType, file: SourceFile, root: ast.AST, describer: Describer) -> None:
         self._function, self._file, self._describer = function, file, describer
         self._outer_scopes = set(file.scopes(root))
@@ -150,6 +162,7 @@ class _Writer:
         return self.write([args.posonlyargs + args.args, args.vararg, args.kwonlyargs, args.kwarg, body])
 
     def write(self, node: Any) -> str:
+        """Return the canonical text of a syntax node, a list of nodes, or a plain value."""
         if isinstance(node, list):
             return f"[{','.join(self.write(part) for part in node if not self._has_no_effect(part))}]"
         if not isinstance(node, ast.AST):
@@ -175,13 +188,17 @@ class _Writer:
         return self._fields(node)
 
     def _forwards(self, keyword: ast.keyword) -> bool:
-        """Whether it is the `**kwargs` of a wrapper, which adds no names to those of its callers."""
+        """Return whether a call's argument only passes on the enclosing function's `**kwargs`."""
         block = self._file.block(keyword)
         rest = block.args.kwarg if isinstance(block, FunctionNode) else None
         return keyword.arg is None and rest is not None and rest.arg == last_name(keyword.value)
 
     def _globals(self, call: ast.Call) -> str:
-        """The globals that fit the key. If any would, only functions that the module does not call by name."""
+        """Describe the global values that a `globals()` lookup may return.
+
+        These are the names that match the key's literal parts. If the key could be anything, they are the module's
+        functions that are never called by name.
+        """
         file, namespace = self._file, self._function.__globals__
         match file.parents[call], file.parents[file.parents[call]]:
             case (ast.Subscript(slice=key, ctx=ast.Load()), _) | (ast.Attribute(attr="get"), ast.Call(args=[key, *_])):
@@ -200,6 +217,7 @@ class _Writer:
         return f"globals({','.join(parts)})"
 
     def _fields(self, node: ast.AST) -> str:
+        """Return the text of a syntax node from its type and its non-empty fields."""
         name = bound_name(node)
         parts = [] if name is None else [self._local(name, node)]
         for field, value in sorted(ast.iter_fields(node)):
@@ -212,7 +230,10 @@ class _Writer:
         return f"{type(node).__name__}({','.join(parts)})"
 
     def _formatted(self, node: ast.JoinedStr) -> str:
-        """Python versions split the literal text of an f-string in different ways."""
+        """Return the text of an f-string.
+
+        Adjacent literals are joined, because Python versions split them differently.
+        """
         parts: list[Any] = []
         values: list[Any] = node.values
         for is_literal, group in groupby(values, lambda part: isinstance(part, ast.Constant)):
@@ -221,13 +242,14 @@ class _Writer:
         return f"f{self.write([part for part in parts if part])}"
 
     def _local(self, name: str, node: ast.AST) -> str:
+        """Return a numbered placeholder for a local name, so that renaming it does not change the text."""
         variable = self._file.lookup(name, node)
         if isinstance(variable.scope, ast.ClassDef):
             return name
         return f"${self._locals.setdefault(variable, len(self._locals))}"
 
     def _resolve(self, node: ast.AST) -> UsedValue | None:
-        """The value of a name from outside. Of `settings.limit`, only the limit counts."""
+        """Return the value of a global or closure name, or of a member such as `settings.limit`, or else None."""
         if isinstance(node, ast.Name):
             variable = self._file.lookup(node.id, node)
             if variable.scope in self._outer_scopes:
@@ -239,6 +261,7 @@ class _Writer:
         return None
 
     def _has_no_effect(self, node: object) -> bool:
+        """Return whether a statement cannot affect results, such as a docstring, `pass`, logging or `print`."""
         match node:
             case ast.Expr(ast.Constant()) | ast.AnnAssign(value=None) | ast.Pass() | ast.Global() | ast.Nonlocal():
                 return True

@@ -1,4 +1,4 @@
-"""Values of the standard library as text that is the same in every process and Python version."""
+"""Converts constant values to text that is the same in every process and Python version."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ from types import EllipsisType
 from typing import Any
 from uuid import UUID
 
-# A program reads the clock when it is imported, which may be before this module is.
+# A program may read the clock at import, before this module is loaded, so allow an hour.
 _EARLIEST_START = time.time() - 3600
 _SCALARS: tuple[Any, ...] = (int, float, complex, str, bytes, bytearray)
 
 
 def plain_text(value: Any) -> str | None:
-    """Return None unless the value has no parts."""
+    """Return a stable text for a scalar, such as a number, string or time, or None for any other value."""
     if value is None or isinstance(value, bool | EllipsisType | range):
         return repr(value)
     for kind in _SCALARS:
@@ -41,7 +41,7 @@ def plain_text(value: Any) -> str | None:
 
 
 def arguments_of(value: Any) -> tuple[Any, ...] | None:
-    """What a library's constant was built from. Return None for other objects, such as clients."""
+    """Return the values that define a library constant, such as a regex, or None for objects such as clients."""
     match value:
         case re.Pattern():
             return value.pattern, int(value.flags)
@@ -53,7 +53,7 @@ def arguments_of(value: Any) -> tuple[Any, ...] | None:
             return value.start, value.stop, value.step
         case operator.itemgetter() | operator.attrgetter() | operator.methodcaller():
             return tuple(value.__reduce__())
-        case PurePath():  # an absolute path on this machine says where the program is deployed
+        case PurePath():  # an absolute path depends on where the program is deployed
             return None if isinstance(value, Path) and value.is_absolute() else (value.as_posix(),)
         case Context():  # without its flags, which every operation may set
             traps = sorted(signal.__name__ for signal, is_set in value.traps.items() if is_set)
@@ -62,7 +62,10 @@ def arguments_of(value: Any) -> tuple[Any, ...] | None:
 
 
 def _contents(value: Any) -> tuple[Any, ...] | None:
-    """Other mappings are not read: they may be caches, the environment or remote stores."""
+    """Return the contents of a known standard container, such as a `ChainMap` or a config parser, or else None.
+
+    Other mappings are not read, because they may be caches, the environment or remote stores.
+    """
     match value:
         case ChainMap():
             return tuple(value.maps)
@@ -78,6 +81,7 @@ def _contents(value: Any) -> tuple[Any, ...] | None:
 
 
 def _third_party_arguments(value: Any) -> tuple[Any, ...] | None:
+    """Return the values that define a polars, pydantic, msgspec or numpy constant, or else None."""
     match type(value).__module__.partition(".")[0], type(value).__name__:
         case "polars", "Series":
             return _third_party_arguments(value.to_frame())
@@ -96,7 +100,10 @@ def _third_party_arguments(value: Any) -> tuple[Any, ...] | None:
 
 
 def is_clock_reading(value: object) -> bool:
-    """Whether it is a time of this process. A time that somebody wrote down has no fraction of a second."""
+    """Return whether a value looks like a time that this process has read from the clock.
+
+    Such a time is recent and has a fraction of a second, unlike a constant in the source.
+    """
     if isinstance(value, datetime) and 2000 < value.year < 3000 and value.microsecond < 999_999:
         value = value.timestamp()
     return isinstance(value, float) and _EARLIEST_START < value <= time.time() and not value.is_integer()

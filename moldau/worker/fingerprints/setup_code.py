@@ -1,7 +1,8 @@
-"""Tells setup code, whose changes to variables are part of the logic, from code that may run later.
+"""Distinguishes setup code, which runs only at import, from code that may run later.
 
-A function is setup code if only module bodies and other setup code call it, and nothing passes it on: it could then be
-a step, a callback or the target of a thread. In doubt it is not, so that an unchanged program keeps its fingerprints.
+Changes that setup code makes to variables count towards a fingerprint. A function is setup code if only module bodies
+and other setup code call it, and it is never passed as a value, for example as a callback. Doubtful cases do not count
+as setup code, so that an unchanged program keeps its fingerprints.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ _Module = tuple[SourceFile, dict[str, Any]]
 
 
 class SetupCode:
-    """`running`: functions that the step is known to call."""
+    """Determines whether variables change after import. `running` holds the functions known to run later."""
 
     def __init__(self, running: set[ast.AST], is_users: Callable[[dict[str, Any]], bool]) -> None:
         self.assumed: set[ast.AST] = set()  # the functions that were taken for setup code
@@ -31,6 +32,7 @@ class SetupCode:
         self._importers: dict[SourceFile, list[_Module]] = {}
 
     def traits(self, used: UsedValue) -> Trait:
+        """Return the combined traits of all variables that hold a value."""
         traits = Trait.NONE
         for holder in used.holders:
             if holder not in self._traits:
@@ -39,6 +41,7 @@ class SetupCode:
         return traits
 
     def _holder_traits(self, holder: Holder) -> Trait:
+        """Return a variable's traits, ignoring reassignments and mutations that happen only at import."""
         file = holder.file
         traits = file.origins(holder.variable)
         for change, site in file.changes.get(holder.variable, ()):
@@ -52,9 +55,10 @@ class SetupCode:
         return traits
 
     def _is_setup(self, module: _Module, block: ast.AST, callers: dict[ast.AST, Trait], calls: int = 1) -> bool:
-        """Collect the `callers`, each with the origins of the arguments that it gets from other files.
+        """Return whether a block of code runs only at import.
 
-        `calls` is 2 for a function that returns the one in question, as in `@rule("name")`.
+        The visited functions are added to `callers`, with the traits of the arguments that other files pass them.
+        `calls` is the number of calls in a row that each use must make. It is 2 for a factory such as `@rule("name")`.
         """
         file = module[0]
         if block is file.tree or block in callers:
@@ -81,6 +85,7 @@ class SetupCode:
         return True
 
     def _uses(self, module: _Module, function: ast.FunctionDef) -> list[tuple[_Module, ast.AST]]:
+        """Return the places that refer to a function, in its module and in the user's modules that import it."""
         file = module[0]
         owner, name = file.block(function), function.name
         if isinstance(owner, ast.ClassDef):
@@ -107,12 +112,13 @@ class SetupCode:
 
 
 def _is_deferred(function: ast.FunctionDef) -> bool:
-    """A decorator may keep the function, and a generator runs after its call."""
+    """Return whether a function may run at an unknown time, because it is decorated or is a generator."""
     is_decorated = any(last_name(node) not in ("classmethod", "staticmethod") for node in function.decorator_list)
     return is_decorated or any(isinstance(node, ast.Yield | ast.YieldFrom) for node in ast.walk(function))
 
 
 def _imports(namespace: dict[str, Any], module_name: str) -> bool:
+    """Return whether a namespace refers to the named module, or to an object from it."""
     for value in list(namespace.values()):
         kind = type(value)  # `isinstance` would run the code of a lazy object
         if kind is ModuleType and f"{module_name}.".startswith(f"{value.__name__}."):

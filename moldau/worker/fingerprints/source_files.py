@@ -1,6 +1,6 @@
-"""What a Python file's text says about its variables: their scopes, where their values come from, and which change.
+"""Analyzes a Python file's variables: their scopes, where their values come from, and where they are changed.
 
-A value alone does not show whether it is a constant, a cache or a start time. Nothing here looks at values.
+A value alone does not show whether it is a constant, a cache or a start time. This module reads only the source.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ _HOST_VARIABLES = {"HOSTNAME", "POD_NAME"}
 
 
 class Trait(Flag):
-    """Why the value of a variable cannot be taken as it is."""
+    """Facts about a variable that decide how its value counts in a fingerprint."""
 
     NONE = 0
     REASSIGNED = auto()  # by a function, while the program runs
@@ -61,7 +61,7 @@ class Variable(NamedTuple):
 
 
 class SourceFile:
-    """A parsed module."""
+    """A parsed module, with an index of its scopes, assignments and changes to variables."""
 
     def __init__(self, text: str) -> None:
         with parsing():  # the import has shown its warnings
@@ -90,7 +90,7 @@ class SourceFile:
                 self._uses[last_name(node)].append(node)
 
     def compiles_to(self, code: CodeType) -> bool:
-        """False if the file was edited after it was imported."""
+        """Return whether this source produces `code`. It does not if the function was edited after the import."""
         return code in self._compiled
 
     def function(self, code: CodeType) -> FunctionNode | None:
@@ -102,7 +102,7 @@ class SourceFile:
         ]
         if len(candidates) == 1:
             return candidates[0]
-        # Of the lambdas on a line, it is the innermost of those whose body has the most of its instructions.
+        # Several lambdas share the line. Choose the innermost one whose body covers the most instructions.
         best = max(candidates, key=lambda node: (_instructions_in(node.body, code), node.col_offset), default=None)
         if best is not None and _instructions_in(best.body, code):
             return best
@@ -114,13 +114,13 @@ class SourceFile:
         return None if node is None else Variable(node, ())
 
     def scopes(self, node: ast.AST) -> Iterator[ast.AST]:
-        """The scopes around a node, from the innermost to the module."""
+        """Yield the scopes around a node, from the innermost to the module."""
         while node is not self.tree:
             node = self._scope[node]
             yield node
 
     def lookup(self, name: str, node: ast.AST) -> Variable:
-        """The variable that `name` means at `node`."""
+        """Return the variable that `name` refers to at `node`."""
         for depth, scope in enumerate(self.scopes(node)):
             declared = self._declared.get((scope, name))
             if isinstance(declared, ast.Global):
@@ -133,19 +133,19 @@ class SourceFile:
         return self._bound[self.tree]
 
     def uses(self, name: str) -> list[ast.AST]:
-        """Where a variable or attribute of this name is read, also under the alias of an import."""
+        """Return the nodes that read a variable or attribute of this name, including under an import alias."""
         aliases = {variable.path[0] for variable, (_, original) in self.imports.items() if original == name}
         return [node for alias in sorted({name, *aliases}) for node in self._uses.get(alias, ())]
 
     def times_called(self, node: ast.AST) -> int:
-        """1 for the `f` of `f()` and `@f`, 2 for that of `f()()` and `@f()`."""
+        """Return how many calls are chained on a node: 1 for `f()` or `@f`, and 2 for `f()()` or `@f()`."""
         parent = self.parents[node]
         if isinstance(parent, ast.Call) and parent.func is node:
             return 1 + self.times_called(parent)
         return int(node in getattr(parent, "decorator_list", ()))
 
     def outside_bases(self, cls: ast.ClassDef) -> set[str | None]:
-        """The names of the ancestors that other files define."""
+        """Return the names of a class's ancestors that are defined in other files."""
         names: set[str | None] = set()
         for base in cls.bases:
             name = last_name(base.value if isinstance(base, ast.Subscript) else base)
@@ -154,15 +154,17 @@ class SourceFile:
         return names
 
     def initial_values(self, variable: Variable) -> list[ast.expr]:
-        """What the module's body assigns to a global variable."""
+        """Return the expressions that the module's body assigns to a global variable."""
         values = self._assigned.get(variable, []) if variable.scope is self.tree and len(variable.path) == 1 else []
         return [value for value in values if isinstance(value, ast.expr) and self.block(value) is self.tree]
 
     def argument_origins(self, function: ast.AST) -> Trait:
+        """Return the combined traits of the arguments with which the node `function` is called."""
         call = self.parents[function]
         return self._content_origins([*call.args, *call.keywords] if isinstance(call, ast.Call) else [], set())
 
     def _content_origins(self, nodes: list[ast.AST], seen: set[Variable]) -> Trait:
+        """Return the combined traits of expressions whose values are put into a collection."""
         traits = Trait.NONE
         for node in nodes:
             traits |= self._origins(node, seen)
@@ -170,7 +172,7 @@ class SourceFile:
         return traits | Trait.PER_PROCESS if Trait.MODULE_NAME in traits else traits
 
     def origins(self, variable: Variable) -> Trait:
-        """The traits that follow from what is assigned or added to a variable."""
+        """Return the traits of everything that is assigned or added to a variable."""
         traits = self._content_origins(self._filled.get(variable, []), {variable})
         for value in self._assigned.get(variable, ()):
             # The entries of a literal dict are variables of their own.
@@ -178,6 +180,7 @@ class SourceFile:
         return traits
 
     def _origins(self, node: ast.AST, seen: set[Variable]) -> Trait:
+        """Return an expression's traits, such as a dependence on the clock, following the variables that it reads."""
         traits, called = Trait.NONE, last_name(node.func) if isinstance(node, ast.Call) else None
         if called in _PER_PROCESS_CALLS or (called in _CLOCKS_WITHOUT_ARGUMENTS and _has_no_arguments(node)):
             traits |= Trait.PER_PROCESS
@@ -206,6 +209,7 @@ class SourceFile:
         return traits if called is None else traits & ~Trait.MODULE_NAME
 
     def _read_scopes(self) -> None:
+        """Record the scope of every node, and the names that each scope binds."""
         pending: list[tuple[ast.AST, ast.AST]] = [(node, self.tree) for node in self.tree.body]
         while pending:
             node, scope = pending.pop()
@@ -216,7 +220,7 @@ class SourceFile:
                 self._bound[scope].add(name)
             inner = node if isinstance(node, FunctionNode | ast.ClassDef | _Comprehension) else scope
             pending += [(child, inner) for child in ast.iter_child_nodes(node)]
-            # What follows belongs to an outer scope, and is visited first.
+            # Decorators, defaults and the like belong to the outer scope. They are pushed last to be visited first.
             pending += [(decorator, scope) for decorator in getattr(node, "decorator_list", ())]
             if isinstance(node, FunctionNode):
                 self._functions[name or "<lambda>"].append(node)
@@ -229,6 +233,7 @@ class SourceFile:
                 self._declared.update({(scope, name): node for name in node.names})
 
     def _read_assignment(self, node: ast.AST) -> None:
+        """Record the values that a node gives to variables, by assignment, loop, import or call."""
         if isinstance(node, ast.Assign | ast.AnnAssign | ast.NamedExpr) and node.value is not None:
             for target in node.targets if isinstance(node, ast.Assign) else [node.target]:
                 self._assign_target(target, node.value)
@@ -273,6 +278,7 @@ class SourceFile:
                 self._assign(variable.member(keyword.arg or ""), keyword.value)
 
     def _read_change(self, node: ast.AST) -> None:
+        """Record whether a node reassigns a variable or mutates a container."""
         is_written, parent = isinstance(getattr(node, "ctx", None), ast.Store | ast.Del), self.parents[node]
         if isinstance(node, ast.Subscript) and is_written:
             self._mutate(node.value, node, set())
@@ -295,6 +301,7 @@ class SourceFile:
             self._mutate(node.args[0], None if last_name(node.func) == "shuffle" else node, set())
 
     def _fill(self, container: ast.AST, values: list[ast.AST]) -> None:
+        """Record the expressions whose values are added to a container."""
         if (variable := self._variable(container)) is not None:
             self._filled[variable] += values
         elif isinstance(container, ast.Subscript):
@@ -310,7 +317,7 @@ class SourceFile:
                 self.changes[self.any_element.member(node.attr)].append((change, site))
 
     def _mutate(self, node: ast.AST, site: ast.AST | None, seen: set[ast.AST]) -> None:
-        """Mark the container that an expression refers to, also through aliases and arguments."""
+        """Mark the container that an expression refers to as mutated, following aliases and arguments."""
         if node in seen:
             return
         seen.add(node)
@@ -331,11 +338,13 @@ class SourceFile:
             self._mutate(node.func.value, site, seen)
 
     def _initializes(self, node: ast.AST, variable: Variable) -> bool:
+        """Return whether a write is initialization: at module level, in the variable's scope, or in its constructor."""
         block = self.block(node)
         is_constructor = getattr(block, "name", "") in CONSTRUCTORS and self._scope[block] is variable.scope
         return is_constructor or block in (variable.scope, self.tree)
 
     def _variable(self, node: ast.AST) -> Variable | None:
+        """Return the variable that a name, attribute or constant subscript refers to, or None."""
         if isinstance(node, ast.Name):
             variable = self.lookup(node.id, node)
             outer = self._scope.get(variable.scope)
@@ -348,6 +357,7 @@ class SourceFile:
         return None
 
     def block(self, node: ast.AST) -> ast.AST:
+        """Return the function, class or module that encloses a node, skipping comprehensions."""
         return next(scope for scope in self.scopes(node) if not isinstance(scope, _Comprehension))
 
     def _qualified_name(self, node: ast.ClassDef) -> str:
@@ -377,13 +387,13 @@ def parameter_names(function: FunctionNode) -> list[str]:
 
 
 def member_name(node: ast.Attribute | ast.Subscript) -> str | None:
-    """The `b` of `a.b` or `a["b"]`."""
+    """Return the name `b` in `a.b` or `a["b"]`, or None if the key is not a string constant."""
     name = node.attr if isinstance(node, ast.Attribute) else isinstance(node.slice, ast.Constant) and node.slice.value
     return name if isinstance(name, str) else None
 
 
 def bound_name(node: ast.AST) -> str | None:
-    """The name that a node defines in its scope."""
+    """Return the name that a node binds in its scope, or None."""
     match node:
         case ast.Name(id=name, ctx=ast.Store() | ast.Del()) | ast.arg(arg=name):
             return name
@@ -417,6 +427,7 @@ def _nested_code(code: CodeType) -> Iterator[CodeType]:
 
 
 def _has_instructions(node: FunctionNode, code: CodeType) -> bool:
+    """Return whether a node is a lambda that compiles to the same bytecode as `code`."""
     return isinstance(node, ast.Lambda) and any(
         (other.co_code, repr(other.co_consts), other.co_names, other.co_varnames)
         == (code.co_code, repr(code.co_consts), code.co_names, code.co_varnames)
@@ -426,6 +437,7 @@ def _has_instructions(node: FunctionNode, code: CodeType) -> bool:
 
 
 def _instructions_in(body: Any, code: CodeType) -> int:
+    """Count the instructions of `code` whose source positions lie within the node `body`."""
     start, end = (body.lineno, body.col_offset), (body.end_lineno, body.end_col_offset)
     return sum(
         column is not None and start <= (line, column) and (end_line, end_column) <= end

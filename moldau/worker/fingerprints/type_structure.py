@@ -1,4 +1,4 @@
-"""What decides how a class is decoded and encoded: its fields, their options, the class's options and its hooks."""
+"""Extracts the fields, options and hooks that determine how a class is encoded and decoded."""
 
 from __future__ import annotations
 
@@ -49,8 +49,8 @@ def has_structure(cls: type) -> bool:
 
 
 def field_options(cls: Any) -> dict[str, dict[str, Any]]:
-    """The type, encoded name and default of each field, in the order of declaration."""
-    if getattr(cls, ROW_FORMAT, None) is not None:  # `class_options` has those that matter
+    """Return the type, encoded name and default of each field, in the order of declaration."""
+    if getattr(cls, ROW_FORMAT, None) is not None:  # a SQL row's format is covered by `class_options`
         return {}
     if issubclass(cls, Enum):
         return {name: {"value": member.value} for name, member in sorted(cls.__members__.items())}
@@ -67,6 +67,7 @@ def field_options(cls: Any) -> dict[str, dict[str, Any]]:
 
 
 def class_options(cls: Any) -> dict[str, Any]:
+    """Return the class-level settings and validators that affect encoding and decoding."""
     if (form := getattr(cls, ROW_FORMAT, None)) is not None:
         return {"format": repr(form)}
     if issubclass(cls, msgspec.Struct):
@@ -95,7 +96,7 @@ def is_hook(name: str) -> bool:
 
 
 def constraints(metadata: Any) -> list[dict[str, Any]]:
-    """What an entry of `Annotated` checks or converts, without titles and descriptions."""
+    """Return the checks and conversions of an `Annotated` entry, without titles and descriptions."""
     if isinstance(getattr(metadata, "metadata", None), list):  # pydantic's `Field`
         return [options for entry in metadata.metadata for options in constraints(entry)]
     options = _options(metadata, _CONSTRAINTS + _PYDANTIC_CONSTRAINTS)
@@ -105,6 +106,7 @@ def constraints(metadata: Any) -> list[dict[str, Any]]:
 
 
 def _declared_options(cls: Any) -> dict[str, dict[str, Any]]:
+    """Return the default and other declared options of each field, by field name."""
     if issubclass(cls, msgspec.Struct):
         # `msgspec.structs.fields` fails if an annotation cannot be resolved.
         names, defaults = cls.__struct_fields__, cls.__struct_defaults__

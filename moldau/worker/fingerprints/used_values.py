@@ -1,4 +1,4 @@
-"""The values that a function takes from outside, each with the variables that hold it."""
+"""Links the globals and closure values that a function uses to the source variables that hold them."""
 
 from __future__ import annotations
 
@@ -16,6 +16,8 @@ UNDEFINED = object()
 
 @dataclass(frozen=True, slots=True)
 class Holder:
+    """A variable in a source file, with the namespace of its module."""
+
     file: SourceFile
     variable: Variable
     namespace: dict[str, Any] = field(compare=False)
@@ -23,23 +25,26 @@ class Holder:
 
 @dataclass(frozen=True, slots=True)
 class UsedValue:
-    """It has several holders if it is imported, or is an attribute: each file may change it."""
+    """A value, with the source variables that hold it.
+
+    An imported value or an attribute has several holders, and may be changed through any of them.
+    """
 
     value: Any
     holders: tuple[Holder, ...] = ()
 
     def element(self, value: object) -> UsedValue:
-        """An element of this collection."""
+        """Wrap `value` as an element of this collection."""
         return UsedValue(
             value, tuple(Holder(holder.file, holder.file.any_element, holder.namespace) for holder in self.holders)
         )
 
     def entry(self, key: object, value: object) -> UsedValue:
-        """A value of this mapping."""
+        """Wrap `value` as this mapping's entry for `key`."""
         return UsedValue(value, self.member(str(key), value).holders + self.element(value).holders)
 
     def member(self, name: str, value: object) -> UsedValue:
-        """An attribute or an entry of this value."""
+        """Wrap `value` as this object's attribute or entry called `name`."""
         holders = [Holder(holder.file, holder.variable.member(name), holder.namespace) for holder in self.holders]
         if isinstance(self.value, ModuleType):
             holders += _global_holders(self.value, name, set())
@@ -48,7 +53,7 @@ class UsedValue:
         return UsedValue(value, tuple(holders))
 
     def with_classes(self, classes: list[type]) -> UsedValue:
-        """Add the `self` of the classes' methods to the holders."""
+        """Return a copy that also counts `self` in the methods of these classes as a holder of the value."""
         holders = list(self.holders)
         for cls in classes:
             methods = [member for member in vars(cls).values() if isinstance(member, FunctionType)]
@@ -76,6 +81,7 @@ def outer_value(function: FunctionType, name: str, holder: Holder | None = None)
 
 
 def _with_imports(holder: Holder, namespace: dict[str, Any], value: object, seen: set[Holder]) -> tuple[Holder, ...]:
+    """Return a variable together with the variables in other modules from which it was imported."""
     imported = holder.file.imports.get(holder.variable)
     if imported is None or callable(value) or holder in seen:
         return (holder,)

@@ -144,8 +144,8 @@ class ProcessRules(Generic[S]):
         rule = self.event_rules.get(type(recorded.event))
         if rule is None:
             return None
-        found = recorded.stream if rule.correlate is None else sync_result(rule.correlate(recorded), "correlate")
-        return None if found is None else text_of(found, "a process id")
+        key = recorded.stream if rule.correlate is None else sync_result(rule.correlate(recorded), "correlate")
+        return None if key is None else text_of(key, "a process id")
 
     def encode_state(self, state: S) -> bytes:
         """Return a process's state as the JSON that is stored.
