@@ -67,7 +67,7 @@ class Anchor(NamedTuple):
         """
         offset, _, hashes = text.partition(".")
         if len(hashes) != 16 or not offset.isdigit():
-            raise ValueError(f"{text!r} is not the end of a position; it may have been cut off")
+            raise ValueError(f"{text!r} is not a valid part of a position; it may have been cut off")
         return cls(int(offset), int(hashes[:8], 16), int(hashes[8:], 16))
 
 
@@ -144,7 +144,7 @@ class Position(_Offsets):
         place, _, rest = text.strip().partition("~")
         place, _, checksum = place.partition("!")
         if len(checksum) not in (0, CHECKSUM_LENGTH):
-            raise ValueError(f"{checksum!r} is not the end of a position; it may have been cut off")
+            raise ValueError(f"{checksum!r} is not a valid part of a position; it may have been cut off")
         offsets, _, topic_id = place.partition("@")
         anchors = tuple(Anchor.parse(part) if part else None for part in rest.split(",")) if rest else ()
         position = cls(tuple(int(part) for part in offsets.split(",")), topic_id, anchors)

@@ -14,7 +14,7 @@ from moldau.security.tls.reloading import Reloading, ReloadingContext
 def peer_context(certificate: str, ca_file: str | None, ca_pem: str | None = None) -> ssl.SSLContext:
     """Return a TLS client context for connecting to other instances of this server.
 
-    It trusts the given CAs or the system's, and also the server's own certificate and CA. Raise ConfigError if the CAs
+    It trusts the given CAs, the system's CAs, and the server's own certificate and CA. Raise ConfigError if the CAs
     cannot be loaded.
     """
     path = Path(certificate)

@@ -367,7 +367,7 @@ def _merged_headers(incoming: requests.Request) -> Headers:
 
 
 async def _read_body(incoming: requests.Request) -> bytes:
-    too_large = RestError(413, f"a body may have {BODY_MAX} bytes")
+    too_large = RestError(413, f"a body may have at most {BODY_MAX} bytes")
     if int(incoming.headers.get("Content-Length", "0")) > BODY_MAX:
         raise too_large
     body = bytearray()

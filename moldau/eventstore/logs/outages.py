@@ -26,7 +26,7 @@ class HistoryChanged(Conflict):
 
     def __init__(self, stream: str, expected: int) -> None:
         super().__init__(stream, expected, expected)
-        self.args = (f"the topic has lost events, so version {expected} of stream {stream!r} may be another one now",)
+        self.args = (f"the topic has lost events, so version {expected} of stream {stream!r} may have been replaced",)
 
 
 def is_outage(error: BaseException) -> bool:

@@ -56,7 +56,7 @@ class Replay:
             return []
         events = await input.decode(stored)
         if row.error and not any(input.handles(type(recorded.event)) for recorded in events or ()):
-            raise UnknownEvent(f"this release has no handler for {stored.type!r}: replay it with one that has")
+            raise UnknownEvent(f"this release has no handler for {stored.type!r}: add one and replay the event")
         return [(stored, events)]
 
     def _release(self, row: Any, records: list[Record], connection: Connection, lineage: Lineage) -> list[Recorded]:

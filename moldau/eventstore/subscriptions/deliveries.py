@@ -77,7 +77,7 @@ class Deliveries:
         (page,) = await self._run.parts.log.read_streams([StreamQuery(entry.stream, entry.version - 1, entry.version)])
         if not page.events or (stored := page.events[0]).offset != entry.offset:
             return ""
-        unhandled = "the release that replayed it has no handler for it: replay it with one that has, or discard it"
+        unhandled = "the running release has no handler for this event: add one and replay it, or discard it"
         if not self.is_wanted(stored):
             return unhandled
         if (events := await self._try_decode(stored)) is None:

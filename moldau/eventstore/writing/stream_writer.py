@@ -88,7 +88,7 @@ class StreamWriter:
                 await retries.pause(outcome)
 
     async def _try_command(
-        self, decider: Decider[Any, Any], stream: str, command: Any, id: str, own: str, metadata: bytes
+        self, decider: Decider[Any, Any], stream: str, command: Any, id: str, write_id: str, metadata: bytes
     ) -> Appended | Conflict:
         """Make one attempt at a command: load the state, decide, and append the events.
 
@@ -107,7 +107,7 @@ class StreamWriter:
         try:
             if not events:
                 return await self._without_events(stream, loaded, receipt, id)
-            appended = await self._append(stream, events, loaded.version, own)
+            appended = await self._append(stream, events, loaded.version, write_id)
         except Conflict as conflict:
             return conflict
         # Do not cache a state that may differ from a load: with an id, another attempt's events may be stored, and

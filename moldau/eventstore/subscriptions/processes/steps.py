@@ -425,7 +425,7 @@ class ProcessSteps:
         with suppress(ValueError):  # such a state is rebuilt
             if problem := difference(state, self.rules.decode_state(data)):
                 self._checks_states = False
-                self._warn(id, f"will get another state at its next step: {problem}")
+                self._warn(id, f"has a state that changes when it is stored: {problem}")
 
     async def _state(self, id: str, step: Step, version: int) -> tuple[Any, StateText]:
         """Return a process's state at `version`, together with its stored text.
