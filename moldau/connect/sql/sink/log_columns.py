@@ -1,29 +1,11 @@
-"""Log records are fitted to their table, because parsers gain fields in new releases.
+"""Adapts log records to their table, so that an unexpected field does not stop the sink.
 
-A log record has the fields `timestamp`, `severity` and `message`, or `timestamp_missing`, or the header
-`moldau.parsed`. A source that parses logs and has transforms adds that header, so transforms may rename or drop any
-field. Files that are read as plain data do not get it. If a field has no column:
+Log parsers gain fields in new releases, and log lines can have any fields. Depending on the settings, a field without a
+column gets a typed column, gets a text column, or is left out with a warning. Other records are rejected instead. If
+two field names differ only in case, one gets an underscore, as in `Message_`.
 
-- With `auto.evolve=true`, it gets a column of its type. If the database denies that, the task fails.
-- With only `auto.create=true`, it gets a text column, which takes every later value. `timestamp_missing` is boolean.
-- Otherwise, or if the database denies the text column, the field is left out until you add its column. The sink warns
-  once for each field, and counts `omitted_log_fields`. `moldau.log.columns.required=true` rejects the record instead.
-
-These fields get no column. They are kept in `moldau_unfit` if that is possible, and are otherwise left out too:
-
-- A field from which `severity`, `timestamp` or `message` was read, such as `level` or `time`, if its column is denied
-  or cannot store the value.
-- A field whose name no column can have, or whose column is generated. A column that is `GENERATED ALWAYS AS IDENTITY`
-  gets the field only if `pk.fields` or `fields.whitelist` names it.
-- Fields beyond 1,600 columns in PostgreSQL, 1,017 in MySQL or 2,000 in SQLite. Names with ids, such as `roles.u17`,
-  fill a table quickly: remove them with `DropFields`.
-
-A record that is not a log record is rejected in these cases. If two names differ only in case, one gets an underscore,
-as in `Message_`.
-
-Parsers keep a `time` that is finer than milliseconds. If it has no zone, a column with a zone gets it in the zone that
-the source read `timestamp` in. Other times without a zone, and that of a record without `timestamp`, are in
-`db.timezone`.
+A "repeated" field is one from which the parser has read `severity`, `timestamp` or `message`, such as `level` or
+`time`. It may also be left out if its column cannot store it, or has another purpose (see `own_columns`).
 """
 
 from __future__ import annotations
@@ -50,17 +32,18 @@ from moldau.connect.sql.values import ColumnKind, ValueChanged, in_zone
 
 _GAINED_FIELDS = REPEATED_FIELDS | {"timestamp_missing", PRECISE_TIME, BODY_FORMAT, BYTES_PATHS}
 _TIME_FIELDS = frozenset(field for field in REPEATED_FIELDS if SOURCE_OF[field] == "timestamp")
-# Parsers keep such a time. A coarser one may be other data that is a whole number of hours from `timestamp` by chance.
+# Parsers keep a time that is finer than milliseconds. A coarser time may be unrelated data that happens to differ from
+# `timestamp` by whole hours.
 _PRECISE_LOCAL_TIME = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}[T ][0-9]{2}:[0-9]{2}:[0-9]{2}[.,][0-9]{4,9}")
 _ValuesOf = Callable[[str], Sequence[Any]]  # a field's value in each row
 
 
 class LogColumns:
-    """Its methods run in the sink's transaction."""
+    """Decides which fields of log records get which columns. Methods run in the sink's transaction."""
 
     def __init__(self, database: Database, options: SinkOptions, tables: TargetTables, *, may_round: bool) -> None:
         self.misfits: Counter[tuple[TableName, str]] = Counter()  # the values that the table cannot store
-        self.kept_out: Counter[tuple[TableName, str]] = Counter()  # of columns that are the table's own
+        self.kept_out: Counter[tuple[TableName, str]] = Counter()  # the values whose column has another purpose
         self.own = OwnColumns(database, is_new_sink=options.is_new)
         self.unfit = UnfitValues(database, options, tables, may_round=may_round)
         self._may_round = may_round
@@ -77,7 +60,10 @@ class LogColumns:
         records: Sequence[SinkRecord],
         types_of: Callable[[Sequence[str]], Types],
     ) -> Collection[str]:
-        """Return the fields that need a column: all but those of log records, which get one if the settings allow."""
+        """Return the fields that must have a column, and try to add columns for the optional ones.
+
+        A field is optional only if it occurs in log records alone. `types_of` returns the column types for some fields.
+        """
         table = self._tables.get(name)
         missing = _without_column(table, fields)
         if missing and table is not None and is_log_record(records[0]):
@@ -109,7 +95,10 @@ class LogColumns:
         return [field for field in fields if field not in of_logs or self._options.requires_log_columns]
 
     def with_table_key(self, name: TableName, change: RowChange, record: SinkRecord) -> RowChange:
-        """Where the whole value is the key, leave out the gained fields that the table's primary key does not have."""
+        """Remove the fields that newer log parsers add from a change's key, if the primary key lacks them.
+
+        This applies when the whole value is the key. The key changes only if it then matches the table's primary key.
+        """
         gained = _GAINED_FIELDS.intersection(change.key)
         if not gained or (table := self._tables.get(name)) is None or not is_log_record(record):
             return change
@@ -122,7 +111,7 @@ class LogColumns:
     def needs_adapting(
         self, name: TableName, fields: Collection[str], values_of: _ValuesOf, records: Sequence[SinkRecord]
     ) -> bool:
-        """Return whether `adapted` may change a row of this batch."""
+        """Return whether a log field in this batch may have to be renamed or left out."""
         if self._options.requires_log_columns:
             return False
         table = self._tables.get(name)
@@ -133,11 +122,14 @@ class LogColumns:
     def adapted(
         self, name: TableName, changes: Sequence[RowChange], records: Sequence[SinkRecord]
     ) -> tuple[list[RowChange], dict[int, dict[str, Any]]]:
-        """Return the changes with a column for each field of a log record, and the values that get none, by index."""
+        """Rename or remove the fields of log records that the table cannot store as they are.
+
+        Return the adapted changes, and the values that did not fit, by the index of their record.
+        """
         left_out: dict[int, dict[str, Any]] = {}
         table, result = self._tables.get(name), list(changes)
         rows: dict[int, dict[str, Any]] = {}
-        names: dict[str, str] = {}  # for the whole batch: a field keeps its column in a row without its namesake
+        names: dict[str, str] = {}  # for the whole batch, so that a field gets the same column in every row
         for index, (change, record) in enumerate(zip(changes, records, strict=True)):
             if change.fields is not None and is_log_record(record):
                 row, misfits = self._storable(name, table, change.fields, change.key)
@@ -150,20 +142,22 @@ class LogColumns:
                     names |= {field: column for field, column in distinct.items() if column != field}
         for index, row in rows.items():
             key = changes[index].key
-            own = {field: names[field] for field in row if field in names and field not in key}
-            if not row.keys().isdisjoint(own.values()) or self._share_a_column(table, list(map(own.get, row, row))):
-                own = self._distinct_names(table, list(row), key)
-            result[index] = RowChange({own.get(field, field): value for field, value in row.items()}, key)
+            renamed = {field: names[field] for field in row if field in names and field not in key}
+            if not row.keys().isdisjoint(renamed.values()) or self._share_a_column(
+                table, list(map(renamed.get, row, row))
+            ):
+                renamed = self._distinct_names(table, list(row), key)
+            result[index] = RowChange({renamed.get(field, field): value for field, value in row.items()}, key)
         return result, left_out
 
     def zoneless_times(self, table: SqlTable, fields: Collection[str], values_of: _ValuesOf) -> list[str]:
-        """Return the fields for which `with_zones` may be needed."""
+        """Return the time fields that have values without a zone, although their column has a zone."""
         times = (field for field in _TIME_FIELDS.intersection(fields) if "timestamp" in fields)
         zoned = (field for field in times if table.kinds.get(table.column(field) or "") is ColumnKind.TIMESTAMP)
         return [field for field in zoned if any(map(_is_zoneless, values_of(field)))]
 
     def with_zones(self, change: RowChange, record: SinkRecord, times: Sequence[str]) -> RowChange:
-        """Give a time that `timestamp` was read from the offset that the source's time zone had."""
+        """Add a UTC offset to the zoneless `times` of a log record, so that they agree with its `timestamp`."""
         row = change.fields
         if row is None or not is_log_record(record):
             return change
@@ -176,26 +170,34 @@ class LogColumns:
     def _storable(
         self, name: TableName, table: SqlTable | None, row: Mapping[str, Any], keys: Collection[str]
     ) -> tuple[dict[str, Any], dict[str, Any]]:
+        """Split a log row into the fields to write and the values that the table cannot store.
+
+        A field such as `level` is in neither part if its column has another purpose. All omissions are counted.
+        """
         misfits = self._misfitting(table, row, lambda field: [row[field]]).difference(keys)
         lost = {field: row[field] for field in sorted(misfits) if row[field] is not None}
         self.misfits.update((name, field) for field in lost)
-        own = self._own_fields(table, row).difference(keys, misfits)
-        kept_out = [field for field in own if self.own.is_repeated(field, row)]
+        reserved = self._own_fields(table, row).difference(keys, misfits)
+        kept_out = [field for field in reserved if self.own.is_repeated(field, row)]
         self.kept_out.update((name, field) for field in kept_out)
         return {field: value for field, value in row.items() if field not in misfits and field not in kept_out}, lost
 
     def _own_fields(self, table: SqlTable | None, fields: Collection[str]) -> frozenset[str]:
-        """The fields whose column is the table's own. A field that a setting names is meant for its column."""
+        """Return the log fields whose column has another purpose, except fields that a setting names."""
         return self.own.fields(table, fields).difference(self._options.whitelist, self._options.field_types)
 
     def _misfitting(self, table: SqlTable | None, fields: Collection[str], values_of: _ValuesOf) -> set[str]:
-        """The fields that can have no writable column, and the repeated ones whose column is meant for other data."""
+        """Return the fields that the table cannot store.
+
+        Such a field has an invalid name or a generated column, or is a field like `level` whose values do not fit its
+        column.
+        """
         new_fields = (field for field in fields if table is None or table.column(field) is None)
         misfits = set(filter(self._tables.column_name_problem, new_fields))
         if table is not None:
             if table.generated:
                 misfits.update(field for field in fields if table.column(field) in table.generated)
-            if table.always_numbered:  # a line's `id` is not the number of its row, unless a setting says so
+            if table.always_numbered:  # a log line's `id` is not a row number, unless a setting names it
                 numbered = (field for field in fields if table.column(field) in table.always_numbered)
                 misfits.update(field for field in numbered if field not in self._options.whitelist)
             repeated = REPEATED_FIELDS.intersection(fields)
@@ -203,6 +205,7 @@ class LogColumns:
         return misfits
 
     def _all_fit(self, table: SqlTable, field: str, values: Sequence[Any]) -> bool:
+        """Return whether the field's column accepts all the values, with rounding if that is allowed."""
         column = table.column(field)
         if column is None or field in self._options.field_types:
             return True
@@ -215,15 +218,17 @@ class LogColumns:
         return True
 
     def _column(self, table: SqlTable | None, field: str) -> str:
+        """Return the name of a field's column, in the form in which the database compares names."""
         return self._tables.comparable_name((table and table.column(field)) or field)
 
     def _share_a_column(self, table: SqlTable | None, fields: Collection[str]) -> bool:
+        """Return whether two of the fields would get the same column, because they differ only in case."""
         if len(set(map(str.casefold, fields))) == len(fields):
             return False
         return len({self._column(table, field) for field in fields}) < len(fields)
 
     def _distinct_names(self, table: SqlTable | None, fields: Sequence[str], keys: Collection[str]) -> dict[str, str]:
-        """Of names such as `Message` and `message`, all but one get underscores."""
+        """Map the fields to distinct column names. Names that collide by case get trailing underscores."""
 
         def rank(field: str) -> tuple[bool | str, ...]:
             is_exact = table is not None and table.column(field) == field
@@ -247,11 +252,11 @@ def _without_column(table: SqlTable | None, fields: Iterable[str]) -> list[str]:
 def _values_of_logs(
     fields: Iterable[str], rows: Iterable[Mapping[str, Any]], records: Sequence[SinkRecord]
 ) -> dict[str, list[Any]]:
-    """Those of the fields that only log records have, with their values that are not null."""
+    """Map each of the `fields` that occurs only in log records to its non-null values."""
     of_logs: dict[str, list[Any]] = {field: [] for field in fields}
     for index, row in enumerate(rows):
         present = of_logs.keys() & row.keys()
-        # The row comes first, because RowRecords must decode a record to return it.
+        # Check the row first, because indexing RowRecords decodes the whole record.
         if present and not has_log_fields(row) and not is_log_record(records[index]):
             of_logs = {field: values for field, values in of_logs.items() if field not in present}
             continue
@@ -271,7 +276,7 @@ def _offset_text(offset_ms: int) -> str:
 
 
 def _stored_apart(table: SqlTable | None, fields: Iterable[str]) -> dict[str, str]:
-    """The fields such as `ID` that earlier records have given a column `ID_` beside `id`, with those columns."""
+    """Map fields to the underscored columns that they got earlier, such as `ID` to `ID_` beside `id`."""
     if table is None:
         return {}
     inexact = (field for field in fields if field not in table.columns and table.column(field) is not None)

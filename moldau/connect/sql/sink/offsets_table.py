@@ -1,33 +1,21 @@
-"""The sink stores its offsets in the table `moldau_connect_offsets`, under the connector's name and the topic's id.
-
-- A topic that was recreated, or is in another cluster, is read from the beginning, with a warning. With `pk.mode=kafka`
-  and upserts or updates, the task fails instead while the table has the old rows. It cannot check a table that a router
-  chooses. It also fails if the topic was restored from remote storage.
-- If a topic has lost records that the sink has written, the sink fails until you set its offsets.
-- After a restore of the target, restart the sink. Otherwise it writes the missing records only with its next record.
-- A task that froze and lost its partitions writes nothing when it wakes. If it froze inside a transaction, its
-  successor ends that transaction after 3 seconds in PostgreSQL, and MySQL ends it after 30 seconds. In other databases
-  the successor waits for the lock.
-
-Implementation:
-The offsets of SQL sinks, stored in the target database and updated in the same transaction as the rows.
+"""Stores the offsets of SQL sinks in the target database, in the same transaction as the rows.
 
     moldau_connect_offsets   connector | topic | partition | next_offset | topic_id | last_record
 
-An update requires the offset that this task last wrote, so a worker that lost a partition without noticing cannot
-duplicate its successor's rows. `topic_id` is NULL until a sink has opened the partition; earlier releases had no such
-column.
+An update succeeds only if the row has the offset that this task last saw. A worker that has lost a partition without
+noticing therefore cannot write duplicates.
 
-`last_record` is `OFFSET:FINGERPRINT` of the record before `next_offset`, or `OFFSET:lost`. It counts only while its
-offset fits, because an earlier release moves `next_offset` alone.
+`topic_id` detects a recreated topic. It is NULL until a sink has opened the partition, and earlier releases had no such
+column. `last_record` is `OFFSET:FINGERPRINT` of the record before `next_offset`, or `OFFSET:lost`. It is ignored if its
+offset does not match, because earlier releases update only `next_offset`.
 
-Earlier releases also let columns round values. Their sinks keep doing so: when `topic_id` is added, each gets a row
-with the topic `moldau:rounds`, which is no valid topic name.
+Rows whose topic begins with `moldau:`, which no valid topic name does, hold other state:
 
-A sink that meets captured rows, or a constrained column such as `level` (see `own_columns`), notes its age in a row
-with the topic `moldau:new`: 1 if it had no offsets at its start, and otherwise 0.
-
-`table_writers` and `wrong_copies` have further rows whose topics begin with `moldau:`.
+- `moldau:rounds` marks a sink from a release that let columns round values. Such a sink keeps rounding. The rows are
+  inserted when the column `topic_id` is added.
+- `moldau:new` is 1 if the sink had no offsets at its start, and otherwise 0. It is stored when the sink first meets
+  captured rows, or a constrained column such as `level` (see `own_columns`).
+- The modules `table_writers` and `wrong_copies` add further rows.
 """
 
 from __future__ import annotations
@@ -48,10 +36,10 @@ logger = logging.getLogger("moldau.connect")
 _NAME = TableName(None, OFFSETS_TABLE)
 _ROUNDS = "moldau:rounds"
 TOPIC_WRITER = "moldau:topic "
-WRITERS = (TOPIC_WRITER, "moldau:server ", "moldau:table ")  # how the rows of `table_writers` begin
-OLDER_ROWS = "moldau:rows "  # and those that say what a table had before
+WRITERS = (TOPIC_WRITER, "moldau:server ", "moldau:table ")  # the prefixes of the rows of `table_writers`
+OLDER_ROWS = "moldau:rows "  # the prefix of the rows that say whether a table had rows before the sink
 _IS_NEW = TopicPartition("moldau:new", 0)
-# MySQL's default collations would take the topics Orders and orders for one.
+# MySQL's default collations would treat the topics Orders and orders as equal.
 _TEXT = sa.String(250).with_variant(mysql.VARCHAR(250, charset="utf8mb4", collation="utf8mb4_bin"), "mysql", "mariadb")
 OFFSETS = sa.Table(
     OFFSETS_TABLE,
@@ -85,7 +73,7 @@ class OffsetsMoved(RuntimeError):
 
 
 class SinkOffsetsTable:
-    """One connector's offsets. `known` has those that this task has read or committed."""
+    """Reads and updates one connector's offsets. `known` has the offsets that this task last saw."""
 
     def __init__(self, database: Database, connector: str) -> None:
         self.known: dict[TopicPartition, int] = {}
@@ -114,6 +102,7 @@ class SinkOffsetsTable:
         return table is not None and column in table.columns
 
     def _add_column(self, column: str) -> bool:
+        """Add a column to the offsets table of an earlier release. If that is denied, warn and return False."""
         try:
             with self._db.transaction():
                 self._db.add_columns(_NAME, {column: OFFSETS.c[column].type})
@@ -130,20 +119,21 @@ class SinkOffsetsTable:
         return True
 
     def _note_rounding_sinks(self) -> None:
+        """Mark all connectors in the offsets table as older sinks that keep rounding values."""
         connectors = sa.select(OFFSETS.c.connector).distinct().where(OFFSETS.c.topic != _ROUNDS)
         for connector in self._db.connection.scalars(connectors).all():
             row = {"connector": connector, "topic": _ROUNDS, "partition": 0, "next_offset": 0}
             self._db.connection.execute(OFFSETS.insert().values(row))
 
     def rounds(self) -> bool:
-        """Whether the connector began in a release that let columns round values."""
+        """Return whether the connector began in a release that let columns round values."""
         rows = sa.select(OFFSETS.c.topic).where(OFFSETS.c.connector == self._connector, ~_IS_WRITER)
         with self._db.transaction():
             topics = self._db.connection.scalars(rows).all()
         return _ROUNDS in topics if self._has_ids else bool(topics)
 
     def is_new(self) -> bool:
-        """Whether no earlier release has run the connector. Call it before the first batch."""
+        """Return whether the connector was never run by an earlier release. Call this before the first batch."""
         rows = sa.select(OFFSETS.c.topic, OFFSETS.c.next_offset).where(
             OFFSETS.c.connector == self._connector, ~_IS_WRITER
         )
@@ -153,7 +143,7 @@ class SinkOffsetsTable:
         return bool(offsets.get(_IS_NEW.topic, not offsets))
 
     def note_age(self, *, is_new: bool) -> None:
-        """Store the result of `is_new`, which the offsets no longer show after a batch or a reset."""
+        """Store once whether the connector is new, which its offsets no longer show after a batch or a reset."""
         if not self._is_age_noted:
             with suppress(sa.exc.IntegrityError), self._db.transaction():  # another task was first
                 self._insert(_IS_NEW, int(is_new), None)
@@ -165,21 +155,22 @@ class SinkOffsetsTable:
         topic_ids: Mapping[str, str],
         check_restart: Callable[[TopicPartition, int], None] = lambda _place, _offset: None,
     ) -> Offsets:
-        """The stored offsets of these partitions; 0 where the offset is that of another topic of the same name.
+        """Take over these partitions and return their stored offsets.
 
-        `check_restart` is called for each of those, in the transaction. If it raises, no offset changes.
+        If a topic was recreated, its partitions restart at 0. `check_restart` is first called for each such partition,
+        inside the transaction. If it raises, no offset changes.
         """
         self._ids = dict(topic_ids) if self._has_ids else {}
         stored_id = OFFSETS.c.topic_id if self._has_ids else sa.null()
         stored_record = OFFSETS.c.last_record if self._has_fingerprints else sa.null()
-        mine = sa.select(OFFSETS.c.topic, OFFSETS.c.partition, OFFSETS.c.next_offset, stored_id, stored_record)
+        query = sa.select(OFFSETS.c.topic, OFFSETS.c.partition, OFFSETS.c.next_offset, stored_id, stored_record)
         self.fingerprints = {}
         wanted = set(partitions)
         offsets: dict[TopicPartition, int] = {}
         self._db.take_over(self._lock_names(partitions))
         with self._db.transaction():
-            found = self._db.connection.execute(mine.where(OFFSETS.c.connector == self._connector)).all()
-            for topic, number, offset, topic_id, last_record in found:
+            rows = self._db.connection.execute(query.where(OFFSETS.c.connector == self._connector)).all()
+            for topic, number, offset, topic_id, last_record in rows:
                 place = TopicPartition(topic, number)
                 if place not in wanted:
                     continue
@@ -224,7 +215,10 @@ class SinkOffsetsTable:
             self._reopened.discard(place)
 
     def require_current(self, records: Sequence[SinkRecord]) -> None:
-        """Reject records that were read before their partition was away: `move` has since learnt the new offset."""
+        """Raise OffsetsMoved for stale records that were read before this task lost and regained a partition.
+
+        `move` cannot detect such records, because reopening the partition has updated the known offset.
+        """
         for record in records if self._reopened else ():
             if (place := record.origin) in self._reopened and record.offset < self.known[place]:
                 raise self._moved(place)
@@ -244,7 +238,7 @@ class SinkOffsetsTable:
         )
 
     def move(self, after: Offsets, last_records: Mapping[TopicPartition, LastRecord]) -> None:
-        """Compare and set the offsets, in a transaction. Raises OffsetsMoved."""
+        """Advance the offsets in the current transaction. Raise OffsetsMoved if another task has changed them."""
         self.hold(after)
         for place, offset in sorted(after.items()):  # in one order, or two tasks could deadlock
             known, topic_id = self.known.get(place), self._ids.get(place.topic)
@@ -260,6 +254,7 @@ class SinkOffsetsTable:
     def _compare_and_set(
         self, place: TopicPartition, known: int, offset: int, topic_id: str | None, **columns: str | None
     ) -> bool:
+        """Set a partition's offset if it is still `known`, and return whether it was set."""
         connection = self._db.connection
         values: dict[str, object] = {"name": self._connector, "of_topic": place.topic, "of_partition": place.partition}
         values |= {"known": known, "after": offset, **({"of_id": topic_id} if topic_id else {})}
@@ -277,15 +272,15 @@ class SinkOffsetsTable:
         return True
 
     def change(self, offsets: Mapping[TopicPartition, int | None] | None) -> None:
-        """Set or delete offsets; None deletes all."""
+        """Set the given offsets, and delete each one that is None. If `offsets` is None, delete them all."""
         with self._db.transaction():
-            # The tables keep their rows and so their writers, but their snapshots have to be followed anew.
+            # Keep the record of who writes to each table, but reset its snapshot state.
             writers = OFFSETS.update().where(OFFSETS.c.connector == self._connector, _IS_WRITER)
             self._db.connection.execute(writers.values(next_offset=0))
             if offsets is None:
                 is_offset = OFFSETS.c.topic.not_in([_ROUNDS, _IS_NEW.topic])
-                mine = OFFSETS.delete().where(OFFSETS.c.connector == self._connector, is_offset, ~_IS_WRITER)
-                self._db.connection.execute(mine)
+                delete = OFFSETS.delete().where(OFFSETS.c.connector == self._connector, is_offset, ~_IS_WRITER)
+                self._db.connection.execute(delete)
                 return
             for place, offset in offsets.items():
                 self._db.connection.execute(OFFSETS.delete().where(self._of(place)))
@@ -299,6 +294,7 @@ class SinkOffsetsTable:
         )
 
     def _of(self, place: TopicPartition) -> sa.ColumnElement[bool]:
+        """Return the SQL condition for this connector's row of a partition."""
         columns = OFFSETS.c
         return sa.and_(
             columns.connector == self._connector, columns.topic == place.topic, columns.partition == place.partition

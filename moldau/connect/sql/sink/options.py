@@ -1,4 +1,4 @@
-"""What a SQL sink does with records, whichever connector's settings say so."""
+"""The options of a SQL sink, into which both connectors translate their settings."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ class SinkOptions:
     envelopes: str = "apply"  # or store, or auto
     whitelist: Sequence[str] = ()
     is_written: Callable[[str, str], bool] | None = None  # by topic and field; None: all fields
-    skips_disabled: bool = False  # whether deletes and truncates that are not enabled are skipped; else rejected
+    skips_disabled: bool = False  # whether disabled deletes and truncates are skipped instead of rejected
     topic_dot: str = "."  # what a dot of a topic becomes in the name of a table
     quotes: bool = True  # False: names are folded as the database folds unquoted ones
     zone: tzinfo = UTC  # of timestamps without one
@@ -52,7 +52,7 @@ class SinkOptions:
     skips_bad_records: bool = True
     removes_gone_rows: bool = True  # whether the rows that a snapshot did not find are deleted
     keeps_truncated_rows: bool = False  # the user has turned truncates off, so the table may have more than its source
-    removes_older_rows: bool = False  # also from a table that may have rows from before the sink
+    removes_older_rows: bool = False  # whether such rows are also deleted from a table that had rows before the sink
     snapshot_wait_records: int = 1_000_000
     copies_keyless: bool = True  # whether captured tables without a key are copied; else skipped
     shares_tables: bool = False  # the user has declared that source tables share their targets

@@ -1,12 +1,7 @@
-"""An upgraded sink keeps a log record's `level` or `time` out of a column that has that name for another purpose.
+"""Keeps log fields such as `level` or `time` out of columns that have the same name but another purpose.
 
-The parsers of releases 0.2 and 0.3 removed these fields. A sink that had offsets before its upgrade therefore leaves
-them out of a column with a default, a `CHECK`, a unique or foreign key, or an enum. It does write them if the table's
-first 10,000 rows already have such values, if `fields.whitelist` names them, or with
-`moldau.log.columns.required=true`.
-
-With `pk.mode=record_value` and no `pk.fields`, such a `level` or `time` is in the key only if the table's primary key
-has it.
+The parsers of releases 0.2 and 0.3 removed these fields, so an existing table may use such a column for its own data.
+An upgraded sink assumes so if the column has a default or a constraint, and a sample of its rows has no log values.
 """
 
 from __future__ import annotations
@@ -28,17 +23,20 @@ _SAMPLED_ROWS = 10_000
 
 
 class OwnColumns:
-    """Its methods run in the sink's transaction. A new sink, which no earlier release has run, writes every column."""
+    """Finds the columns that are named like a log field but have another purpose.
+
+    Only an upgraded sink avoids such columns. Methods run in the sink's transaction.
+    """
 
     def __init__(self, database: Database, *, is_new_sink: bool) -> None:
-        self.has_met_constraint = False  # whether the sink's age has decided anything
+        self.has_met_constraint = False  # whether it has ever mattered that the sink is new or upgraded
         self._db = database
         self._is_new_sink = is_new_sink
         self._times = TimestampParser(UTC, lambda: time.time_ns() // 1_000_000)
-        self._known: dict[TableName, tuple[object, frozenset[str]]] = {}  # with the shape that they hold for
+        self._known: dict[TableName, tuple[object, frozenset[str]]] = {}  # with the table's fingerprint
 
     def fields(self, table: SqlTable | None, fields: Collection[str]) -> frozenset[str]:
-        """Return those of these fields whose column is the table's own."""
+        """Return the log fields among `fields` whose column the table uses for another purpose."""
         if table is None:
             return frozenset()
         if table.name not in self._known or self._known[table.name][0] != table.shape:
@@ -46,7 +44,10 @@ class OwnColumns:
         return self._known[table.name][1].intersection(fields)
 
     def is_repeated(self, field: str, row: Mapping[str, Any]) -> bool:
-        """Return whether the field says what a common field says. Other values were always written."""
+        """Return whether the field's value is the one behind the row's `severity`, `message` or `timestamp`.
+
+        Earlier releases removed only such values, and wrote all others.
+        """
         value, common = row[field], SOURCE_OF[field]
         if common == "severity":
             return severity_of_level(value) is not None
@@ -58,11 +59,12 @@ class OwnColumns:
         return zone_offset_ms(own_ms, common_ms) is not None
 
     def offset_ms(self, field: str, row: Mapping[str, Any]) -> int | None:
-        """Return the offset from UTC with which a time without a zone is the row's `timestamp`, or None."""
+        """Return the UTC offset that makes the field's zoneless time equal the row's `timestamp`, or None."""
         own_ms, common_ms = self._millis(row[field]), self._millis(row.get("timestamp"))
         return None if own_ms is None or common_ms is None else zone_offset_ms(own_ms, common_ms)
 
     def _find(self, table: SqlTable) -> frozenset[str]:
+        """Return the log fields whose column has a default or a constraint, and holds no log values yet."""
         columns = {field: column for field in REPEATED_FIELDS if (column := table.column(field)) is not None}
         defaults = self._db.constrained(table, columns.values()) if columns and not table.traits.is_view else {}
         self.has_met_constraint |= bool(defaults)
@@ -70,19 +72,22 @@ class OwnColumns:
         return frozenset(field for field in constrained if not self._is_written(table, field, defaults[columns[field]]))
 
     def _is_written(self, table: SqlTable, field: str, default: str | None) -> bool:
-        """Whether the column already has such values, as after a transform that adds the field."""
+        """Return whether a sample of the rows shows that the column already receives this log field.
+
+        That happens, for example, if a transform added the field in an earlier release.
+        """
         names = {name: column for name in (field, SOURCE_OF[field]) if (column := table.column(name)) is not None}
         query = sa.select(*map(self._db.column, names.values())).select_from(self._db.clause(table.name))
         try:
             with self._db.connection.begin_nested():
                 sample = self._db.connection.execute(query.limit(_SAMPLED_ROWS)).all()
-        except (sa.exc.ProgrammingError, sa.exc.OperationalError) as error:  # the user may only insert
+        except (sa.exc.ProgrammingError, sa.exc.OperationalError) as error:  # the user may lack SELECT
             if error.connection_invalidated or self._db.is_transient(error.orig or error):
                 raise
             return False
         rows = (dict(zip(names, row, strict=True)) for row in sample if row[0] is not None and str(row[0]) != default)
         repeats = [self.is_repeated(field, row) for row in rows]
-        # The time of loading can be that of some lines.
+        # For a time, all rows must match, because a column with the load time can match some by chance.
         return any(repeats) and (SOURCE_OF[field] != "timestamp" or all(repeats))
 
     def _millis(self, value: Any) -> int | None:

@@ -1,28 +1,15 @@
-"""Change events are written without foreign key checks or cascades. Other records are checked as usual.
+"""Turns off the target's foreign keys while captured changes are written, as a database replica does.
 
-In PostgreSQL, this needs a superuser or the right to set `session_replication_role`. Without it, the sink warns, a
-violation names the statement that drops the foreign key, and a key change that would cascade stops the task.
+The source has already checked the foreign keys. Each table has its own topic, so a row may arrive before the row that
+it refers to. A changed key arrives as a delete, which must not cascade.
 
-- `ON DELETE` actions do run for tables that have rows and are not copies, together with all foreign keys of that
-  delete. For a key change they run only if they reach no copy.
-- With a MySQL source, `ON DELETE` actions also run, unless capture reads the child tables again and the sink removes
-  their missing rows. For example, they run with Debezium, or with `cascade.handling.mode=warn`. They do not run for a
-  key change. They can delete newer rows of a parent that was deleted and inserted again.
-- Triggers in PostgreSQL fire, with a warning, and their table's foreign keys are checked and cascade.
-  `moldau.replica.mode=always` turns off both, except `ENABLE ALWAYS` triggers.
-- Triggers in MySQL and SQLite fire. Drop those that the source has too.
-- Unique constraints are checked. With several partitions or during a snapshot, a value can arrive while its former row
-  still has it. Either row may be outdated, so the error names the statement that drops the constraint.
-- A deferrable primary key needs one statement per record.
+There are three exceptions:
 
-Implementation:
-Writes captured changes as a replica does: without the target's foreign keys, which the source has checked.
-
-Each table has its own topic, so a row may arrive before the row that it refers to. And a changed key arrives as a
-delete, which must not cascade. Only MySQL's real deletes do cascade, because its log lacks the rows that they reach,
-unless capture reads those tables again.
-
-What the target has of its own keeps working: PostgreSQL's triggers, and cascades to tables that are not copies.
+- Real deletes from MySQL cascade, because its log lacks the cascaded rows. They do not cascade if capture reads the
+  child tables again.
+- Cascades still run for child tables that are not copies.
+- By default, a PostgreSQL table with triggers keeps its foreign keys, because the switch would also turn off the
+  triggers.
 """
 
 from __future__ import annotations
@@ -56,7 +43,10 @@ _NEW_KEY = "__debezium.newkey"
 
 
 class ReplicaMode:
-    """Its methods run in the sink's transaction. SQLite checks no foreign keys in the sink's connection."""
+    """Switches foreign key checks and cascades off and on, in the sink's transaction.
+
+    SQLite needs no switch, because it checks no foreign keys in the sink's connection.
+    """
 
     def __init__(self, database: Database, options: SinkOptions) -> None:
         self.is_captured = False  # whether the present records are captured changes
@@ -71,13 +61,16 @@ class ReplicaMode:
         self._warnings = LogLimiter(logger)
 
     def begin(self) -> None:
-        """Call it in each transaction and after each rollback to a savepoint, which may have undone a switch."""
+        """Reset the cached state. Call this in each transaction, and after each rollback to a savepoint.
+
+        A rollback may have undone the last switch of the mode.
+        """
         self.is_captured = self.logs_cascades = False
         self._children.forget()
         self._is_on = None if self._has_switched else False
 
     def runs(self, table: SqlTable, records: Sequence[SinkRecord]) -> Iterator[slice]:
-        """Yield consecutive parts of these flat records, each after switching to the mode that it needs."""
+        """Yield consecutive slices of the records, turning foreign keys off or on as each slice needs."""
         traits = table.traits
         if not (self._applies(table) and traits.cascades and self._setting == "auto"):
             self.enter(table)
@@ -96,6 +89,7 @@ class ReplicaMode:
             start += len(part)
 
     def _must_not_cascade(self, table: SqlTable, record: SinkRecord) -> bool:
+        """Return whether this record must be written with foreign keys and their cascades turned off."""
         if ("delete" if record.value is None else "update") not in table.traits.cascades:
             return True
         if _is_key_change(record):
@@ -108,12 +102,15 @@ class ReplicaMode:
         return is_read_again and (children := self._children.of(table)).lose_gone_rows and not children.has_own
 
     def enter_for_removal(self, table: SqlTable) -> None:
-        """Switch to the mode for a truncate, or for deleting the rows that a snapshot did not find."""
+        """Turn foreign keys off or on for a truncate, or for deleting the rows that a snapshot did not find."""
         may_cascade = self._setting == "auto" and self._applies(table) and "delete" in table.traits.cascades
         self.enter(table, is_on=not (may_cascade and self._children.of(table).has_own))
 
     def enter(self, table: SqlTable, *, is_on: bool = True) -> None:
-        """Switch to the mode for writing the present records to this table."""
+        """Turn replica mode (no foreign keys) on or off for the next writes to this table.
+
+        The mode is turned on only if it applies to the table and the user may set it.
+        """
         is_on = is_on and self._applies(table) and self._may_switch(table)
         if is_on != self._is_on:
             self._db.execute(_SWITCHES[self._db.family][is_on])
@@ -125,6 +122,7 @@ class ReplicaMode:
             self._warn(table, f"has triggers, which may make the copy differ from its source; {step}")
 
     def _applies(self, table: SqlTable) -> bool:
+        """Return whether the sink should turn off foreign keys to write the current records to this table."""
         if self._db.family not in _SWITCHES or self._setting == "never" or table.traits.is_view:
             return False  # a view may need its triggers
         if self._setting == "auto" and table.traits.has_triggers and self._db.family == "postgresql":
@@ -134,10 +132,14 @@ class ReplicaMode:
 
     @cached_property
     def _is_replica_session(self) -> bool:
-        """Whether the URL or the user's settings have switched the whole session. It is read before any switch."""
+        """Whether the URL or the user's settings already turn off foreign keys. Read this before any switch."""
         return bool(self._db.connection.exec_driver_sql(_IS_REPLICA[self._db.family]).scalar())
 
     def _may_switch(self, table: SqlTable) -> bool:
+        """Return whether the database user may turn off foreign keys. The first call finds out by trying.
+
+        Without the privilege, warn, or raise UnusableTable if the mode is `always`.
+        """
         if not self._has_switched and self.missing_grant is None:
             connection = self._db.connection  # waits for earlier statements, whose errors are not caught here
             try:

@@ -29,14 +29,17 @@ _decode_json = msgspec.json.Decoder(float_hook=exact_number).decode
 
 
 def change_of(options: SinkOptions, record: SinkRecord) -> RowChange:
-    """Raises ValueError."""
+    """Return the fields and the key that a record writes. The fields are None for a delete.
+
+    Raise ValueError if the record cannot be written with these options.
+    """
     key = key_of(options, record)
     fields = record.value
     if fields is None:
         if not options.deletes:
             raise ValueError("it has no value; with delete.enabled=true it would delete the row of its key")
         return RowChange(None, key)
-    # With another primary key, the row may hold the result of another window.
+    # A retraction deletes by key only if the key has the window. Otherwise the row may be another window's result.
     if options.deletes and "window_start" in key and is_retraction(record.headers):
         return RowChange(None, key)
     if not isinstance(fields, dict):
@@ -44,10 +47,12 @@ def change_of(options: SinkOptions, record: SinkRecord) -> RowChange:
     if options.replaces_nulls and record.value_schema is not None:
         known = record.value_schema.fields
         fields = {
-            name: known[name].default if each is None and name in known else each for name, each in fields.items()
+            name: known[name].default if value is None and name in known else value for name, value in fields.items()
         }
     if options.is_written is not None:
-        fields = {name: each for name, each in fields.items() if name in key or options.is_written(record.topic, name)}
+        fields = {
+            name: value for name, value in fields.items() if name in key or options.is_written(record.topic, name)
+        }
     if options.pk_mode in ("kafka", "record_key"):
         fields = {**fields, **key}
     return RowChange(fields, key)
@@ -56,7 +61,10 @@ def change_of(options: SinkOptions, record: SinkRecord) -> RowChange:
 def with_json_texts(
     options: SinkOptions, database: Database, table: SqlTable, record: SinkRecord, change: RowChange
 ) -> RowChange:
-    """Quote the strings that the header `moldau.json.strings` names, if their columns are JSON. Raises ValueError."""
+    """Return the change with the strings that `moldau.json.strings` names quoted for their JSON columns.
+
+    Raise ValueError if that header is invalid.
+    """
     fields, key = change
     texts = {
         name: _quoted(value)
@@ -75,13 +83,14 @@ def _is_json_array(column_type: object) -> bool:
 
 
 def _quoted(value: Any) -> Any:
+    """Encode a string, or each string in a list, as a JSON string."""
     if type(value) is list:
         return list(map(_quoted, value))
     return msgspec.json.encode(value).decode() if type(value) is str else value
 
 
 def key_of(options: SinkOptions, record: SinkRecord) -> Mapping[str, Any]:
-    """Raises ValueError."""
+    """Return the record's primary key by field name. Raise ValueError if the key is missing or has a null."""
     mode, names = options.pk_mode, options.pk_fields
     if mode == "none":
         return {}
@@ -110,12 +119,16 @@ def key_of(options: SinkOptions, record: SinkRecord) -> Mapping[str, Any]:
 
 
 def _check_null_group(key: str, value: Any, column: str) -> None:
+    """Raise ValueError if the key is a stream program's marker for NULL, or an escaped form of the marker."""
     if isinstance(value, dict) and value.get(column, key) in (None, key[1:]):
         raise ValueError(f"its {column} is NULL or looks like \\N, so it cannot be the primary key. {_WITHOUT_NULL}")
 
 
 def _named_parts(options: SinkOptions, key: Any, value: Any) -> dict[str, Any]:
-    """A stream program writes the key of several fields as a JSON array."""
+    """Map the configured key columns to the parts of a JSON array key, as stream programs write it.
+
+    Raise ValueError if the number or the order of the parts does not match.
+    """
     names, setting = options.pk_fields, options.names.pk_fields
     if isinstance(key, str):
         with suppress(msgspec.DecodeError, RecursionError):
@@ -134,7 +147,7 @@ def _named_parts(options: SinkOptions, key: Any, value: Any) -> dict[str, Any]:
 
 
 def key_replaces_its_part(record: SinkRecord, column: str) -> bool:
-    """Whether the key has several parts, of which the value's field `column` is only one."""
+    """Return whether the key has several parts, and the value's field `column` equals just one of them."""
     key, fields = record.key, record.value
     if isinstance(key, str) and key.startswith("["):
         with suppress(msgspec.DecodeError, RecursionError):
@@ -149,7 +162,7 @@ def key_replaces_its_part(record: SinkRecord, column: str) -> bool:
 
 
 def other_key_field(record: SinkRecord, column: str) -> str | None:
-    """Return the field of the value that equals the key, if the value's `column` differs from it."""
+    """Return the name of a field that equals the record's key if the field `column` does not, or else None."""
     key, fields = record.key, record.value
     if not isinstance(key, str | int) or not isinstance(fields, dict) or column not in fields:
         return None
@@ -158,11 +171,11 @@ def other_key_field(record: SinkRecord, column: str) -> str | None:
 
 
 def field_schemas(options: SinkOptions, record: SinkRecord, key: Mapping[str, Any]) -> dict[str, Schema]:
-    """The schemas of a record's fields, as far as it has any."""
-    found = {} if record.value_schema is None else dict(record.value_schema.fields)
+    """Return the known schemas of a record's value and key fields. Types from the settings take precedence."""
+    schemas = {} if record.value_schema is None else dict(record.value_schema.fields)
     if options.pk_mode == "record_key" and (of_key := record.key_schema) is not None:
         for name in key:
             schema = of_key.fields.get(name) if of_key.type == "struct" else of_key
             if schema is not None:
-                found[name] = schema
-    return found | dict(options.field_types)
+                schemas[name] = schema
+    return schemas | dict(options.field_types)

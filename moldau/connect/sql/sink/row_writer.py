@@ -1,4 +1,7 @@
-"""Writes flat records to one table, in as few statements as give the result of one statement for each."""
+"""Writes records that hold plain rows to one table, and adapts the table to them.
+
+Rows are combined into few statements, but the result is the same as with one statement for each row.
+"""
 
 from __future__ import annotations
 
@@ -58,7 +61,7 @@ from moldau.serialization.json_strings import JSON_STRINGS_HEADER
 
 logger = logging.getLogger("moldau.connect")
 
-OLD_ROW = ("moldau.old.row", b"")  # the header of a record for `write_keyless` whose row is to be deleted
+OLD_ROW = ("moldau.old.row", b"")  # the header that tells `write_keyless` to delete the record's row
 
 _Rows = Sequence[tuple[Any, ...]]
 _CHUNK_ROWS = 500  # the database stores one chunk while the next is checked
@@ -66,13 +69,16 @@ _WITHOUT_CASCADES = (None, "mysql", "mariadb")  # connectors whose logs lack the
 
 
 class RowWriter:
-    """Its methods run in the sink's transaction, and raise the database's `data_errors` for a bad record."""
+    """Converts records to rows and writes them, creating and altering tables as needed.
+
+    Methods run in the sink's transaction, and raise the database's `data_errors` for a bad record.
+    """
 
     def __init__(
         self, database: Database, options: SinkOptions, tables: TargetTables, wrong: WrongCopies, *, may_round: bool
     ) -> None:
         self.omitted: Counter[tuple[TableName, str]] = Counter()  # the values of log records without a column
-        self.crowded_out: Counter[tuple[TableName, str]] = Counter()  # those for which no column can be added
+        self.crowded_out: Counter[tuple[TableName, str]] = Counter()  # omitted values whose table has no room
         self.rounded: Counter[tuple[TableName, str]] = Counter()  # by table and column
         self.wrong = wrong
         self.has_met_captured_rows = False
@@ -103,7 +109,7 @@ class RowWriter:
         self.on_written: Callable[[SqlTable, list[str], _Rows], None] | None = None  # gets the keys of written rows
 
     def begin(self) -> None:
-        """Reset the state and the counts, before a batch or a part of one that is tried alone."""
+        """Reset the state and the counters before writing a batch, or a part of a batch."""
         self._migrations.forget()
         self._replica.begin()
         logs = self.logs
@@ -113,9 +119,10 @@ class RowWriter:
         self._is_flattened = False
 
     def follow(self, name: TableName, records: Sequence[SinkRecord], *, are_envelopes: bool) -> Sequence[SinkRecord]:
-        """Apply the source's renames to the table, and return the records with its present names.
+        """Apply the source's column renames to the table, and return the records with the current names.
 
-        Call it before these records are written. Raises NeedsDdl in any database.
+        Call this before writing the records, because it also notes whether and where they were captured. It can raise
+        NeedsDdl even in a database with transactional DDL.
         """
         if not records:
             return records
@@ -136,13 +143,17 @@ class RowWriter:
 
     @contextmanager
     def as_replica(self, table: SqlTable) -> Iterator[None]:
-        """For statements that remove captured rows, without foreign key checks and cascades to copies."""
+        """Prepare for deleting captured rows in the block, without foreign key checks or cascades to copies."""
         self.errors.enter(table.name)
         self._replica.is_captured = True
         self._replica.enter_for_removal(table)
         yield
 
     def write_rows(self, records: RowRecords) -> None:
+        """Write a batch that is already decoded into tuples, without creating a record for each row.
+
+        Fall back to `write` if log fields have to be adapted to the table.
+        """
         fields, rows = records.rows
 
         name = self._tables.name_for(records.topic)
@@ -175,7 +186,7 @@ class RowWriter:
         self.write(name, list(records))
 
     def write(self, name: TableName, records: Sequence[SinkRecord], *, captured: bool = False) -> None:
-        """`captured`: the records are the rows of Debezium's envelopes."""
+        """Write records that hold plain rows to a table. `captured` says that they come from change events."""
         options = self._options
         records = self._text_keys.fitted(self._tables.get(name), records)
         follows_key = self._replica.is_captured and options.pk_mode == "record_key"
@@ -205,12 +216,13 @@ class RowWriter:
             raise BadSettings({options.names.pk_fields: problem})
 
     def write_keyless(self, name: TableName, records: Sequence[SinkRecord]) -> None:
-        """Insert captured rows that have no key, and delete those with the header `OLD_ROW`."""
+        """Write captured rows without a key. A record with the header `OLD_ROW` deletes its row instead."""
         table, options = self._tables.get(name), replace(self._options, pk_mode="none")
         records = self._added.with_defaults(name, table, self._untyped.checked(name, table, records, captured=True))
         self._write_changes(name, records, [change_of(options, record) for record in records], True)
 
     def _apply_keyless(self, table: SqlTable, records: Sequence[SinkRecord], changes: Sequence[RowChange]) -> None:
+        """Insert and delete rows of a table without a key. If a row to delete is missing, report a wrong copy."""
         pairs = ((record, change.fields or {}) for record, change in zip(records, changes, strict=True))
         for (headers, fields), run in groupby(pairs, lambda pair: (pair[0].headers, tuple(pair[1]))):
             of_run, values = zip(*run, strict=True)
@@ -218,11 +230,11 @@ class RowWriter:
             if OLD_ROW not in headers:
                 self._db.insert(table, columns, rows)
             elif missing := sum(not self._db.delete_one(table, columns, row) for row in rows):
-                # A stop would also hold back the snapshot that repairs the copy.
+                # Do not stop the task, because it must go on to the snapshot that repairs the copy.
                 self.wrong.add(table.name, "unmatched_rows", of_run[-1], missing)
 
     def holds(self, name: TableName, record: SinkRecord) -> bool:
-        """Return whether the row of a record's key is known to have exactly the record's values."""
+        """Return whether the stored row with the record's key is known to have exactly the record's values."""
         table, (fields, key) = self._tables.get(name), change_of(self._options, record)
         if table is None or fields is None:
             return False
@@ -234,7 +246,7 @@ class RowWriter:
         return self._has_row(table, fields)
 
     def differs(self, name: TableName, record: SinkRecord) -> bool:
-        """Return whether the key of a captured row is known to have a row with other values."""
+        """Return whether the table has a row with the captured record's key, but with different values."""
         table, (fields, key) = self._tables.get(name), change_of(self._options, record)
         if table is None or not fields or None in key.values() or not all(map(table.column, key)):
             return False
@@ -245,6 +257,7 @@ class RowWriter:
         return has_key and not self._has_row(table, {field: fields[field] for field in names})
 
     def _has_row(self, table: SqlTable, fields: Mapping[str, Any]) -> bool:
+        """Return whether the table has a row with these field values, where None matches NULL."""
         values = {field: value for field, value in fields.items() if value is not None}
         nulls = [column for field in fields if field not in values and (column := table.column(field))]
         columns, (row,) = self._columns(table, list(values), [tuple(values.values())])
@@ -252,7 +265,10 @@ class RowWriter:
         return stored is not None and all(value is None for value in stored[1:])
 
     def _warn_of_other_key(self, name: TableName, records: Sequence[SinkRecord]) -> None:
-        """It does not stop, because the tables of earlier releases may have such keys."""
+        """Warn if the configured key column seems to get the wrong value from the record's key.
+
+        This is not an error, because tables from earlier releases may have such keys.
+        """
         options = self._options
         if options.pk_mode != "record_key" or len(options.pk_fields) != 1:
             return
@@ -272,7 +288,11 @@ class RowWriter:
             )
 
     def _warn_of_partial_key(self, name: TableName, record: SinkRecord) -> None:
-        """It does not stop, because a part may be unique, as when a key has a column only for partitioning."""
+        """Warn if the configured key omits fields of the source's key.
+
+        This is not an error, because the remaining fields may be unique. For example, the omitted field may be in the
+        key only for partitioning.
+        """
         omitted = sorted(record.key.keys() - {*self._options.pk_fields}) if isinstance(record.key, dict) else []
         if omitted and self._partial_keys.get(name) != omitted:
             self._partial_keys[name] = omitted
@@ -285,12 +305,16 @@ class RowWriter:
     def _write_by_source_key(
         self, name: TableName, records: Sequence[SinkRecord], changes: Sequence[RowChange], captured: bool
     ) -> None:
-        """Write captured changes that have the same key fields, which may not be the table's key."""
+        """Write captured changes that have the same key fields, and handle a change of the source's key.
+
+        Changes with a former key are applied by lookup. For a new key, raise NeedsMigration to change the table's
+        primary key.
+        """
         table, keys, primary_keys = self._tables.get(name), tuple(changes[0].key), self.primary_keys
         if table is None or not primary_keys.differs(table, keys, records[-1]):
             self._write_changes(name, records, changes, captured)
             return
-        # Such a table works until its own key is violated.
+        # The table can take these rows as long as they do not violate its current key.
         may_work = not primary_keys.needs_index and all(map(table.column, keys))
         is_stale = not may_work or primary_keys.is_stale(table, changes[-1])
         if is_stale:
@@ -300,7 +324,7 @@ class RowWriter:
                 return
         is_due = is_stale and primary_keys.begins_snapshot
         if primary_keys.is_former(table, keys, records[-1]):
-            # A row without the new key comes again: it was either changed later, or is read again.
+            # A row that lacks the new key can be skipped, because a later change or a snapshot sends it again.
             pairs = [pair for pair in zip(records, changes, strict=True) if primary_keys.can_apply(table, pair[1])]
             if pairs:
                 kept, their_changes = zip(*pairs, strict=True)
@@ -329,10 +353,14 @@ class RowWriter:
         *,
         by_lookup: bool = False,
     ) -> None:
+        """Create or alter the table for these changes, convert their values, and write them.
+
+        All changes have the same key fields. `by_lookup` looks up each row instead of using the database's upsert.
+        """
         options, keys = self._options, tuple(changes[0].key)
         ids = [(id(record.value_schema), id(record.key_schema)) for record in records]
         samples = dict(zip(ids, records, strict=True))
-        schemas = {each: field_schemas(options, record, changes[0].key) for each, record in samples.items()}
+        schemas = {form: field_schemas(options, record, changes[0].key) for form, record in samples.items()}
         known = list(schemas.values())
         self.errors.schemas = known[-1]
         unfit, left_out = self.logs.unfit, dict[int, dict[str, Any]]()
@@ -372,10 +400,10 @@ class RowWriter:
             self._defaults.check(table, list(rows.values()))
             table = self._widening.relaxed(table, fields, records, keys)
         while True:
-            readers = {each: self._readers(table, fields, found, captured) for each, found in schemas.items()}
+            readers = {form: self._readers(table, fields, by_field, captured) for form, by_field in schemas.items()}
             read = changes
             if any(readers.values()):
-                read = [_read_change(readers[each], change) for each, change in zip(ids, changes, strict=True)]
+                read = [_read_change(readers[form], change) for form, change in zip(ids, changes, strict=True)]
             if not self._replica.is_captured:
                 break
             wider = self._widening.widened(table, fields, read, known, is_from_mysql=self._is_from_mysql)
@@ -406,7 +434,10 @@ class RowWriter:
     def _with_exact_values(
         self, table: SqlTable, records: Sequence[SinkRecord], changes: Sequence[RowChange]
     ) -> tuple[list[RowChange], dict[str, Schema]]:
-        """The changes with the values in `moldau.texts`, and the schemas of those that may need a wider column."""
+        """Restore the source's exact values from the header `moldau.texts`.
+
+        Return the new changes, and the schemas of the values that may need a wider column.
+        """
         exact_changes, schemas = [], dict[str, Schema]()
         for record, change in zip(records, changes, strict=True):
             exact = exact_row(self._db.family, table, record, change)
@@ -417,11 +448,15 @@ class RowWriter:
         return exact_changes, schemas
 
     def _admit_substitute(self, table: SqlTable, field: str, text: str, substitute: Any) -> None:
-        """Reject what a record has for a date that its column cannot hold, unless it means the same or may differ."""
+        """Decide whether `substitute` may be stored for the source's date `text`, which its column cannot hold.
+
+        The substitute is accepted with a warning if it is a null for a zero date, or if the sink was upgraded.
+        Otherwise it counts as rounded, or raises ValueError if rounding is not allowed.
+        """
         column = table.column(field) or field
         stored = "null" if substitute is None else "the source column's default or 1970-01-01"
         means_same = substitute is None and not text.strip("0-:. ")  # both say that there is no date
-        if means_same or not self._options.is_new:  # an upgraded sink has always stored it
+        if means_same or not self._options.is_new:  # earlier releases always stored the substitute
             if (table.name, column) not in self._warnings.logged:
                 self._warnings.warn(
                     "the column %s of %s cannot hold the date %s, and gets %s",
@@ -440,7 +475,10 @@ class RowWriter:
             )
 
     def _apply_by_lookup(self, table: SqlTable, keys: Sequence[str], changes: Sequence[RowChange]) -> None:
-        """For a key that an upsert cannot use: it has no unique index, or its columns are generated."""
+        """Apply changes one by one, looking up each key to choose between UPDATE and INSERT.
+
+        This is for keys that an upsert cannot use, because they have no unique index or have generated columns.
+        """
         mode = self._options.insert_mode
         for change in changes:
             key_columns, (key,) = self._keys(table, keys, [change])
@@ -451,19 +489,20 @@ class RowWriter:
             if mode != "insert" and self._db.lookup(table, key_columns, key_columns, key) is not None:
                 self._db.update(table, columns, key_columns, [row])
             elif mode != "update":
-                given = {
+                values = {
                     column: value for column, value in zip(columns, row, strict=True) if column not in table.generated
                 }
-                self._db.insert(table, list(given), [tuple(given.values())])
+                self._db.insert(table, list(values), [tuple(values.values())])
 
     def _apply(self, table: SqlTable, keys: Sequence[str], changes: Sequence[RowChange]) -> None:
+        """Group the changes into statements, and write or delete their rows."""
         is_keyed = self._options.insert_mode != "insert" or self._options.deletes
         key_columns = [table.column(key) or key for key in keys] if is_keyed else []
         groups = statement_groups.runs(changes)
         if len(groups) > 1 and table.traits.is_independent(key_columns):
             identities = table.identities(*self._keys(table, keys, changes)) if is_keyed else None
             groups = statement_groups.by_key(changes, identities)
-        # In MySQL, only a sink that deletes is sure to have the right to read its keys.
+        # The check reads keys. In MySQL, only a sink that deletes is sure to have that privilege.
         checks_spellings = self._options.insert_mode == "upsert" and (self._options.deletes or table.traits.loose)
         for group in groups:
             if group[0].fields is None:
@@ -475,11 +514,15 @@ class RowWriter:
                 self._write_alike(table, tuple(group[0].fields), rows, key_columns)
 
     def _delete(self, table: SqlTable, key_columns: Sequence[str], keys: _Rows) -> None:
-        """If a captured key changes only its case, the new row may come first, from another partition."""
+        """Delete rows by key. A captured delete must match the key's exact spelling.
+
+        If a key changes only its case, the new row may arrive first from another partition, and must not be deleted.
+        """
         delete = self._db.delete_exactly if self._replica.is_captured else self._db.delete
         delete(table, key_columns, keys)
 
     def truncate(self, name: TableName, topic: str) -> None:
+        """Delete all rows of the table. Warn if other source tables also write to it."""
         # TRUNCATE would commit on some databases, and needs a privilege of its own on others.
         if (table := self._tables.get(name)) is not None:
             if self.renamed.is_shared(name, topic):  # its rows do not say which source they are from
@@ -492,7 +535,7 @@ class RowWriter:
             self._db.connection.execute(sa.delete(self._db.clause(name)))
 
     def key_values(self, table: SqlTable, record: SinkRecord) -> tuple[list[str], tuple[Any, ...]]:
-        """The key columns of a captured record, and its values for them."""
+        """Return the key columns for a captured record, and the record's converted values for them."""
         (record,) = self._text_keys.fitted(table, [record])
         change = change_of(self._options, record)
         readers = self._readers(table, change.key, field_schemas(self._options, record, change.key), True)
@@ -500,6 +543,7 @@ class RowWriter:
         return columns, rows[0] if rows else ()
 
     def _keys(self, table: SqlTable, keys: Sequence[str], changes: Sequence[RowChange]) -> tuple[list[str], _Rows]:
+        """Return the key columns, and each change's key converted for these columns."""
         return self._columns(table, keys, [tuple(map(change.key.__getitem__, keys)) for change in changes])
 
     def _types(
@@ -509,20 +553,23 @@ class RowWriter:
         captured: bool,
         fields: Sequence[str],
     ) -> Types:
-        """The types of new columns, from schemas or values. A field that is null everywhere gets none yet."""
+        """Choose column types for new fields, from their schemas or else their values.
+
+        A field that has no schema and is null in all rows gets no type yet.
+        """
         types = {}
         for field in fields:
             if (schema := _first(schemas, field)) is not None:
                 types[field] = debezium_types.new_column(schema, self._db.family, captured=captured)
             elif (inferred := column_type(None, [row.get(field) for row in rows])) is not None:
-                is_lost = self._db.family == "sqlite" and any(row.get(field) == "NaN" for row in rows)  # as a number
+                is_lost = self._db.family == "sqlite" and any(row.get(field) == "NaN" for row in rows)  # it has no NaN
                 types[field] = sa.Text() if is_lost else inferred
         return types
 
     def _fill(
         self, schemas: Sequence[Mapping[str, Schema]], topic: str, table: SqlTable, fields: Sequence[str]
     ) -> None:
-        """Give existing rows the defaults of required columns. The source did the same, without any change event."""
+        """Fill new required columns with their defaults, as the source did without any change events."""
         for field in fields:
             schema = _first(schemas, field)
             if schema is None or not debezium_types.has_constant_default(schema):
@@ -541,6 +588,7 @@ class RowWriter:
     def _readers(
         self, table: SqlTable, fields: Mapping[str, Any] | Sequence[str], schemas: Mapping[str, Schema], captured: bool
     ) -> dict[str, Reader]:
+        """Return a conversion function for each field whose logical type must be converted for its column."""
         readers = {}
         for field in fields if schemas else ():
             if (column := table.column(field)) is None or field not in schemas:
@@ -565,6 +613,7 @@ class RowWriter:
         keys: Sequence[str] = (),
         fitting: Collection[str] = (),
     ) -> None:
+        """Insert, upsert or update rows that all have the same fields, as `insert.mode` says."""
         columns, values = self._columns(table, fields, rows, fitting)
         mode = self._options.insert_mode
         if not columns:
@@ -579,15 +628,18 @@ class RowWriter:
     def _columns(
         self, table: SqlTable, fields: Sequence[str], rows: _Rows, fitting: Collection[str] = ()
     ) -> tuple[list[str], _Rows]:
-        """The columns for these fields, and the rows with values that fit them. `fitting` fields need no check."""
+        """Return the columns for these fields, and the rows with their values converted for the columns.
+
+        Fields without a column are left out and counted. The fields in `fitting` are known to fit, and are not checked.
+        """
         columns: dict[str, Sequence[Any]] = {}
         zone = self._options.zone
-        as_it_is = True
+        is_unchanged = True
         for field, values in zip(fields, zip(*rows, strict=True), strict=True):
             column = table.column(field)
             if column is None:
-                as_it_is = False
-                # It is a field of log records, or null in all records so far and so has no type.
+                is_unchanged = False
+                # The field is either an optional log field, or has been null so far and therefore has no type.
                 omitted = self.omitted if self._tables.room(table) else self.crowded_out
                 omitted[table.name, field] += sum(value is not None for value in values)
                 continue
@@ -598,10 +650,11 @@ class RowWriter:
                 columns[column] = local if field in fitting else self._fitted(table, column, local)
             except ValueError as error:
                 raise ValueError(f"{field}: {error}") from None
-            as_it_is = as_it_is and columns[column] is values
-        return list(columns), rows if as_it_is else list(zip(*columns.values(), strict=True))
+            is_unchanged = is_unchanged and columns[column] is values
+        return list(columns), rows if is_unchanged else list(zip(*columns.values(), strict=True))
 
     def _fitted(self, table: SqlTable, column: str, values: Sequence[Any]) -> Sequence[Any]:
+        """Convert values for a column. If rounding is allowed, round and count the values that need it."""
         try:
             return self._db.fitted(table, column, values)
         except ValueChanged:
@@ -614,13 +667,13 @@ class RowWriter:
 
 
 def _written(changes: Sequence[RowChange]) -> tuple[list[Mapping[str, Any]], dict[str, None]]:
-    """The fields of each change, and the names of all."""
+    """Return the fields of each change (the key for a delete), and an ordered set of all field names."""
     written = [change.key if change.fields is None else change.fields for change in changes]
     return written, dict.fromkeys(field for shape in dict.fromkeys(map(tuple, written)) for field in shape)
 
 
 def _connector(record: SinkRecord) -> str | None:
-    """The kind of connector that has captured a change, if the record tells."""
+    """Return the kind of connector that captured the record, such as "mysql", or None if it is unknown."""
     if event_kind(record) is EventKind.CHANGE:
         name: str | None = record.value["source"].get("connector")
         return name
@@ -629,7 +682,7 @@ def _connector(record: SinkRecord) -> str | None:
 
 
 def _is_flattened(record: SinkRecord) -> bool:
-    """Whether a record is the row of a change event, as ExtractNewRecordState leaves it."""
+    """Return whether the record is a change event that ExtractNewRecordState has flattened to a row."""
     if any(name in (CAPTURE_HEADER, RENAMES) for name, _ in record.headers):
         return True
     key_name, value_name = ((schema and schema.name) or "" for schema in (record.key_schema, record.value_schema))
@@ -637,7 +690,7 @@ def _is_flattened(record: SinkRecord) -> bool:
 
 
 def _is_counted(record: SinkRecord) -> bool:
-    """Whether a record is part of a snapshot that gives all rows of its table."""
+    """Return whether the record is a row of a snapshot that reads its whole table."""
     return (mark := find_mark(record.headers)) is not None and mark.is_counted
 
 
@@ -646,7 +699,7 @@ def _have_header(records: Sequence[SinkRecord], name: str) -> bool:
 
 
 def _first(schemas: Sequence[Mapping[str, Schema]], field: str) -> Schema | None:
-    return next((each[field] for each in schemas if field in each), None)
+    return next((by_field[field] for by_field in schemas if field in by_field), None)
 
 
 def _read_change(readers: Mapping[str, Reader], change: RowChange) -> RowChange:
@@ -655,11 +708,12 @@ def _read_change(readers: Mapping[str, Reader], change: RowChange) -> RowChange:
 
 
 def _read(readers: Mapping[str, Reader], fields: Mapping[str, Any]) -> Mapping[str, Any]:
-    found = dict(fields)
+    """Return a copy of `fields` in which each non-null value is converted by its function in `readers`."""
+    converted = dict(fields)
     for field, read in readers.items():
-        if (value := found.get(field)) is not None:
+        if (value := converted.get(field)) is not None:
             try:
-                found[field] = read(value)
+                converted[field] = read(value)
             except ValueError as error:
                 raise ValueError(f"{field}: {error}") from None
-    return found
+    return converted

@@ -8,24 +8,30 @@ from typing import Any, NamedTuple
 
 
 class RowChange(NamedTuple):
-    """A record's effect: write `fields`, or with None delete the row of `key`."""
+    """A record's effect on a table: write `fields`, or delete the row with `key` if `fields` is None."""
 
     fields: Mapping[str, Any] | None
     key: Mapping[str, Any]
 
 
 def _form(change: RowChange) -> tuple[str, ...] | None:
-    """Changes of one form fit one statement. A field that is absent is not the same as one that is null."""
+    """Return the change's field names, or None for a delete. Changes with equal results share a statement.
+
+    An absent field is different from a field that is null.
+    """
     return None if change.fields is None else tuple(change.fields)
 
 
 def runs(changes: Sequence[RowChange]) -> list[list[RowChange]]:
-    """Groups of one form, with all changes in their order."""
+    """Group consecutive changes that can share a statement, keeping the order of all changes."""
     return [list(run) for _, run in groupby(changes, _form)]
 
 
 def by_key(changes: Sequence[RowChange], keys: Sequence[Hashable] | None) -> list[list[RowChange]]:
-    """Fewer groups, for a table whose rows do not affect each other: only the changes of each key keep their order."""
+    """Group changes into as few statements as possible, keeping only the order within each key.
+
+    This is valid only for a table whose rows do not affect each other.
+    """
     last: dict[Hashable, tuple[int, tuple[str, ...] | None]] = {}
     groups: dict[tuple[int, tuple[str, ...] | None], list[RowChange]] = {}
     for change, form, key in zip(changes, map(_form, changes), keys or range(len(changes)), strict=True):
@@ -36,7 +42,7 @@ def by_key(changes: Sequence[RowChange], keys: Sequence[Hashable] | None) -> lis
 
 
 def without_repeats(keys: Sequence[Hashable]) -> Iterator[slice]:
-    """Consecutive parts in which no key comes twice."""
+    """Split `keys` into consecutive slices, none of which contains a key twice."""
     start = 0
     seen: set[Hashable] = set()
     for index, key in enumerate(keys):

@@ -1,4 +1,4 @@
-"""A sink's target tables: their names, their descriptions, and the DDL that gives them a column for each field."""
+"""Names, describes, creates and alters the target tables of a SQL sink."""
 
 from __future__ import annotations
 
@@ -39,7 +39,10 @@ class UnusableTable(ConnectorTaskFailed):
 
 
 class NeedsDdl(Exception):
-    """DDL would commit the transaction, and with it the offsets. Roll back, call `TargetTables.run`, and try again."""
+    """Requests DDL outside the batch's transaction, which the DDL would commit too early.
+
+    The caller rolls back, calls `TargetTables.run`, and tries the batch again.
+    """
 
     def __init__(self, what: Hashable, ddl: Callable[[], None]) -> None:
         super().__init__(what)
@@ -48,20 +51,21 @@ class NeedsDdl(Exception):
 
 
 class NeedsMigration(NeedsDdl):
-    """The same for work that begins its own transactions, and after which the batch does not need it again."""
+    """Requests a migration that manages its own transactions. The batch is rolled back and tried again."""
 
     def __init__(self, migrate: Callable[[], None]) -> None:
         super().__init__("a migration", migrate)
 
 
 def format_problem(table_format: str) -> str | None:
+    """Return what is wrong with a format for table names, or None."""
     if "${" in _PLACEHOLDER.sub("", table_format):
         return "the supported placeholders are ${topic} and ${source.FIELD}, such as ${source.table}"
     return None if table_format.strip() else "it must not be empty"
 
 
 def read_value(database: Database, select: sa.Select[Any], *, if_denied: object) -> object:
-    """Return the query's first value, or `if_denied` for a sink that only inserts and may not read its table."""
+    """Return the query's first value, or `if_denied` if the user lacks the privilege to read the table."""
     connection = database.connection  # waits for earlier statements, whose errors are not caught here
     try:
         with connection.begin_nested() if database.family == "postgresql" else nullcontext():
@@ -75,7 +79,7 @@ def read_value(database: Database, select: sa.Select[Any], *, if_denied: object)
 class TargetTables:
     def __init__(self, database: Database, options: SinkOptions) -> None:
         self.has_altered = False  # whether the transaction has created or widened a table
-        self.new_tables: set[TableName] = set()  # that `fitted` began to create; whoever reports one removes it
+        self.new_tables: set[TableName] = set()  # created by `fitted`, and not yet reported
         self.by_source = "${source." in options.table_format
         self.alterations = alterations_for(database)
         self._source_fields = list(filter(None, _PLACEHOLDER.findall(options.table_format)))
@@ -84,43 +88,48 @@ class TargetTables:
         self._known: dict[TableName, SqlTable] = {}
         self._outcomes: dict[Hashable, Exception | None] = {}  # of the DDL that was run for this batch
         self._unaddable: set[tuple[TableName, str]] = set()  # the optional columns that the database has denied
-        self._narrow: set[tuple[TableName, str]] = set()  # the columns that it has refused to widen
+        self._narrow: set[tuple[TableName, str]] = set()  # the columns that could not be widened
         *qualifiers, table = _SEPARATOR.split(options.table_format) if database.has_schemas else [options.table_format]
         self._formats = (".".join(qualifiers), table)
 
     def name(self, record: SinkRecord) -> TableName:
-        """Raises ValueError. A dot in the name of a topic or of a source table is part of the table's name."""
+        """Return the record's target table. Raise ValueError if the record lacks a field that the name needs.
+
+        A dot in the name of a topic or source table does not separate a schema.
+        """
         return self.name_for(record.topic, record.value.get("source") if isinstance(record.value, dict) else None)
 
     def name_parts(self, record: SinkRecord) -> tuple[object, ...]:
-        """What `name` depends on; much cheaper to compute."""
+        """Return the values that determine a record's table, which are much cheaper to compute than its name."""
         source = record.value.get("source") if isinstance(record.value, dict) else None
         return (record.topic, *map(source.get, self._source_fields)) if isinstance(source, dict) else ()
 
     def name_for(self, topic: str, source: object = None) -> TableName:
-        def replace(found: re.Match[str]) -> str:
-            if found[1] is None:
-                return topic.replace(".", self._options.topic_dot)
-            if not isinstance(source, dict) or source.get(found[1]) is None:
-                raise ValueError(f"it has no source.{found[1]}, which {self._options.names.table_format} needs")
-            return str(source[found[1]])
+        """Return the table for a topic and a change event's `source`, by filling in the configured format."""
 
-        schema, table = (self.identifier(_PLACEHOLDER.sub(replace, each)) for each in self._formats)
+        def replace(match: re.Match[str]) -> str:
+            if match[1] is None:
+                return topic.replace(".", self._options.topic_dot)
+            if not isinstance(source, dict) or source.get(match[1]) is None:
+                raise ValueError(f"it has no source.{match[1]}, which {self._options.names.table_format} needs")
+            return str(source[match[1]])
+
+        schema, table = (self.identifier(_PLACEHOLDER.sub(replace, pattern)) for pattern in self._formats)
         return TableName(schema or None, table)
 
     def identifier(self, name: str) -> str:
-        """The name as the database stores it. Names are always quoted in statements."""
+        """Return a name as the database stores it. If quoting is off, apply the rules for unquoted names."""
         if self._options.quotes:
             return name
         quoted = _QUOTED.fullmatch(name)
         return quoted[1] or quoted[2] if quoted else self._db.folded(name)
 
     def comparable_name(self, field: str) -> str:
-        """A text that is the same for two fields exactly if the database cannot have a column for each."""
+        """Return a normalized field name, which is equal for two fields if they would get the same column."""
         return field.casefold() if self._db.family in ("sqlite", "mysql") else self.identifier(field)
 
     def column_name_problem(self, field: str) -> str | None:
-        """Why no column can have the field's name, or None."""
+        """Return why the field's name is invalid for a column, or None."""
         try:
             self._db.quote(name := self.identifier(field))
         except ValueError as error:
@@ -130,16 +139,16 @@ class TargetTables:
         return f"no column can have the name {name!r}: rename the field" if is_reserved else None
 
     def room(self, table: SqlTable | None) -> int:
-        """The number of columns that the database allows this table, or a new one, to gain."""
+        """Return how many more columns the table can have. None stands for a new table."""
         return max(0, _COLUMNS_MAX.get(self._db.family, sys.maxsize) - (0 if table is None else len(table.columns)))
 
     def forget(self) -> None:
-        """Call it after a rollback, which may have undone DDL."""
+        """Clear the cached table descriptions. Call this after a rollback, which may have undone DDL."""
         self._known.clear()
         self.has_altered = False
 
     def refresh(self, name: TableName) -> None:
-        """Call it when another task may have altered the table."""
+        """Drop a table's cached description, because another task may have altered the table."""
         self._known.pop(name, None)
 
     def begin_batch(self) -> None:
@@ -150,10 +159,11 @@ class TargetTables:
         return self._known.get(name) or self._find(name)
 
     def current(self, table: SqlTable) -> SqlTable:
-        """The table with the columns that somebody has added since it was described."""
+        """Return the table's description, reading it again if the table has been altered."""
         return table if self._db.shape(table.name) == table.shape else self._find(table.name) or table
 
     def _find(self, name: TableName) -> SqlTable | None:
+        """Read and cache a table's description. Raise UnusableTable if the table cannot be written to."""
         try:
             self._db.quote(name)
         except ValueError as error:
@@ -173,7 +183,11 @@ class TargetTables:
         types_of: Callable[[Sequence[str]], Types],
         fill: Callable[[SqlTable, Sequence[str]], None] | None = None,
     ) -> SqlTable:
-        """The table, with a column for each field that `types_of` has a type for. `fill` is called for added ones."""
+        """Return the table, after creating it or adding columns for the fields that it lacks.
+
+        `types_of` gives the types of new columns, and a field without a type gets no column. `fill` is called after
+        columns were added. Raise UnusableTable or ValueError if the settings or the database do not allow the change.
+        """
         table, options = self.get(name), self._options
         missing = [field for field in fields if table is None or table.column(field) is None]
         if table is not None and not missing:
@@ -181,7 +195,7 @@ class TargetTables:
         types = types_of(missing)
         if table is not None and types and options.evolves:  # another task may have added them
             table = self._find(name) or table
-            types = {field: each for field, each in types.items() if table.column(field) is None}
+            types = {field: type_ for field, type_ in types.items() if table.column(field) is None}
         if table is None:
             if not options.creates:
                 raise UnusableTable(f"the table {name} does not exist: create it, or set {options.names.creates}")
@@ -197,7 +211,7 @@ class TargetTables:
             raise ValueError(problem)
         # Names that differ only in case may share a column. A record that has both is rejected later.
         firsts = set({self.comparable_name(field): field for field in reversed(list(types))}.values())
-        columns = {self.identifier(field): each for field, each in types.items() if field in firsts}
+        columns = {self.identifier(field): type_ for field, type_ in types.items() if field in firsts}
         if len(columns) > self.room(table):
             raise ValueError(
                 f"the table {name} has no room for the column {list(columns)[self.room(table)]}, because the database "
@@ -215,7 +229,7 @@ class TargetTables:
         return self._altered(name, columns, widen)
 
     def add_if_possible(self, table: SqlTable, types: Types) -> None:
-        """Add columns that the sink can do without, unless it lacks the privilege or the table has no room."""
+        """Add optional columns. Skip the columns that the database rejects or has no room for."""
         name, database = table.name, self._db
         columns = {self.identifier(field): type_ for field, type_ in types.items() if not self.is_denied(name, field)}
         columns = dict(islice(columns.items(), self.room(table)))
@@ -256,12 +270,14 @@ class TargetTables:
         return table if (table.name, column) in self._narrow else self._altered(table.name, [column, "wider"], retype)
 
     def created(self, name: TableName, columns: Types, keys: Sequence[str]) -> SqlTable:
+        """Create a table and return its description."""
         return self._altered(name, columns, lambda: self._db.create(name, columns, keys))
 
     def evolved(self, table: SqlTable, cause: str, statements: Sequence[str]) -> SqlTable:
-        """Run statements, unless the table has changed since it was described, and return it as it is now.
+        """Alter the table with these statements, and return its new description.
 
-        Raises ValueError if the settings do not let the sink run them.
+        If the table has changed since it was described, the statements are skipped. Raise ValueError if the settings do
+        not allow schema changes.
         """
         name = table.name
         if (current := self.current(table)) is not table:
@@ -284,7 +300,7 @@ class TargetTables:
         return self._altered(name, (), alter)
 
     def execute(self, cause: str, statements: Sequence[str]) -> None:
-        """Run DDL. If the database rejects it, raise UnusableTable with the statements; the transaction goes on."""
+        """Run DDL. If it is rejected, raise UnusableTable with the statements, and keep the transaction usable."""
         connection = self._db.connection  # waits for earlier statements, whose errors are not caught here
         try:
             with connection.begin_nested() if self._db.has_transactional_ddl else nullcontext():
@@ -301,6 +317,11 @@ class TargetTables:
         logger.info("%s, so the sink runs: %s", cause, script(statements))
 
     def _altered(self, name: TableName, columns: Iterable[str], ddl: Callable[[], None]) -> SqlTable:
+        """Run `ddl` and return the table's new description.
+
+        If the database has no transactional DDL, raise NeedsDdl instead. If the DDL was already tried for this batch,
+        raise its error.
+        """
         if not self._db.has_transactional_ddl:
             what = (name, *columns)
             if what not in self._outcomes:
@@ -313,7 +334,7 @@ class TargetTables:
         return table
 
     def run(self, needed: NeedsDdl) -> None:
-        """Run DDL outside of the batch's transaction. If a record is at fault, the next attempt gets the error."""
+        """Run requested DDL outside the batch's transaction. A data error is saved for the batch's next attempt."""
         self._known.clear()
         if isinstance(needed, NeedsMigration):
             needed.ddl()

@@ -1,4 +1,4 @@
-"""Goes on writing a key as JSON text, such as `{"id":7}`, to a table that has such keys.
+"""Keeps writing keys as JSON text, such as `{"id":7}`, to tables that already have such keys.
 
 Releases up to 0.3 stored a captured key like that if StringConverter had read it and one key column was named.
 """
@@ -19,7 +19,7 @@ from moldau.connect.sql.values import ColumnKind
 
 
 class TextKeys:
-    """Its methods run in the sink's transaction."""
+    """Converts keys to JSON text for tables that store them so. Methods run in the sink's transaction."""
 
     def __init__(self, database: Database, options: SinkOptions) -> None:
         self._db = database
@@ -27,7 +27,7 @@ class TextKeys:
         self._has_text: dict[TableName, bool] = {}
 
     def fitted(self, table: SqlTable | None, records: Sequence[SinkRecord]) -> Sequence[SinkRecord]:
-        """Return the records with keys in the form that the table has."""
+        """Return the records, with their keys converted to JSON text if the table stores keys that way."""
         if self._field is None or table is None or type(key := records[0].key) is not dict or not key:
             return records
         if table.name not in self._has_text:
@@ -36,7 +36,7 @@ class TextKeys:
 
 
 def first_text(database: Database, table: SqlTable, field: str) -> str:
-    """Return a value of a text column, or "" if there is none that the sink may read."""
+    """Return one value of the field's text column, or "" if there is none or it may not be read."""
     if (column := table.column(field)) is None or table.kinds[column] is not ColumnKind.TEXT:
         return ""
     select = sa.select(database.column(column)).select_from(database.clause(table.name)).limit(1)

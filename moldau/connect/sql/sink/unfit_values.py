@@ -1,19 +1,11 @@
-"""With `auto.create` or `auto.evolve`, a log record is stored even if a value does not fit its column.
+"""Stores a log record even if one of its values does not fit its column.
 
-- A `bigint` column becomes `numeric` for a fraction or a larger number. In SQLite it becomes `DOUBLE`.
-- Any other such value goes to the text column `moldau_unfit`, as JSON: `{"status":"done"}`. Its own column is `NULL`.
-  The sink adds `moldau_unfit` at the first such value, or before the table has more than 100 columns. It warns once
-  for each field, and counts `unfit_log_values`.
-- PostgreSQL's text cannot have the character NUL. The column gets U+FFFD instead, and `moldau_unfit` has the original.
-- If the server rejects a row for its size, nesting or character set, all fields go to `moldau_unfit`, except for the
-  key, `timestamp` and `severity`.
+An integer column is widened for a fraction or a larger number. Any other such value moves into the text column
+`moldau_unfit`, as JSON. If the server rejects a whole row for its size, nesting or character set, the row is "packed":
+all fields except the key, `timestamp` and `severity` move into that column.
 
-If the sink may not alter the table, as with `auto.evolve=false`, add `moldau_unfit` yourself. Without that column, or
-with `moldau.log.columns.required=true`, the record is rejected. It is also rejected for a key or `NOT NULL` column.
-
-Implementation:
-Checking each value would slow every batch. So the checks begin when a batch is rejected, and end with the first batch
-that does not need them.
+Checking each value would slow down every batch. The checks therefore begin when a batch is rejected, and end with the
+first batch that does not need them.
 """
 
 from __future__ import annotations
@@ -45,7 +37,7 @@ _ESCAPED_NUL = re.compile(r"(?<!\\)(\\\\)*\\u0000")
 
 
 class UnfitValues:
-    """Keeps the values of log records that their columns cannot store. Its methods run in the sink's transaction."""
+    """Moves log values that do not fit their columns to `moldau_unfit`, in the sink's transaction."""
 
     def __init__(self, database: Database, options: SinkOptions, tables: TargetTables, *, may_round: bool) -> None:
         self.may_alter = (options.evolves or options.adds_log_columns) and not options.requires_log_columns
@@ -58,14 +50,14 @@ class UnfitValues:
         self._may_round = may_round
 
     def begin_checks(self, records: Sequence[SinkRecord]) -> bool:
-        """Note that a batch was rejected. Return whether checking its values may help."""
+        """Start checking each log value after a batch was rejected. Return whether a retry may now succeed."""
         if self.is_checking or self._options.requires_log_columns:
             return False
         self.is_checking = any(map(is_log_record, records))
         return self.is_checking
 
     def pack(self, record: SinkRecord, error: BaseException) -> bool:
-        """Note that one record was rejected. Return whether moving all of its fields may help."""
+        """Mark a rejected log record so that its fields move to `moldau_unfit`. Return whether a retry may help."""
         place = record.origin, record.offset
         if place in self.packed or not (self.is_checking and is_log_record(record) and exceeds_server(error)):
             return False
@@ -73,22 +65,23 @@ class UnfitValues:
         return True
 
     def committed(self) -> None:
+        """End a batch. Keep checking values only if this batch had some that did not fit."""
         self.is_checking = bool(self.moved)
         self.packed.clear()
 
     def reserve(self, table: SqlTable, new_columns: int) -> SqlTable:
-        """Return a table that is growing wide with the column for unfit values, while it still has room for it."""
+        """Add the column `moldau_unfit` if the table is getting wide, while there is room. Return the table."""
         return self._with_column(table) if len(table.columns) + new_columns > _WIDE_COLUMNS else table
 
     def is_needed(self, table: SqlTable, fields: Collection[str]) -> bool:
-        """Return whether `fitted` may change rows with these fields."""
+        """Return whether rows with these fields may need a value in the column `moldau_unfit`."""
         missing = [field for field in fields if table.column(field) is None]
         if self.is_checking or table.column(UNFIT):
             return self.is_checking or self._options.insert_mode != "insert" or bool(missing)
         return any(self._tables.room(table) <= 1 or self._tables.is_denied(table.name, field) for field in missing)
 
     def with_packed(self, name: TableName, change: RowChange, record: SinkRecord) -> RowChange:
-        """Return the change with its fields in one, if the server has rejected its row."""
+        """Return the change with most fields moved into `moldau_unfit`, if the server has rejected its row."""
         row, key = change
         if row is None or (record.origin, record.offset) not in self.packed:
             return change
@@ -107,7 +100,11 @@ class UnfitValues:
         records: Sequence[SinkRecord],
         left_out: Mapping[int, dict[str, Any]],
     ) -> tuple[SqlTable, Sequence[RowChange]]:
-        """Widen the table, and move what does not fit. `left_out` has the values that rows have lost, by index."""
+        """Widen columns for log values that do not fit, or move the values to `moldau_unfit`.
+
+        `left_out` has the values that were already removed from the rows, by index. Return the table and the new
+        changes.
+        """
         if self._options.requires_log_columns or not (self.may_alter or table.column(UNFIT)):
             return table, changes
         rows = {index: row for index, (row, _) in enumerate(changes) if row and is_log_record(records[index])}
@@ -133,6 +130,7 @@ class UnfitValues:
         return table, result
 
     def _with_column(self, table: SqlTable) -> SqlTable:
+        """Add the column `moldau_unfit` if it is missing and may be added, and return the table."""
         if self.may_alter and table.column(UNFIT) is None:
             self._tables.add_if_possible(table, {UNFIT: sa.Text()})
         return self._tables.get(table.name) or table
@@ -143,7 +141,7 @@ class UnfitValues:
         return _NOT_ASCII.sub(lambda match: json.dumps(match[0])[1:-1], text_of(values))
 
     def _fit(self, table: SqlTable, field: str, values: Sequence[Any]) -> bool:
-        """Return whether these values stay in the field's column."""
+        """Return whether the values can stay in the field's column. In a NOT NULL column, they always stay."""
         if (column := table.column(field)) is None or column in table.traits.not_null:
             return column is not None
         kind, family = table.kinds[column], self._db.family
@@ -166,7 +164,7 @@ class UnfitValues:
         return family != "postgresql" or kind is not ColumnKind.TEXT or not any("\0" in value for value in values)
 
     def _widened(self, table: SqlTable, field: str, values: Collection[Any]) -> SqlTable:
-        """Return the table with a wider type for an integer column, if some of these values are other numbers."""
+        """Widen a BIGINT column if the values include fractions or larger numbers, and return the table."""
         column, database = table.column(field), self._db
         numbers = [value for value in values if type(value) in (int, float, Decimal)]
         if column is None or not isinstance(table.columns[column], sa.BigInteger) or table.traits.is_view:
@@ -183,6 +181,6 @@ class UnfitValues:
 
 
 def _readable(table: SqlTable, field: str, value: Any) -> str | None:
-    """Return what a column gets in place of a moved value."""
+    """Return the substitute for a value that does not fit: its text with NULs replaced, or else None."""
     has_nul = type(value) is str and "\0" in value and table.kinds.get(table.column(field) or "") is ColumnKind.TEXT
     return value.replace("\0", "\ufffd") if has_nul else None

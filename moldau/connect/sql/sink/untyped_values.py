@@ -1,24 +1,9 @@
-"""A SQL sink rejects captured values that it cannot understand without their types, and names the table and column.
+"""Rejects the values of captured rows that are ambiguous without their types.
 
-This concerns plain JSON and Protobuf from Debezium, or from Moldau before 0.4. To fix it, capture the table again into
-a new topic, with types.
-
-- A time, timestamp or interval column rejects any number but 0. In a flattened record, the number is read as
-  milliseconds if that gives a year from 1900 to 2199, or if the column is a `DATETIME`, or PostgreSQL's with at most
-  three fractional digits.
-- A decimal or bit column rejects Base64.
-- The sink creates no column for Base64 that ends in `=`, or for a decimal with its own scale. Create it yourself.
-
-Other values of new columns are stored as they are, with a warning: a date or time becomes a number. A date column reads
-a number as days, and a binary column reads Base64. A flattened record is recognized if the sink flattens it, or by the
-header `__debezium.context.connectorName`.
-
-Implementation:
-Rejects the values of captured rows that cannot be understood without their types.
-
-Plain JSON and Protobuf have a number for a date, time or timestamp, whose unit depends on the source's column. Plain
-JSON also has Base64 for bytes, and maybe for decimals. Moldau's capture sends the types in a header, but Debezium and
-earlier releases do not. An existing column often tells what a value is. A new one has only the value to go by.
+Plain JSON and Protobuf encode a date, time or timestamp as a number, whose unit depends on the source's column. Plain
+JSON also uses Base64 for bytes, and sometimes for decimals. Moldau's capture sends the types in a header, but Debezium
+and earlier releases do not. The type of an existing column often resolves the ambiguity. For a new column, only the
+value can be examined.
 """
 
 from __future__ import annotations
@@ -61,7 +46,7 @@ _ADVICE = (
 
 
 class UntypedValues:
-    """The checks of one task."""
+    """Checks captured rows that have no type information for ambiguous values."""
 
     def __init__(self, options: SinkOptions) -> None:
         self._options = options
@@ -70,7 +55,7 @@ class UntypedValues:
     def checked(
         self, name: TableName, table: SqlTable | None, records: Sequence[SinkRecord], *, captured: bool
     ) -> Sequence[SinkRecord]:
-        """Return the records, with the decimals decoded that show their type. Raises ValueError.
+        """Decode the recognizable decimals in untyped captured rows. Raise ValueError for an ambiguous value.
 
         Args:
             name: The name of the table.
@@ -101,7 +86,11 @@ class UntypedValues:
         captured: bool,
         inferred: set[str],
     ) -> dict[str, Any]:
-        """`inferred` has the new columns so far. Only their first value is judged, as it is in a batch of one."""
+        """Check one untyped row for ambiguous values, and return it with its decimals decoded.
+
+        `inferred` collects the fields that get new columns. Only the first value of such a field is checked, so the
+        result does not depend on batching.
+        """
         options, decoded = self._options, {}
         for field, value in row.items():
             if value is None or field in options.field_types or (not captured and _METADATA.search(field)):
@@ -111,8 +100,8 @@ class UntypedValues:
             column = None if table is None else table.column(field)
             if table is not None and column is not None:
                 type_ = table.columns[column]
-                doubt, way_on = _doubt_for_column(value, type_), ""
-                # In flat records such numbers are milliseconds, where the value or the column confirms it.
+                doubt, alternative = _doubt_for_column(value, type_), ""
+                # In a flattened record, the number counts as milliseconds if its size or its column confirms that.
                 if doubt and not captured and type(value) is int:
                     is_plausible = isinstance(type_, sa.DateTime) and value in _PLAUSIBLE_MS
                     doubt = None if is_plausible or _has_milliseconds(table, column, record) else doubt
@@ -122,12 +111,12 @@ class UntypedValues:
             elif field not in inferred and (options.creates if table is None else options.evolves):
                 inferred.add(field)
                 doubt = _doubt_for_new_column(value, has_bytes=schema is not None)
-                way_on = ". Or create the column yourself, with the type that it has in the source"
+                alternative = ". Or create the column yourself, with the type that it has in the source"
                 self._warn(name)
             else:
                 continue
             if doubt:
-                raise ValueError(f"{field} in {name}: {abbreviate_value(value)} {doubt}. {_ADVICE}{way_on}")
+                raise ValueError(f"{field} in {name}: {abbreviate_value(value)} {doubt}. {_ADVICE}{alternative}")
         return row | decoded if decoded else row
 
     def _warn(self, name: TableName) -> None:
@@ -140,12 +129,16 @@ class UntypedValues:
 
 
 def _is_flattened(record: SinkRecord) -> bool:
-    """Whether a record is a captured row. It is something else if its header has types that did not match it."""
+    """Return whether the record is a flattened change event without a types header.
+
+    An untyped record that does have the header did not match its types, so it is no longer a captured row.
+    """
     names = {name for name, _ in record.headers}
     return CAPTURE_HEADER in names and TYPES_HEADER not in names and event_kind(record) is None
 
 
 def _is_typed(schema: Schema | None) -> bool:
+    """Return whether a schema has the source's logical types, which a schema from Protobuf lacks."""
     if schema is None:
         return False
     first = next(iter(schema.fields.values()), None)
@@ -153,6 +146,7 @@ def _is_typed(schema: Schema | None) -> bool:
 
 
 def _items(value: Any) -> Iterator[Any]:
+    """Yield the leaves of a nested list, or the value itself if it is not a list."""
     if type(value) is list:
         for item in value:
             yield from _items(item)
@@ -171,7 +165,11 @@ def _is_binary(value: Any) -> bool:
 
 
 def _doubt_for_new_column(value: Any, *, has_bytes: bool) -> str | None:
-    """Any number could be a time, and `John` is Base64 too. Rejecting all would stop tables without such types."""
+    """Return why a value is too ambiguous to choose a column type for it, or None.
+
+    Only clear cases count. Any number could be a time, and `John` is valid Base64, but rejecting such values would stop
+    ordinary tables.
+    """
     for item in _items(value):
         if type(item) is str and not has_bytes and item.endswith("=") and _BASE64.fullmatch(item):
             return "could be text, or Base64 for bytes or a decimal"
@@ -181,6 +179,7 @@ def _doubt_for_new_column(value: Any, *, has_bytes: bool) -> str | None:
 
 
 def _doubt_for_column(value: Any, column: TypeEngine[Any]) -> str | None:
+    """Return why an untyped value is ambiguous for a column of this type, or None."""
     if isinstance(column, sa.ARRAY):
         doubts = (_doubt_for_column(item, column.item_type) for item in _items(value))
         return next(filter(None, doubts), None)
@@ -195,7 +194,10 @@ def _doubt_for_column(value: Any, column: TypeEngine[Any]) -> str | None:
 
 
 def _has_milliseconds(table: SqlTable, column: str, record: SinkRecord) -> bool:
-    """Whether a source column like this one has its values in milliseconds. MySQL's TIME never has."""
+    """Return whether capture sends the values of a column with this type as milliseconds.
+
+    It never does so for MySQL's TIME.
+    """
     type_ = table.columns[column]
     if isinstance(type_, mysql.DATETIME):
         return (type_.fsp or 0) <= 3

@@ -1,11 +1,11 @@
-"""The copies that have missed a change. Each is wrong until a later snapshot of its source has been written.
+"""Records the target tables that have missed a change, until a later snapshot repairs them.
 
-They are rows of `moldau_connect_offsets`, so they are committed with the batch, and outlast the task:
+The entries are rows of `moldau_connect_offsets`, so they are committed with the batch and survive a restart:
 
     topic                       partition       next_offset
-    moldau:wrong CAUSE TABLE    the change's    the id of the last snapshot that began before the change, or 0
+    moldau:wrong CAUSE TABLE    of the change   the id of the last snapshot that began before the change, or 0
 
-With the partition in the key, the tasks that share a topic never insert the same row.
+The partition is part of the key, so that tasks that share a topic never insert the same row.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _MESSAGES = {  # by cause, which is also the name of a counter
 
 
 class WrongCopies:
-    """One connector's wrong copies. `add` and `repaired` run in the sink's transaction."""
+    """Tracks the tables that differ from their source. `add` and `repaired` run in the sink's transaction."""
 
     def __init__(self, database: Database, connector: str, counts: Counter[str]) -> None:
         self._db, self._connector, self._counts = database, connector, counts
@@ -44,7 +44,7 @@ class WrongCopies:
         self._may_exist = True
 
     def add(self, table: TableName, cause: str, record: SinkRecord, count: int) -> None:
-        """Count changes that a table has missed, of which `record` is the last, and store that it is wrong."""
+        """Mark a table as wrong, because it has missed `count` changes. `record` is the last missed change."""
         self._counts[cause] += count
         self._may_exist, mark = True, find_mark(record.headers)
         key = {"connector": self._connector, "topic": f"{_PREFIX} {cause} {table}", "partition": record.partition}
@@ -63,7 +63,10 @@ class WrongCopies:
             self._db.connection.execute(OFFSETS.delete().where(is_repaired))
 
     def describe(self) -> str:
-        """Name the wrong copies by cause. They are read again while there are any, as another task may repair them."""
+        """Return a message about the tables that differ from their source, or "" if there are none.
+
+        While any exist, each call queries the database, because another task may have repaired them.
+        """
         tables: dict[str, list[str]] = {}
         if self._may_exist:
             with self._db.transaction():

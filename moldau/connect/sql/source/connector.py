@@ -60,7 +60,7 @@ class SqlSource(SqlSourceSettings, SourceConnector):
         self._positions = positions
         self._reached: dict[TableName, Position] = {}  # the positions of the batches that were returned
         self._warnings = LogLimiter(logger)
-        self._unusable: dict[TableName, tuple[object, ValueError]] = {}  # with their shape: they may be altered
+        self._unusable: dict[TableName, tuple[object, ValueError]] = {}  # with their fingerprint, to retry
         self._failures = 0
         self._due_s = time.monotonic()
         self._open()
@@ -87,6 +87,7 @@ class SqlSource(SqlSourceSettings, SourceConnector):
             self._database.close()
 
     def poll(self, wait_s: float) -> SourceBatch | None:
+        """Return the next batch of rows, or None if there is none within `wait_s` seconds."""
         until_s = time.monotonic() + wait_s
         while True:
             now_s = time.monotonic()
@@ -97,7 +98,7 @@ class SqlSource(SqlSourceSettings, SourceConnector):
             batch = self._next_batch()
             if batch is not None:
                 return batch
-            is_waiting = any(each.is_waiting for each in self._pollers.values())
+            is_waiting = any(reader.is_waiting for reader in self._pollers.values())
             pause_ms = min(self.interval_ms, _WAITING_MS) if is_waiting else self.interval_ms
             self._due_s = time.monotonic() + max(pause_ms, _LEAST_MS if wait_s else 0) / 1000
             if time.monotonic() >= until_s or (self.once and not is_waiting):
@@ -106,7 +107,10 @@ class SqlSource(SqlSourceSettings, SourceConnector):
                 return None
 
     def _next_batch(self) -> SourceBatch | None:
-        """After a database error, it connects again and goes on after the last batch, as often as allowed."""
+        """Return the next batch, or None after a round over all tables.
+
+        After a database error, reconnect and resume after the last batch, up to the configured number of retries.
+        """
         while True:
             assert self._database is not None
             driver_error = self._database.driver_error
@@ -131,28 +135,29 @@ class SqlSource(SqlSourceSettings, SourceConnector):
                 return batch
 
     def _rounds(self) -> Iterator[SourceBatch | None]:
-        """A batch from each table in turn, and None after an empty round."""
+        """Yield a batch from each table in turn. Yield None after an empty round, and after each bulk round."""
         quiet: dict[TablePoller, float] = {}  # idle tables, and when to poll them again
         while True:
-            found = False
-            for name, each in self._current().items():
-                if time.monotonic() < quiet.get(each, 0.0) and not self.once:
+            has_rows = False
+            for name, reader in self._current().items():
+                if time.monotonic() < quiet.get(reader, 0.0) and not self.once:
                     continue  # otherwise each batch of one table would cost a query of all others
-                while (batch := each.read()) is not None:
-                    found = True
-                    self._report_inexact(name, each)
+                while (batch := reader.read()) is not None:
+                    has_rows = True
+                    self._report_inexact(name, reader)
                     if batch.position is not None:
                         self._reached[name] = batch.position
                     yield batch
-                    if not each.stays:
+                    if not reader.stays:
                         break
-                if batch is None and not each.is_waiting:
-                    quiet[each] = time.monotonic() + self.interval_ms / 1000
-            if not found or self.mode == "bulk":
+                if batch is None and not reader.is_waiting:
+                    quiet[reader] = time.monotonic() + self.interval_ms / 1000
+            if not has_rows or self.mode == "bulk":
                 quiet.clear()
                 yield None
 
     def _report_inexact(self, name: TableName, poller: TablePoller) -> None:
+        """Count the times that a poller could not represent exactly, and warn once for each column."""
         for (counter, column), count in poller.inexact.items():
             self.counts[counter] += count
             problem = _INEXACT_TIMES[counter].format(MICROSECONDS if self.fixed_schemas else MICROSECONDS_TEXT)
@@ -160,7 +165,7 @@ class SqlSource(SqlSourceSettings, SourceConnector):
         poller.inexact.clear()
 
     def _current(self) -> dict[TableName, TablePoller]:
-        """The readable tables. Raises ValueError if none is."""
+        """Return a poller for each readable table. Raise ValueError if there are tables but none is readable."""
         assert self._database is not None
         with self._database.transaction():
             names = self._listed(self._database)
@@ -172,13 +177,13 @@ class SqlSource(SqlSourceSettings, SourceConnector):
         return {name: self._pollers[name] for name in names if name in self._pollers}
 
     def _listed(self, database: Database) -> list[TableName]:
-        """This task's tables. Unless they are named, it looks for new ones from time to time."""
+        """Return this task's tables. If the settings do not list them by name, look for new tables periodically."""
         if time.monotonic() >= self._listing_due_s:
             is_first = not self._listing_due_s
             if query := self.query:
                 self._names = [query]
             elif "tables" in self.share:
-                self._names = [TableName(*each) for each in json.loads(self.share["tables"])]
+                self._names = [TableName(*parts) for parts in json.loads(self.share["tables"])]
             else:
                 self._names = self.selection().tables(database, self._is_readable)
             interval_ms = self.interval_ms if self.tables_interval_ms is None else self.tables_interval_ms
@@ -188,7 +193,10 @@ class SqlSource(SqlSourceSettings, SourceConnector):
         return self._names
 
     def _is_readable(self, name: TableName) -> bool:
-        """Whether a table fits the settings. A partitioned one may lack the key that its partitions have."""
+        """Return whether the table can be polled with these settings.
+
+        For example, a partitioned table may lack the key that its partitions have.
+        """
         assert self._database is not None
         if (table := self._database.find(name)) is None:
             return False
@@ -199,7 +207,10 @@ class SqlSource(SqlSourceSettings, SourceConnector):
         return True
 
     def _add(self, name: TableName) -> None:
-        """A table that does not fit the settings is skipped until it is altered, so that the others are read."""
+        """Create the poller for a table or query.
+
+        A table that does not fit the settings is skipped until it is altered, so that the other tables are still read.
+        """
         assert self._database is not None
         if isinstance(name, QueryText):
             expected: dict[str, TypeEngine[Any]] = {column.lower(): sa.DateTime() for column in self.timestamps}
@@ -220,14 +231,15 @@ class SqlSource(SqlSourceSettings, SourceConnector):
             self._unusable[name] = table.shape, error
 
     def _poller(self, table: SqlTable) -> TablePoller:
+        """Create a poller that resumes at the table's last position. Raise ValueError if it cannot be polled."""
         assert self._database is not None
         is_query = isinstance(table.name, QueryText)
         topic = self.prefix if is_query else self.prefix + table.name.table
         if not TOPIC_NAME.fullmatch(topic):
             raise ValueError(f"{topic!r} is not a valid topic name: read the table through a view with another name")
-        asked = self.poller_settings(self._database, table.name)._replace(fixed_schemas=self.fixed_schemas)
+        settings = self.poller_settings(self._database, table.name)._replace(fixed_schemas=self.fixed_schemas)
         partitions = [QUERY_PARTITION]
         if not is_query:
             partitions = [self._database.partition(table.name), *self._database.former_partitions(table.name)]
         stored = self._reached.get(table.name) or next(filter(None, map(self._positions.get, partitions)), None)
-        return poller(self._database, table, topic, asked, stored)
+        return poller(self._database, table, topic, settings, stored)

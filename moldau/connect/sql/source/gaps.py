@@ -1,4 +1,4 @@
-"""Gaps in an incrementing column: numbers that were allocated but have no visible row yet.
+"""Tracks the gaps in an incrementing column: numbers that were allocated but have no visible row yet.
 
 Transactions commit out of order: the one that got 7 may commit after the one that got 8, or never. A reader at 8 keeps
 7 as a gap, queries it again, and drops it once no running transaction could fill it.
@@ -26,7 +26,7 @@ class SequenceGaps:
 
     @classmethod
     def parse(cls, text: str) -> SequenceGaps:
-        """Raises ValueError."""
+        """Parse gaps from text such as "3,7:9". Raise ValueError if the text is invalid."""
         ends = [part.partition(":") for part in text.split(",") if part]
         return cls((int(first) if first else LOWEST, int(last) if colon else int(first)) for first, colon, last in ends)
 
@@ -38,12 +38,12 @@ class SequenceGaps:
     def __len__(self) -> int:
         return len(self.ranges)
 
-    def skip(self, after: int | None, found: Iterable[int], settled: int | None) -> None:
-        """Add the gaps between `after` and the sorted numbers `found`, except those up to `settled`."""
+    def skip(self, after: int | None, numbers: Iterable[int], settled: int | None) -> None:
+        """Add the gaps that lie after `after` and between the sorted `numbers`. Ignore gaps up to `settled`."""
         begin = LOWEST if after is None else after + 1
         if settled is not None:
             begin = max(begin, settled + 1)
-        for number in found:
+        for number in numbers:
             if number > begin:
                 self.ranges.append((begin, number - 1))
             begin = max(begin, number + 1)
@@ -62,9 +62,9 @@ class SequenceGaps:
 
 
 class WriterBarrier(Generic[T]):
-    """Waits until every row up to `number`, which may be a time, is either visible or will never be.
+    """Tells when every row up to `number`, which may be a time, has been committed or rolled back.
 
-    `writers` are the transactions that had taken numbers by then. Later ones get higher numbers.
+    `writers` are the transactions that were running when `number` was read. Later transactions get higher numbers.
     """
 
     def __init__(self, number: T, writers: Set[str], now_s: float) -> None:
@@ -73,7 +73,11 @@ class WriterBarrier(Generic[T]):
         self._since_s = now_s
 
     def is_over(self, writers: Set[str], now_s: float, least_s: float) -> bool:
-        """Whether that holds for queries from now on. `least_s` allows for writers that take numbers in advance."""
+        """Return whether all the awaited transactions have ended and `least_s` seconds have passed.
+
+        `writers` are the transactions that run now. The minimum wait allows for applications that take numbers in
+        advance.
+        """
         # A prepared transaction continues under another id, which begins with -1.
-        self._writers = (self._writers & writers) | {each for each in writers if each.startswith("-1/")}
+        self._writers = (self._writers & writers) | {writer for writer in writers if writer.startswith("-1/")}
         return not self._writers and now_s - self._since_s >= least_s

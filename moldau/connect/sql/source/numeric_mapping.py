@@ -1,4 +1,7 @@
-"""`numeric.mapping`: decimal columns as integers or doubles. Only best_fit_eager_double may round."""
+"""Implements `numeric.mapping`, which reads decimal columns as integers or doubles.
+
+Only `best_fit_eager_double` may round a value.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ from moldau.connect.records import Schema
 
 NONE, PRECISION_ONLY, BEST_FIT, EAGER_DOUBLE = "none", "precision_only", "best_fit", "best_fit_eager_double"
 
-# By the most digits that each type always holds.
+# Keyed by the number of decimal digits that the type can always hold.
 _INTEGERS = {2: Schema("int8", True), 4: Schema("int16", True), 9: Schema("int32", True), 18: Schema("int64", True)}
 _DOUBLE, _DOUBLE_DIGITS = Schema("double", True), 15
 
@@ -19,26 +22,31 @@ _DOUBLE, _DOUBLE_DIGITS = Schema("double", True), 15
 def mapped(
     mapping: str, schema: Schema | list[Schema], values: Sequence[Any]
 ) -> tuple[Schema | list[Schema], Sequence[Any]]:
-    """A column's schema, or that of each of its values, and the values. What is not a number stays as it is."""
+    """Apply `numeric.mapping` to a column, and return its new schema and values.
+
+    `schema` may be a list with one schema for each value. Values that are not decimals stay unchanged.
+    """
     if isinstance(schema, list):
-        kinds = [_narrowed(mapping, each) for each in schema]
+        kinds = [_narrowed(mapping, of_value) for of_value in schema]
         return kinds, list(map(_value, kinds, values))
     kind = _narrowed(mapping, schema)
-    return kind, values if kind is schema else [_value(kind, each) for each in values]
+    return kind, values if kind is schema else [_value(kind, value) for value in values]
 
 
 def _narrowed(mapping: str, schema: Schema) -> Schema:
+    """Return the integer or double schema that `numeric.mapping` gives a decimal, or else the same schema."""
     if schema.type == "decimal" and mapping == EAGER_DOUBLE and schema.scale != 0:
         return _DOUBLE  # the user has asked for rounding
     if schema.type != "decimal" or schema.scale is None or PRECISION not in schema.parameters:
         return schema
     digits = int(schema.parameters[PRECISION])
     if schema.scale == 0:
-        return next((each for most, each in _INTEGERS.items() if digits <= most), schema)
+        return next((integer for most, integer in _INTEGERS.items() if digits <= most), schema)
     return _DOUBLE if mapping == BEST_FIT and digits <= _DOUBLE_DIGITS else schema
 
 
 def _value(schema: Schema, value: Any) -> Any:
+    """Convert a Decimal to the float or integer that its schema asks for. Return other values unchanged."""
     if schema.type == "decimal" or not isinstance(value, Decimal):
         return value
     if schema is _DOUBLE:

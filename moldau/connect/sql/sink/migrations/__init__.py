@@ -1,5 +1,4 @@
-"""With `auto.evolve=true` or `schema.evolution=basic`, the sink follows the migrations of a captured table.
+"""Applies the schema changes of a captured source table to its target table.
 
-Without that setting or the privilege, the task stops with the statements. Run them, and restart the task. Flattened
-events are followed too, if they are upserted or updated by their key. SQLite copies the table to alter a column.
+If the settings or privileges do not allow a change, the task stops with an error that has the statements to run.
 """

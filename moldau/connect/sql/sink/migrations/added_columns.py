@@ -1,14 +1,10 @@
-"""**An added column** is `NULL` in older rows until capture has read the table again.
+"""Gives a new column's default to the rows of events that are older than the column.
 
-A `NOT NULL` column gets its constant default at once, unless several sources share the table. Debezium sends no events
-for older rows, so send it an `execute-snapshot` signal.
+The source gave the default to its existing rows without any event. That is certain only for a required field. An
+optional column may have got its default later, and then its old rows are NULL.
 
-Implementation:
-Gives a new column's default to the rows of events that are older than the column.
-
-The source gave it to those rows without any event. That is certain only for a required field: an optional one may have
-got its default after it was added, and then its old rows are NULL. The sink fills the rows that the target has when it
-adds the column, but older events may be written after that: those of the same batch, and those of other partitions.
+The sink fills the target's existing rows when it adds the column. Older events can still be written afterwards, from
+the same batch or from other partitions, so they need the default too.
 """
 
 from __future__ import annotations
@@ -26,18 +22,21 @@ from moldau.connect.sql.sink.migrations.renames import RENAMES, steps_in
 
 
 def is_filled(schema: Schema) -> bool:
-    """Whether the rows that are older than the field's column get its default."""
+    """Return whether rows that are older than the field's column should get the field's default."""
     return not schema.optional and has_constant_default(schema)
 
 
 class _Added(NamedTuple):
     schema: Schema
-    # The first event with the field. A later one without it was written after the source dropped the column.
+    # The first event with the field. If a later event lacks the field, the source has dropped the column.
     first_offsets: dict[TopicPartition, int]
 
 
 class AddedColumns:
-    """The columns with a default that this task creates. A batch that is retried gets the same defaults."""
+    """Remembers the columns with a default that this task adds, and fills them in for older events.
+
+    A batch that is retried gets the same defaults.
+    """
 
     def __init__(self) -> None:
         self._added: defaultdict[tuple[TableName, str], dict[str, _Added]] = defaultdict(dict)  # by table and topic
@@ -45,7 +44,10 @@ class AddedColumns:
     def with_defaults(
         self, name: TableName, table: SqlTable | None, rows: Sequence[SinkRecord]
     ) -> Sequence[SinkRecord]:
-        """`rows` are those of envelopes, and `table` has not been fitted to them yet."""
+        """Return the rows, with the defaults of the columns that were added after each row's event.
+
+        `rows` are flattened change events. `table` must be the table as it was before columns were added for them.
+        """
         firsts = {
             (row.topic, row.original_topic, row.partition, id(row.value_schema)): row
             for row in reversed(rows)
@@ -69,6 +71,7 @@ class AddedColumns:
         return completed
 
     def _note(self, name: TableName, table: SqlTable | None, row: SinkRecord) -> None:
+        """Remember the row's new fields that have a default, and the first offset at which each appears."""
         added, origin = self._added[name, row.origin.topic], row.origin
         for field, schema in _fields(row):
             if field not in added and is_filled(schema) and (table is None or table.column(field) is None):
@@ -78,19 +81,23 @@ class AddedColumns:
                 offsets[origin] = min(row.offset, offsets.get(origin, row.offset))
 
     def _lacking(self, name: TableName, row: SinkRecord) -> dict[str, Schema]:
+        """Return the schemas of the fields with a default that the source added after this row's event."""
         origin = row.origin
         return {
-            field: each.schema
-            for field, each in self._added[name, origin.topic].items()
+            field: added.schema
+            for field, added in self._added[name, origin.topic].items()
             if row.value_schema is not None
             and field not in row.value_schema.fields
-            and row.offset <= each.first_offsets.get(origin, row.offset)
+            and row.offset <= added.first_offsets.get(origin, row.offset)
             and not _is_after_drop(row, field)
         }
 
 
 def _is_after_drop(row: SinkRecord, field: str) -> bool:
-    """Offsets do not tell that if the row's partition never had the field."""
+    """Return whether the row's header says that the source had already dropped or renamed the field.
+
+    Offsets cannot show this if the row's partition never had the field.
+    """
     header = dict(row.headers).get(RENAMES)
     return header is not None and any(step.old == field for step in steps_in(row, header))
 

@@ -1,12 +1,12 @@
-"""The source's migrations that a target table has followed, stored in the target database.
+"""Records in the target database which schema changes of its source each table has received.
 
     moldau_connect_migrations   id | content
 
 `id` is the SHA-256 of the table's name, and `content` is its `Migrations` as JSON. The table is created when it is
-first needed. It belongs to the target tables, not to a connector: deleting offsets leaves it alone.
+first needed. Its rows belong to the target tables, so deleting a connector's offsets does not affect them.
 
-Where DDL commits, or the user runs it, `planned` is stored first. Whoever finds it compares the table's columns with
-the planned ones, and so knows whether the DDL has run.
+DDL may commit by itself, or be run by the user, so `planned` is stored before the DDL. A task that finds a plan
+compares the table's columns with the planned columns to learn whether the DDL has run.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _TABLE = sa.table(MIGRATIONS_TABLE, sa.column("id"), sa.column("content"))
 
 
 class Moment(msgspec.Struct, frozen=True, array_like=True):
-    """When a record was written to its topic, and when its change was made; -1 where that is not known."""
+    """The times at which a record was written to its topic and changed in its source, or -1 if unknown."""
 
     written_ms: int
     changed_ms: int
@@ -39,7 +39,10 @@ class Moment(msgspec.Struct, frozen=True, array_like=True):
         return cls(record.timestamp, changed_ms if isinstance(changed_ms, int) else -1)
 
     def is_after(self, other: Moment) -> bool:
-        """A record that the source repeats after a crash is written later, but its change is not newer."""
+        """Return whether this record was both written and changed later than the other.
+
+        Both times are compared, because a source writes old changes again after a crash.
+        """
         return self.written_ms > other.written_ms and (self.changed_ms < 0 or self.changed_ms > other.changed_ms)
 
 
@@ -54,6 +57,8 @@ class Step(msgspec.Struct, frozen=True):
 
 
 class Plan(msgspec.Struct, frozen=True):
+    """Migration steps whose DDL is about to run, and their expected result."""
+
     steps: list[Step]
     columns: list[str]  # of the table after the DDL, in order
     dropped: list[str]  # as in `Migrations`, after the steps
@@ -65,7 +70,7 @@ class FormerKey(msgspec.Struct, frozen=True):
 
 
 class KeySnapshot(msgspec.Struct, frozen=True):
-    """The snapshot that has brought the table's key, and with it all rows."""
+    """The snapshot that gave the table its current primary key, and sent all rows again."""
 
     topic: str
     id: int
@@ -73,8 +78,10 @@ class KeySnapshot(msgspec.Struct, frozen=True):
 
 
 class Migrations(msgspec.Struct, omit_defaults=True):
+    """The stored migration history of one target table."""
+
     steps: list[Step] = []
-    dropped: list[str] = []  # the fields whose columns have values that the source has dropped
+    dropped: list[str] = []  # fields that the source has dropped, but whose columns still have values
     planned: Plan | None = None
     former_keys: list[FormerKey] = []
     key_snapshot: KeySnapshot | None = None
@@ -88,10 +95,11 @@ class MigrationsTable:
         self._contents: dict[str, str] | None = None
 
     def forget(self) -> None:
-        """Call it for each transaction: another task may have migrated a table."""
+        """Clear the cache. Call this for each transaction, because another task may have migrated a table."""
         self._contents = None
 
     def get(self, name: TableName) -> Migrations:
+        """Return a table's stored migrations, which are empty if nothing was stored."""
         if self._contents is None:
             if not self._exists and (shape := self._db.shape(_NAME)) != self._shape:
                 self._exists, self._shape = self._db.find(_NAME) is not None, shape
@@ -107,7 +115,7 @@ class MigrationsTable:
         self.forget()
 
     def create(self, needed_for: TableName) -> None:
-        """Create the table if it is missing. Call it outside of a transaction."""
+        """Create the migrations table if it is missing. Call this outside a transaction."""
         if self._exists:
             return
         try:

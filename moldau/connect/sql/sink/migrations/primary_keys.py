@@ -1,19 +1,13 @@
-"""**A new primary key** is applied when capture begins to read the table again.
+"""Changes a target table's primary key when its source's key changes.
 
-If the rows lack the new key, the table is emptied first, with a warning. Changes with the new key and the header
-`moldau.reread` are skipped, because the snapshot has their rows. The task stops with the statements instead if foreign
-keys refer to the key, if the source is Debezium, or if the sink may not delete the rows.
+After a key change, Moldau's capture reads the source table again, and the sink proceeds as follows:
 
-While the source has no key, the rows stay as they are. The sink counts `skipped_keyless_records`, and is degraded until
-it has written a later snapshot of the table.
+1. It skips the changes that precede this snapshot, whenever they arrive.
+2. It changes the key at the snapshot's first record, and empties the table if its rows do not fit the new key.
+3. It writes the snapshot, after which `gone_rows` deletes the rows that the source no longer has.
 
-Implementation:
-Gives a table the key that its captured records have now, or stops the sink with the statements for that.
-
-    changes that await a snapshot -> its first record changes the key -> it sends all rows -> `gone_rows` sweeps
-
-The changes before that record are skipped, whenever they arrive. The table is emptied if its rows lack the new key.
-Without such a snapshot no row is deleted, and late records with the former key are applied by that key.
+Without such a snapshot no row is deleted, and late records are applied by their former key. If the key cannot be
+changed safely, the task stops with an error that has the statements to run.
 """
 
 from __future__ import annotations
@@ -42,7 +36,7 @@ logger = logging.getLogger("moldau.connect")
 
 
 class Sweep(NamedTuple):
-    """What `gone_rows` knows of the records that are being written."""
+    """The snapshot state of the records that are being written, as set by `gone_rows`."""
 
     progress: SnapshotProgress | None = None
     are_late: bool = False  # they are older than a snapshot that is being followed
@@ -55,17 +49,17 @@ class _KeyChange(NamedTuple):
     keys: Sequence[str]
     types: Types
     record: SinkRecord
-    snapshot: KeySnapshot | None  # None unless all rows follow
-    lacks_key: bool  # whether the rows, with those of the batch, cannot have the new key
+    snapshot: KeySnapshot | None  # None unless a snapshot sends all rows again
+    lacks_key: bool  # whether the rows, including this batch's, would violate the new key
     is_optional: bool
 
 
 class PrimaryKeys:
-    """Its methods run in the sink's transaction."""
+    """Detects and applies changes of a table's primary key. Methods run in the sink's transaction."""
 
     def __init__(self, database: Database, options: SinkOptions, tables: TargetTables, stored: MigrationsTable) -> None:
         self.sweep = Sweep()
-        self.is_shared: Callable[[TableName, str], bool] = lambda _table, _topic: False  # with others than this topic
+        self.is_shared: Callable[[TableName, str], bool] = lambda _table, _topic: False  # with any other topic
         self._db = database
         self._options = options
         self._tables = tables
@@ -73,12 +67,17 @@ class PrimaryKeys:
         self._unalterable: set[TableName] = set()
 
     def of(self, table: SqlTable) -> frozenset[str]:
+        """Return the columns of the table's primary key, and cache them on the table."""
         if table.primary_key is None:
             table.primary_key = frozenset(self._db.primary_key(table.name))
         return table.primary_key
 
     def differs(self, table: SqlTable, keys: Sequence[str], record: SinkRecord) -> bool:
-        """Return whether the table has no unique index of these fields, but has another primary key or needs one."""
+        """Return whether the table's primary key would have to change to match the key fields `keys`.
+
+        A unique index on these fields counts as a match. A table without a primary key differs only if upserts need an
+        index and a snapshot will refill the table.
+        """
         columns = frozenset(table.column(key) or key for key in keys)
         if not keys or table.traits.is_view or columns in table.traits.unique:
             return False
@@ -88,7 +87,7 @@ class PrimaryKeys:
         return self.of(table) != columns and not self._db.has_unique_index(table, columns)
 
     def is_former(self, table: SqlTable, keys: Sequence[str], record: SinkRecord) -> bool:
-        """Return whether the record is from before a change of the key."""
+        """Return whether the record has a former primary key of the table, and is older than the key change."""
         columns, moment = sorted(table.column(key) or key for key in keys), Moment.of(record)
         migrations, progress = self._stored.get(table.name), self.sweep.progress
         brought_by = migrations.key_snapshot and migrations.key_snapshot.id
@@ -98,13 +97,13 @@ class PrimaryKeys:
         return any(key.columns == columns and not moment.is_after(key.seen) for key in former_keys)
 
     def can_apply(self, table: SqlTable, change: RowChange) -> bool:
-        """Return whether the table can take a change with a former key."""
+        """Return whether a change with a former key has the columns that the current table needs."""
         if change.fields is None:
             return all(map(table.column, change.key))
         return self.of(table) <= {table.column(field) for field, value in change.fields.items() if value is not None}
 
     def is_violated(self, table: SqlTable, error: BaseException) -> bool:
-        """Return whether the database has rejected a row for the table's primary key."""
+        """Return whether the error is a violation of the table's primary key."""
         kind = advice.violation(error)
         if kind is advice.Violation.UNIQUE:
             if self._db.family == "sqlite":  # its error names the columns
@@ -113,7 +112,7 @@ class PrimaryKeys:
         return kind is advice.Violation.NOT_NULL and advice.named_column(error, self.of(table)) is not None
 
     def is_stale(self, table: SqlTable, change: RowChange) -> bool:
-        """Return whether the sink may replace a key that it could also work with, because it was the source's."""
+        """Return whether the table's primary key seems to be an outdated source key that the sink may replace."""
         if not self._options.evolves or table.name in self._unalterable:
             return False
         migrations = self._stored.get(table.name)
@@ -121,7 +120,7 @@ class PrimaryKeys:
         return bool(migrations.former_keys) or self.of(table) <= {*map(table.column, fields), *table.traits.required}
 
     def current(self, name: TableName, records: Sequence[SinkRecord]) -> Sequence[SinkRecord]:
-        """Leave out the records from before the snapshot that has brought the table's key."""
+        """Return the records, except those from before the snapshot that set the table's current key."""
         snapshot = self._stored.get(name).key_snapshot
         if snapshot is None:
             return records
@@ -129,12 +128,15 @@ class PrimaryKeys:
         return [record for record in records if record.timestamp > latest_ms or not _precedes(record, snapshot)]
 
     def is_replaced(self, name: TableName, snapshot: int) -> bool:
-        """Return whether a later snapshot has brought another key, so that the records of this one are skipped."""
+        """Return whether a snapshot later than `snapshot` has given the table another primary key."""
         later = self._stored.get(name).key_snapshot
         return later is not None and later.id > snapshot
 
     def without_awaiting(self, records: Sequence[SinkRecord]) -> list[int]:
-        """Return the indexes of these records with another key, except those whose effect a snapshot will have."""
+        """Return the indexes of the records that must be written, although their key is not the table's.
+
+        The other records can be skipped, because a snapshot of the source table includes their effect.
+        """
         if self.sweep.are_late:
             return []
         progress = self.sweep.progress
@@ -148,21 +150,17 @@ class PrimaryKeys:
 
     @property
     def begins_snapshot(self) -> bool:
-        """Whether the present records are the first that a snapshot writes."""
+        """Whether the records that are being written are the first of a snapshot."""
         progress = self.sweep.progress
         return progress is not None and progress.phase is Phase.NOTING and not (progress.keys or self.sweep.are_late)
 
     def changed(
         self, table: SqlTable, keys: Sequence[str], types: Types, record: SinkRecord, *, is_optional: bool = False
     ) -> NeedsMigration:
-        """Return the migration for a record with the new key.
+        """Return the NeedsMigration exception that makes `keys` the table's primary key.
 
-        Args:
-            table: The table.
-            keys: The fields of the new key.
-            types: Their types.
-            record: The record.
-            is_optional: Whether the sink can go on if the table cannot be altered.
+        `types` has the column types of the key fields, and `record` is a record with the new key. With `is_optional`,
+        the sink continues if the table cannot be altered.
         """
         progress, snapshot = self.sweep.progress, None
         is_emptied = progress is not None and progress.phase is Phase.REMOVED and not self._db.has_rows(table.name)
@@ -173,6 +171,7 @@ class PrimaryKeys:
         return NeedsMigration(partial(self._migrate, change))
 
     def _lacks_key(self, table: SqlTable, keys: Sequence[str]) -> bool:
+        """Return whether existing rows would violate a primary key on `keys`, with NULLs or duplicates."""
         columns = [self._db.column(name) for name in map(table.column, keys) if name is not None]
         if len(columns) < len(keys):
             return self._db.has_rows(table.name)
@@ -181,7 +180,10 @@ class PrimaryKeys:
         return self._db.connection.execute(groups.having(is_bad).limit(1)).first() is not None
 
     def _migrate(self, change: _KeyChange) -> None:
-        """It runs after the batch was rolled back, so the statements fit the table that the user sees."""
+        """Record the former primary key and set the new one, in a separate transaction.
+
+        The batch has been rolled back by now, so the statements in an error fit the table that the user sees.
+        """
         name, stop = change.table.name, None
         self._stored.create(name)
         with self._tables.alterations.locked(name):
@@ -190,7 +192,7 @@ class PrimaryKeys:
             migrations, table = self._stored.get(name), self._db.find(name)
             if table is None:  # the batch had created it
                 self._db.create(name, change.table.columns, change.former)
-                return  # the batch is tried again, and finds it
+                return  # the retried batch finds the table
             is_overtaken = change.snapshot is not None and self.is_replaced(name, change.snapshot.id)
             if is_overtaken or self._db.primary_key(name) != change.former:  # another task was first
                 return
@@ -201,10 +203,14 @@ class PrimaryKeys:
             stop = self._alter(table, change)
         if stop is not None and change.is_optional:
             self._unalterable.add(name)
-        elif stop is not None:  # after the former key is committed
+        elif stop is not None:  # raised only now, so that the former key is committed
             raise stop
 
     def _alter(self, table: SqlTable, change: _KeyChange) -> UnusableTable | None:
+        """Replace the table's primary key if that is safe and allowed, emptying the table if necessary.
+
+        Otherwise return an error with the statements for the user to run.
+        """
         alterations, keys, options = self._tables.alterations, change.keys, self._options
         columns = [table.column(key) or self._tables.identifier(key) for key in keys]
         pairs = zip(keys, columns, strict=True)
@@ -237,11 +243,12 @@ class PrimaryKeys:
 
     @property
     def needs_index(self) -> bool:
-        """Whether no row can be written by a key that has no unique index."""
+        """Whether writes need a unique index on the key, as upserts in PostgreSQL and SQLite do."""
         return self._options.insert_mode == "upsert" and self._db.family in ("postgresql", "sqlite")
 
 
 def _precedes(record: SinkRecord, snapshot: KeySnapshot) -> bool:
+    """Return whether the record is from the snapshot's topic and older than the snapshot."""
     if record.origin.topic != snapshot.topic:
         return False
     mark = find_mark(record.headers)

@@ -1,21 +1,11 @@
-"""**A renamed column** is renamed in the target once, unless you have already done so.
+"""Renames a target table's columns as its source did, and clears a dropped column whose name is reused.
 
-Older records of other partitions get the new name. The table `moldau_connect_migrations` records the renames.
+A step is one rename or drop in the source, as listed in the header `moldau.renames`. A dropped column stays in the
+target with its values. The user may already have applied a step by hand, which the sink tries to detect from the
+columns' order, types and NULLs.
 
-- With Debezium as the source, a renamed column is a new one. Send an `execute-snapshot` signal.
-- If you exchange two columns or replace one by another ahead of the sink, older records reach the wrong column. The
-  sink stops or warns if the columns' order, types or `NULL`s show that; send a snapshot signal then.
-- A rename is skipped if the records lack the new name, as when a transform restores the old one.
-- A transform that names only the old name warns. If it masks or removes fields, it rejects the record.
-
-**A dropped column** stays with its values, and loses its `NOT NULL`. If the name is used again, capture's snapshot
-replaces the values. Without a snapshot they are removed, unless the table is shared or appends.
-
-Implementation:
-Renames a target table's columns as its source did, and clears a dropped column when its name is used again.
-
-A dropped column stays, with its values. Steps are applied in a transaction of their own, between the batches of all
-tasks. That needs no order among partitions, because `renames` maps older records forward.
+Steps are applied in a separate transaction, between the batches of all tasks. Partitions can be read in any order,
+because the module `renames` gives older records the current names.
 """
 
 from __future__ import annotations
@@ -54,8 +44,10 @@ Fields = Mapping[str, Schema | None]
 
 
 class _Batch(NamedTuple):
+    """What a migration needs to know about the batch that caused it."""
+
     fields: Fields  # with their present names
-    former_names: Collection[str]  # those that its fields may have had
+    former_names: Collection[str]  # the names that the fields may have had earlier
     topic: str
     is_read_again: bool  # whether a snapshot is going to write each row of the source
 
@@ -67,17 +59,18 @@ class RenamedColumns:
         self._tables = tables
         self._stored = stored
         self._retyped = RetypedColumns(database, options)
-        self.is_shared: Callable[[TableName, str], bool] = lambda _table, _topic: False  # with others than this topic
+        self.is_shared: Callable[[TableName, str], bool] = lambda _table, _topic: False  # with any other topic
         self._described_for: dict[TableName, Migrations] = {}
-        self._reused: dict[TableName, Collection[str]] = {}  # fields whose older keys must not decide their columns
+        self._reused: dict[TableName, Collection[str]] = {}  # fields whose type must not come from older keys
 
     def follow(
         self, name: TableName, records: Sequence[SinkRecord], snapshot: int | None, *, are_envelopes: bool
     ) -> Sequence[SinkRecord]:
-        """Return the records with the table's present names, except those whose key it can no longer store.
+        """Return the records with their fields renamed to the table's current column names.
 
-        `snapshot` is the id of the latest one that the sink has seen. Raises NeedsMigration, and ValueError for a bad
-        header.
+        Records are left out if their key has a former type that the table can no longer store. `snapshot` is the id of
+        the latest snapshot that the sink has seen. Raise NeedsMigration if the table must be altered first, and
+        ValueError for an invalid header.
         """
         migrations = self._stored.get(name)
         if self._described_for.get(name, Migrations()) != migrations:  # another task has migrated it
@@ -103,7 +96,7 @@ class RenamedColumns:
         fields = _fields(
             [record for record in renamed if (record.original_topic or record.topic) in topics], are_envelopes
         )
-        # Until its name is used again, a dropped column needs nothing, not even the right to store the step.
+        # A drop is not even stored until the name is reused, so it needs no privileges.
         dropped = {*migrations.dropped, *(step.old for step in pending)}
         if migrations.planned or any(step.new for step in pending) or not dropped.isdisjoint(fields):
             names = set(_fields(records, are_envelopes))
@@ -121,7 +114,7 @@ class RenamedColumns:
         reused = self._reused.get(name, ())
         if not (reused or any(map(is_retype, steps))) or all(map(is_, renamed, records)):
             return renamed
-        # An older value stays while its column can store it: a table of changes would never get it again.
+        # Keep an older value if its column can store it, because a table that logs changes would not get it again.
         takes = partial(self._retyped.takes, self._tables.get(name))
         renamer = Renamer(steps, are_envelopes=are_envelopes, takes=takes)
         is_keyed = self._options.pk_mode == "record_key" and self._options.insert_mode != "insert"
@@ -135,7 +128,10 @@ class RenamedColumns:
         return [renamer.renamed(*pair) for pair in pairs]
 
     def _garbled(self, table: SqlTable | None, migrations: Migrations, fields: Fields) -> tuple[str, Schema] | None:
-        """Return a column whose name an earlier one had, if it cannot store its field; and that field's schema."""
+        """Find a migrated column that would reject or corrupt the values of its field.
+
+        Return the column and the field's schema, or None.
+        """
         if table is None:
             return None
         for step in migrations.steps:
@@ -145,7 +141,10 @@ class RenamedColumns:
         return None
 
     def _take_back(self, name: TableName, batch: _Batch) -> None:
-        """Follow a source that was restored to before a migration. No step tells that, but its snapshot's types do."""
+        """Change a column's type back after the source was restored to a state before a migration.
+
+        No header announces such a restore. It is recognized by the types in the source's new snapshot.
+        """
         with self._tables.alterations.locked(name):
             self._tables.alterations.await_batches()
             self._stored.forget()
@@ -160,11 +159,12 @@ class RenamedColumns:
         self._tables.refresh(name)
 
     def _has_others(self, table: SqlTable, migrations: Migrations, batch: _Batch) -> bool:
-        """Return whether the values may be those of another source table, or of a table's history."""
+        """Return whether the table may hold more than a copy: another source table's rows, or a change log."""
         is_shared = len({step.topic for step in migrations.steps}) > 1 or self.is_shared(table.name, batch.topic)
         return is_shared or self._options.insert_mode == "insert" or self._options.pk_mode in ("none", "kafka")
 
     def _require_current_settings(self, name: TableName, topic: str, steps: Sequence[Step], fields: Fields) -> None:
+        """Raise UnusableTable if a setting still uses the old name of a renamed field."""
         options = self._options
         for step in steps:
             if step.new is None or step.new not in fields or step.old in fields:
@@ -180,7 +180,7 @@ class RenamedColumns:
             )
 
     def _migrate(self, name: TableName, pending: Sequence[Step], batch: _Batch, known_steps: int) -> None:
-        """Apply the next steps, or clear the columns that are in use again. The batch is then tried again."""
+        """Apply the next renames, or clear a dropped column whose name is reused. The batch is then retried."""
         self._stored.create(name)
         alterations, stop = self._tables.alterations, None
         with alterations.locked(name):
@@ -197,12 +197,16 @@ class RenamedColumns:
             else:
                 self._clear(table, migrations, batch)
             self._stored.put(name, migrations)
-        if stop is not None:  # after the plan is committed
+        if stop is not None:  # raised only now, so that the plan is committed
             raise stop
 
     def _apply(
         self, name: TableName, table: SqlTable | None, migrations: Migrations, steps: Sequence[Step], batch: _Batch
     ) -> UnusableTable | None:
+        """Rename the table's columns for the next steps, and record the steps in `migrations`.
+
+        If the user has to run the statements, store the plan and return the error to raise.
+        """
         if table is None:  # it gets the new names when it is created
             _complete(migrations, Plan(list(steps), [], []))
             return None
@@ -237,7 +241,11 @@ class RenamedColumns:
     def _plan(
         self, table: SqlTable, steps: Sequence[Step], dropped: Sequence[str], batch: _Batch
     ) -> tuple[Plan, Renames]:
-        """The DDL for the first steps, or for all. Steps whose column is missing were applied by hand."""
+        """Return a plan and the column renames for as many of the steps as can be applied together.
+
+        A step whose old column is missing is assumed to have been applied by hand. If the table has both the old and
+        the new column, their values are merged here.
+        """
         columns, stale = list(table.columns), dict.fromkeys(dropped)
         renames: list[tuple[str, str | None]] = []
         done: list[Step] = []
@@ -248,19 +256,19 @@ class RenamedColumns:
                 stale[step.old] = None
             elif old is None:
                 if step.new in stale and self._options.evolves and (new := names.column(step.new)) is not None:
-                    if step.old not in batch.former_names:  # else its column would have been added by now
-                        if renames:  # the rows are examined when the columns have these names
+                    if step.old not in batch.former_names:  # otherwise its column would exist by now
+                        if renames:  # apply the earlier renames before examining the rows
                             break
                         self._require_empty(table, new, step)
                 else:
                     stale.pop(step.new, None)
             elif (new := names.column(step.new)) == old:  # only the case differs, and the field still finds it
-                is_visible = self._db.family == "postgresql" and self._options.evolves  # to the user's queries
+                is_visible = self._db.family == "postgresql" and self._options.evolves  # user queries see the case
                 if is_visible and old == step.old != (spelled := self._tables.identifier(step.new)):
                     columns[columns.index(old)] = spelled
                     renames.append((old, spelled))
             elif new is not None and step.new not in stale:
-                if not renames:  # a merge is committed alone, when the columns have these names
+                if not renames:  # a merge is committed alone, after the earlier renames
                     if self._merge(table, old, new, step, batch.fields):
                         stale[step.old] = None
                     done.append(step)
@@ -281,13 +289,16 @@ class RenamedColumns:
     def _doubt(
         self, table: SqlTable, plan: Plan, renames: Renames, migrations: Migrations, fields: Fields
     ) -> str | None:
-        """Return why these renames seem to have been made by hand, while older records were still to be written."""
+        """Return a reason to suspect that the user has already made these renames by hand, or None.
+
+        In that case, older records may have been written to the wrong columns.
+        """
         if _is_read_again(plan) or not self._has_values(table, next(iter(table.columns))):
             return None
         if len(renames) > 1 and renames[0][1] is None and renames[1][0] in table.columns:
             return self._doubt_replacement(table, renames[1][0], renames[0][0], fields)
         moved = [old for old, new in zip(table.columns, plan.columns, strict=False) if old != new]
-        # A source keeps the order of its columns. A target does too, unless a dropped one has stayed.
+        # The target's columns are in the source's order, as long as the source has not dropped any.
         keeps_order = all(step.new for step in (*migrations.steps, *plan.steps))
         in_source_order = [column for column in map(table.column, fields) if column in moved]
         if moved and keeps_order and set(plan.columns) == set(table.columns) and in_source_order == moved:
@@ -295,7 +306,11 @@ class RenamedColumns:
         return None
 
     def _doubt_replacement(self, table: SqlTable, old: str, new: str, fields: Fields) -> str | None:
-        """After `old` has replaced `new` by hand, an older record adds it again as the last column, without values."""
+        """Return a reason to suspect that the user has already renamed `old` to `new`, or None.
+
+        After such a rename, an older record adds `old` again as the last column, which is NULL in existing rows. If the
+        source may have these NULLs too, only log a warning.
+        """
         columns = list(table.columns)
         if not self._options.evolves or columns.index(old) < columns.index(new):
             return None
@@ -314,7 +329,11 @@ class RenamedColumns:
         return None
 
     def _require_empty(self, table: SqlTable, column: str, step: Step) -> None:
-        """Either the user has renamed the column, or no record has had it yet, and the values are the dropped ones."""
+        """Raise UnusableTable if a rename's target column may hold the values of a dropped column.
+
+        The table lacks the rename's old column. The sink cannot tell whether the user has renamed that column, or
+        whether it was never created.
+        """
         if not step.id.endswith(READ_AGAIN_SUFFIX) and self._has_values(table, column):
             statements = self._tables.alterations.rename(table, [(column, None)])
             raise UnusableTable(
@@ -324,11 +343,14 @@ class RenamedColumns:
             )
 
     def _merge(self, table: SqlTable, old: str, new: str, step: Step, fields: Fields) -> bool:
-        """Follow a rename in a table that has both columns. Return whether the values had to be copied."""
+        """Apply a rename to a table that has both columns, by copying the values from `old` to `new`.
+
+        Return whether values were copied. Raise UnusableTable if it is unclear which column has a row's latest value.
+        """
         has_values, schema = self._has_values(table, new), fields.get(step.new or "")
         if has_values and step.old in fields and not self._has_values(table, old):  # renamed and added again by hand
             return False
-        # A NULL in the old column is either the row's latest value, or shows that the new column has that.
+        # A NULL in the old column is ambiguous: it may be the latest value, or the new column may have a later one.
         if not has_values or step.id.endswith(READ_AGAIN_SUFFIX) or (schema is not None and not schema.optional):
             name, source, target = self._db.quote(table.name), self._db.quote(old), self._db.quote(new)
             self._db.execute(f"UPDATE {name} SET {target} = {source} WHERE {source} IS NOT NULL")
@@ -343,13 +365,14 @@ class RenamedColumns:
         return self._db.has_rows(table.name, self._db.column(column).is_not(None))
 
     def _is_swapped_already(self, table: SqlTable, plan: Plan, fields: Fields) -> bool:
-        """Names cannot show whether columns have exchanged them, but their types may."""
+        """Return whether the columns' types suggest that the planned swap of names has already been made."""
         if set(plan.columns) != set(table.columns):
             return False
         swapped = SqlTable(table.name, dict(zip(plan.columns, table.columns.values(), strict=True)))
         return self._count_other_kinds(table, fields) < self._count_other_kinds(swapped, fields)
 
     def _count_other_kinds(self, table: SqlTable, fields: Fields) -> int:
+        """Count the fields whose column has a different kind of type than the field."""
         return sum(
             table.kinds[column] is not kind_of(debezium_types.new_column(schema, self._db.family, captured=True))
             for field, schema in fields.items()
@@ -357,7 +380,10 @@ class RenamedColumns:
         )
 
     def _clear(self, table: SqlTable | None, migrations: Migrations, batch: _Batch) -> None:
-        """Remove the old values of the columns that the source has dropped and added again."""
+        """Prepare the column of one field that the source has dropped and then added again.
+
+        If that is safe, the column is replaced or its old values are set to NULL. Otherwise it is left unchanged.
+        """
         field = next((field for field in migrations.dropped if field in batch.fields), None)
         if field is None:
             return
@@ -396,7 +422,10 @@ class RenamedColumns:
         self._tables.execute(cause, statements)
 
     def _retype(self, table: SqlTable, column: str, schema: Schema, *, may_replace: bool) -> None:
-        """Follow a changed type. A column that cannot be replaced stays if it stores the new values as they are."""
+        """Convert or replace a column whose type has changed in the source.
+
+        A column that cannot be replaced is kept if it can store the new values. Otherwise raise UnusableTable.
+        """
         cause, retyped = f"the source of the table {table.name} changed the type of {column}", self._retyped
         if statements := retyped.as_text(table, column, schema):
             self._evolve(cause, statements)
@@ -415,28 +444,32 @@ class RenamedColumns:
 
 
 def _escapes_list(is_written: Callable[[str], bool], old: str, new: str) -> bool:
-    """Whether the old name is in an include or exclude list, and the new one is treated like any other."""
+    """Return whether an include or exclude list has a field's old name but not its new name."""
     return is_written(old) != is_written(new) == is_written("")
 
 
 def _awaits_rows(record: SinkRecord) -> bool:
+    """Return whether the record is part of a snapshot, or will be followed by one."""
     return AWAITS_SNAPSHOT in record.headers or ((mark := find_mark(record.headers)) is not None and mark.is_counted)
 
 
 def _is_row_of(record: SinkRecord, snapshot: int) -> bool:
+    """Return whether the record is one of the rows that this snapshot has read."""
     return (mark := find_mark(record.headers)) is not None and mark.is_counted and mark.id == snapshot
 
 
 def _is_read_again(plan: Plan) -> bool:
+    """Return whether the source takes a new snapshot of the table after one of the plan's steps."""
     return any(step.id.endswith(READ_AGAIN_SUFFIX) for step in plan.steps)
 
 
 def _complete(migrations: Migrations, plan: Plan) -> None:
+    """Record the plan's steps as applied."""
     migrations.steps, migrations.dropped, migrations.planned = migrations.steps + plan.steps, plan.dropped, None
 
 
 def _fields(records: Sequence[SinkRecord], are_envelopes: bool) -> dict[str, Schema | None]:
-    """The fields of the records' rows, each with its latest schema."""
+    """Return the fields of the records' rows, each with its latest schema."""
     samples: dict[object, tuple[Mapping[str, object], Schema | None]] = {}
     for record in records:
         row = record.value.get("after") if are_envelopes and isinstance(record.value, dict) else record.value

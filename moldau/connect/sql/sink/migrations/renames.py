@@ -1,7 +1,8 @@
 """Reads the header `moldau.renames`, and gives an older record the field names that its table has now.
 
-The header lists the steps before its record, as `[old, new, id]`; `new` is null for a dropped column. The list begins
-again when the source's offsets are reset. So a record that lacks a step is older than it only if its times agree.
+The header lists the steps (renames and drops) that precede its record, each as `[old, new, id]`. `new` is null for a
+dropped column. The list restarts when the source's offsets are reset. A record that lacks a step therefore counts as
+older than the step only if its timestamps confirm that.
 """
 
 from __future__ import annotations
@@ -29,13 +30,16 @@ _CACHED_HEADERS = 1000
 
 
 def steps_in(record: SinkRecord, header: bytes) -> list[Step]:
-    """Return the steps in a record's header. Raises ValueError."""
+    """Return the renames and drops in a record's header. Raise ValueError if the header is invalid."""
     topic, seen = record.origin.topic, Moment.of(record)
     return [Step(topic, old, new, step_id, seen) for old, new, step_id in _parsed(header)]
 
 
 def shown_steps(record: SinkRecord, steps: Sequence[Step], *, is_envelope: bool) -> Sequence[Step]:
-    """Return the steps whose result a record has. A transform may have dropped a field, or given it its old name."""
+    """Return the drops among `steps`, and the renames whose final name appears in the record.
+
+    A name can be missing because a transform has removed the field or restored its old name.
+    """
     row = record.value
     if is_envelope and isinstance(row, dict):
         row = row.get("after") or row.get("before")
@@ -49,6 +53,7 @@ def shown_steps(record: SinkRecord, steps: Sequence[Step], *, is_envelope: bool)
 
 
 def _last_name(steps: Sequence[Step], index: int) -> str | None:
+    """Return the final name of the field in `steps[index]` after all later steps, or None if it is dropped."""
     name = steps[index].new
     for step in steps[index + 1 :]:
         name = step.new if step.old == name else name
@@ -56,16 +61,18 @@ def _last_name(steps: Sequence[Step], index: int) -> str | None:
 
 
 def identity(step: Step) -> tuple[object, ...]:
+    """Return a value that identifies a migration step, regardless of which record reported it."""
     return step.topic, step.old, step.new, step.id
 
 
 def is_retype(step: Step) -> bool:
-    """Return whether a step drops a field only because it has got another kind of type."""
+    """Return whether a step drops a field only because its type has changed."""
     return step.id.endswith(RETYPED_SUFFIX)
 
 
 @lru_cache(_CACHED_HEADERS)
 def _parsed(header: bytes) -> list[tuple[str, str | None, str]]:
+    """Parse the renames header into (old name, new name, id) tuples. Raise ValueError if it is invalid."""
     try:
         steps = msgspec.json.decode(header)
         if isinstance(steps, str):  # a header converter has quoted it
@@ -77,9 +84,10 @@ def _parsed(header: bytes) -> list[tuple[str, str | None, str]]:
 
 
 class Renamer:
-    """Applies to records the steps that a table has followed, as far as the records are older.
+    """Updates older records with the column renames and drops that their table has already received.
 
-    A field that has got another type is left out, unless `takes` returns true for its name and its older schema.
+    A field whose type has changed is removed. It is kept if `takes(name, old_schema)` says that its column can still
+    store it.
     """
 
     def __init__(
@@ -92,19 +100,24 @@ class Renamer:
         self._schemas: dict[tuple[object, ...], Schema] = {}
 
     def renamed(self, record: SinkRecord, header: bytes | None) -> SinkRecord:
+        """Return the record with all renames and drops applied that happened after it."""
         if not (steps := self._later_steps(record, header)):
             return record
         schema = row_schema(record) if self._are_envelopes else record.value_schema
         return self._with_steps(record, [step for step in steps if not self._keeps_value(schema, step)])
 
     def has_former_key(self, record: SinkRecord, header: bytes | None, reused: Container[str]) -> bool:
-        """Return whether a key's field has got another type since, or is `reused`, and the table cannot store it."""
+        """Return whether the record's key has an outdated field that the table can no longer store.
+
+        A field is outdated if its type has changed since, or if it was dropped and its name is in `reused`.
+        """
         fields = record.key_schema.fields if record.key_schema else {}
         steps = self._later_steps(record, header)
         names = (step.old for step in steps if is_retype(step) or (step.new is None and step.old in reused))
         return any(name in fields and not (self._takes and self._takes(name, fields[name])) for name in names)
 
     def _later_steps(self, record: SinkRecord, header: bytes | None) -> list[Step]:
+        """Return the renames and drops that happened after this record."""
         topic = record.original_topic or record.topic
         lacking = self._lacking.get((topic, header))
         if lacking is None:
@@ -115,14 +128,18 @@ class Renamer:
         return [step for step in lacking if step.topic != topic or not moment.is_after(step.seen)]
 
     def _keeps_value(self, schema: Schema | None, step: Step) -> bool:
+        """Return whether the step only changes a field's type, and the column can still store the old type."""
         if self._takes is None or schema is None or not is_retype(step):
             return False
         return step.old in schema.fields and self._takes(step.old, schema.fields[step.old])
 
     def _steps_after(self, record: SinkRecord, header: bytes | None) -> list[Step]:
-        """Those of its topic after its own, and the renames of other topics that share the table but not its own."""
-        own = steps_in(record, header) if header else []
-        topic, known, pairs = record.origin.topic, set(map(identity, own)), {(step.old, step.new) for step in own}
+        """Return the table's migration steps that the record's header does not cover.
+
+        These are the later steps of the record's topic, and the renames from other topics that share the table.
+        """
+        listed = steps_in(record, header) if header else []
+        topic, known, pairs = record.origin.topic, set(map(identity, listed)), {(step.old, step.new) for step in listed}
         start = max((at + 1 for at, step in enumerate(self._steps) if identity(step) in known), default=0)
         return [
             step
@@ -131,6 +148,7 @@ class Renamer:
         ]
 
     def _with_steps(self, record: SinkRecord, steps: Sequence[Step]) -> SinkRecord:
+        """Apply renames and drops to the record's key, value, schemas and key-change headers."""
         value = record.value
         if self._are_envelopes and isinstance(value, dict):
             value = value | {part: _renamed(value[part], steps) for part in _ROWS if part in value}
@@ -151,7 +169,10 @@ class Renamer:
         )
 
     def _schema(self, schema: Schema | None, steps: Sequence[Step], *, is_envelope: bool) -> Schema | None:
-        """Records share their schemas, and the sink groups them by that."""
+        """Return the schema with the renames and drops applied.
+
+        Results are cached, because the sink groups records by the identity of their schema objects.
+        """
         if schema is None:
             return None
         form = (id(schema), *map(id, steps))
@@ -166,6 +187,7 @@ class Renamer:
 
 
 def _renamed(row: T, steps: Sequence[Step]) -> T:
+    """Apply renames and drops to the keys of a dict. Return any other value unchanged."""
     if not isinstance(row, dict):
         return row
     fields: Any = row
@@ -178,6 +200,7 @@ def _renamed(row: T, steps: Sequence[Step]) -> T:
 
 
 def _key_header(content: bytes, steps: Sequence[Step]) -> bytes:
+    """Rename the fields of the JSON key in a key-change header. Return invalid JSON unchanged."""
     try:
         key = msgspec.json.decode(content)
     except msgspec.DecodeError:

@@ -1,19 +1,7 @@
-"""**Another kind of type**, such as a date for a number or bytes for text, replaces the target's column.
+"""Decides what to do with a target column when its source changes to an unrelated type.
 
-The column is dropped and added again, without its indexes, and capture sends all values again. The same happens when a
-restore takes such a change back.
-
-- The task stops with the statements instead for a key column, an archive, or a table that is shared or appends. A
-  column that is not replaced stays in use if it or the new type is text, and neither is binary.
-- The column stays after a change between `timestamp` and `timestamptz`, or from an integer to `boolean`. In PostgreSQL,
-  a warning has the statement that alters it.
-- With Debezium the sink cannot tell a changed type from a column of your choice: replace the column yourself. The error
-  for a value that it rejects has the statements.
-
-Implementation:
-Decides what a column needs when its source has got a type that is not a wider one. `widening` has the wider ones.
-
-Types are compared by their groups, because a target's own columns may differ from those that the sink would create.
+An example is a number that becomes a date. The module `widening` handles types that only become wider. Types are
+compared by broad groups, because the user's columns may differ from the columns that the sink would create.
 """
 
 from __future__ import annotations
@@ -51,7 +39,7 @@ _TEXTUAL = (ColumnKind.TEXT, ColumnKind.ANY)
 
 
 class RetypedColumns:
-    """Its methods run in the sink's transaction."""
+    """Compares columns with the types of their source fields. Methods run in the sink's transaction."""
 
     def __init__(self, database: Database, options: SinkOptions) -> None:
         self._db = database
@@ -59,12 +47,15 @@ class RetypedColumns:
         self._alterations = alterations_for(database)
 
     def differs(self, table: SqlTable, column: str, schema: Schema) -> bool:
-        """Return whether a column's type is of another group than the field's. Types without a group never differ."""
+        """Return whether the column and the field are in different type groups, such as dates and numbers.
+
+        A type without a known group never differs.
+        """
         groups = {_group(table.columns[column]), _group(self._wanted(schema))}
         return None not in groups and len(groups) > 1
 
     def garbles(self, table: SqlTable, column: str, schema: Schema) -> bool:
-        """Return whether a column would reject all of the field's values, or store them as Base64 or other numbers."""
+        """Return whether the column would reject all of the field's values, or corrupt them, as into Base64."""
         if not self.differs(table, column, schema):
             return False
         wanted, kind = self._wanted(schema), table.kinds[column]
@@ -75,7 +66,10 @@ class RetypedColumns:
         return kind not in _TEXTUAL and kind_of(wanted) is not ColumnKind.TEXT  # text is parsed, or rejected
 
     def as_text(self, table: SqlTable, column: str, schema: Schema) -> list[str]:
-        """Return the statements for a numeric column whose source is now text, and in which 3.10 would become 3.1."""
+        """Return the statements that convert a decimal or float column to text, if its source is now text.
+
+        Without the conversion, the text 3.10 would be stored as 3.1.
+        """
         is_numeric = table.kinds[column] in (ColumnKind.DECIMAL, ColumnKind.FLOAT) and not table.traits.is_view
         if not is_numeric or schema.type != "string" or schema.name is not None:
             return []
@@ -90,7 +84,7 @@ class RetypedColumns:
         return _group(table.columns[column]) == _group(self._wanted(schema))
 
     def replacement(self, table: SqlTable, column: str, schema: Schema) -> str:
-        """Return the step that gives a column the field's type, and removes its values. It ends with statements."""
+        """Return advice for the user, ending in SQL, on replacing a column with one of the field's type."""
         type_text, name = self._alterations.type_text(self._wanted(schema)), self._db.quote(table.name)
         if column in self._db.primary_key(table.name):
             by_whom = "the sink" if self._options.creates else "you"
@@ -102,7 +96,7 @@ class RetypedColumns:
         return f"convert the column to {type_text}, or run: {statements}"
 
     def step_for_rejected(self, table: SqlTable, schemas: Mapping[str, Schema]) -> str | None:
-        """Return the step for a value of one of these fields that was rejected, if a changed type explains that."""
+        """Return advice for a rejected value if exactly one of these fields has changed its type, or else None."""
         columns = {
             column: schema
             for field, schema in schemas.items()
@@ -113,11 +107,12 @@ class RetypedColumns:
         ((column, schema),) = columns.items()
         cause, wanted = f"if the source has changed the type of {column}", self._wanted(schema)
         is_cast = self._db.family == "postgresql" and table.kinds[column] is not ColumnKind.BYTES
-        if is_cast and isinstance(wanted, sa.Text):  # it keeps the values
+        if is_cast and isinstance(wanted, sa.Text):  # a cast keeps the values
             return f"{cause}, {READ_AGAIN}, and run: {script(self._alterations.retype(table, column, wanted))}"
         return f"{cause}, {READ_AGAIN}, and {self.replacement(table, column, schema)}"
 
     def _wanted(self, schema: Schema) -> _Type:
+        """Return the column type that the sink would create for a captured field."""
         return debezium_types.new_column(schema, self._db.family, captured=True)
 
 

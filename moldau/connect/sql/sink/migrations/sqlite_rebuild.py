@@ -1,4 +1,7 @@
-"""Changes what SQLite's ALTER TABLE cannot: it edits the table's definition, and copies the rows to a new table."""
+"""Rebuilds a SQLite table to make changes that ALTER TABLE does not support.
+
+It edits the table's CREATE TABLE statement, and copies the rows to a new table.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,10 @@ _REBUILT = "moldau_rebuilt"
 
 
 class TableDefinition:
-    """The columns and constraints of a CREATE TABLE, each as a list of words. Parentheses make one word."""
+    """An editable CREATE TABLE statement of SQLite.
+
+    Each column and constraint is a list of words. A group in parentheses counts as one word.
+    """
 
     def __init__(self, database: Database, table: SqlTable) -> None:
         self._db = database
@@ -76,7 +82,7 @@ class TableDefinition:
             " ".join([f"CREATE TABLE {_REBUILT} ({body})", *self._options]),
             f"INSERT INTO {_REBUILT} ({columns}) SELECT {columns} FROM {name}",
             f"DROP TABLE {name}",
-            "PRAGMA legacy_alter_table = ON",  # or the views of the missing table would be an error
+            "PRAGMA legacy_alter_table = ON",  # otherwise views of the dropped table make the rename fail
             f"ALTER TABLE {_REBUILT} RENAME TO {name}",
             "PRAGMA legacy_alter_table = OFF",
             *self._dependents,
@@ -87,11 +93,13 @@ class TableDefinition:
 
 
 def _one_line(sql: str) -> str:
+    """Return the SQL with its comments and line breaks replaced by spaces."""
     tokens = _TOKEN.findall(sql)
     return "".join(" " if token.isspace() or token.startswith(("--", "/*")) else token for token in tokens)
 
 
 def _words(sql: str) -> list[str]:
+    """Split SQL into words. A quoted text, a signed number or a group in parentheses is one word."""
     words: list[str] = []
     depth, is_separated = 0, True
     for token in _TOKEN.findall(sql):
@@ -105,12 +113,12 @@ def _words(sql: str) -> list[str]:
 
 
 def _joined(words: Sequence[str]) -> str:
-    """SQLAlchemy does not recognize a type with a space before its size."""
+    """Join SQL words with no space before a parenthesis, because SQLAlchemy misreads `VARCHAR (10)`."""
     return "".join(word if word.startswith("(") else f" {word}" for word in words).lstrip()
 
 
 def _remove(words: list[str], first: str, second: str) -> bool:
-    """Remove a constraint with its name and options. Return whether it was there."""
+    """Remove a two-word constraint, such as NOT NULL, with its name and options. Return whether it existed."""
     upper = [word.upper() for word in words]
     start = next((at for at in range(len(words)) if upper[at : at + 2] == [first, second]), None)
     if start is None:

@@ -1,13 +1,8 @@
-"""A target's default fills the rows of records that are older than the column.
+"""Warns when a target's default fills a nullable column that captured records lack.
 
-The sink warns once in each run of a nullable column with a default that captured records lack. When you create a copy
-from an old topic, send a snapshot signal.
-
-Implementation:
-Notices that a target's default has filled a column in captured rows that are older than the column.
-
-Until a record has the field, such a column cannot be told from one that only the target has, whose default is wanted.
-The warning does not wait for that record, because another task or a later run may get it.
+If the records are older than the source's column, the source may have NULL where the target gets the default. The
+column may also exist only in the target, and then the default is wanted. Only a record with the field could tell the
+two cases apart. The warning does not wait for such a record, because another task or a later run may get it.
 """
 
 from __future__ import annotations
@@ -25,14 +20,14 @@ logger = logging.getLogger("moldau.connect")
 
 
 class TargetDefaults:
-    """Its methods run in the sink's transaction."""
+    """Warns about defaults that captured rows get in the target. Methods run in the sink's transaction."""
 
     def __init__(self, database: Database) -> None:
         self._db = database
         self._checked: set[tuple[TableName, str]] = set()
 
     def check(self, table: SqlTable, samples: Sequence[SinkRecord]) -> None:
-        """Warn of the defaults that rows will get. `samples` has a captured record of each schema."""
+        """Warn about columns with a default that the records lack. `samples` has one record for each schema."""
         for record in samples:
             if record.value is None or record.value_schema is None:
                 continue
@@ -40,6 +35,7 @@ class TargetDefaults:
                 self._warn(table, column)
 
     def _warn(self, table: SqlTable, column: str) -> None:
+        """Warn once that captured rows lack this column, if it is nullable and has a default."""
         if column in table.traits.not_null or column in table.generated or (table.name, column) in self._checked:
             return
         self._checked.add((table.name, column))

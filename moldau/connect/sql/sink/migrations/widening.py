@@ -1,13 +1,7 @@
-"""**A wider type**, or a dropped `NOT NULL`, alters the target's column when a value does not fit.
+"""Widens a target column, or drops its NOT NULL, when it cannot store a value that its source has.
 
-This covers integers, decimals, `real`, lengths of text and bytes, dates, fractions of seconds, members of MySQL's
-`ENUM` and `SET`, and a number, `CHAR` or `ENUM` that becomes text. PostgreSQL's enums, arrays and other types are not
-widened; the error names the table.
-
-Implementation:
-Alters a column that cannot take a captured row, although the source's column could.
-
-A column that stores all values is left as its owner made it, even if the source's type is wider.
+A column that can store all values is left unchanged, even if the source's type is wider. PostgreSQL's enums and arrays
+are not widened.
 """
 
 from __future__ import annotations
@@ -45,7 +39,10 @@ _MYSQL_KEY_CHARACTERS, _MYSQL_MAX_SCALE = 768, 30
 
 
 class Widening:
-    """Its methods run in the sink's transaction. Without the right to evolve, they reject the record."""
+    """Alters columns to fit captured rows, in the sink's transaction.
+
+    If the settings do not allow the change, the record is rejected.
+    """
 
     def __init__(self, database: Database, options: SinkOptions, tables: TargetTables, *, may_round: bool) -> None:
         self._db = database
@@ -56,7 +53,10 @@ class Widening:
     def relaxed(
         self, table: SqlTable, fields: Collection[str], records: Sequence[SinkRecord], keys: Sequence[str]
     ) -> SqlTable:
-        """Return the table without NOT NULL on dropped columns, and with identity columns that can be updated."""
+        """Drop NOT NULL from columns that the source lacks, and make identity columns updatable.
+
+        Return the table's new description.
+        """
         options, alterations = self._options, self._tables.alterations
         while options.insert_mode != "insert" and (identities := table.always_numbered - set(map(table.column, keys))):
             column = min(identities.intersection(map(table.column, fields)), default=None)
@@ -64,13 +64,14 @@ class Widening:
                 break
             cause = f"the column {column} of the table {table.name} is GENERATED ALWAYS, so it cannot be updated"
             table = self._tables.evolved(table, cause, alterations.allow_identity_updates(table, column))
-        # Without the right to evolve, rows that exist can still be updated. The error of an insert has the statement.
+        # Without schema evolution, updates still work, and the error of an insert shows the statement.
         while options.evolves and options.insert_mode != "update" and (column := self._dropped(table, records, keys)):
             cause = f"the column {column} of the table {table.name} cannot be null, but its source lacks it"
             table = self._tables.evolved(table, cause, alterations.allow_null(table, column))
         return table
 
     def _dropped(self, table: SqlTable, records: Sequence[SinkRecord], keys: Sequence[str]) -> str | None:
+        """Return a NOT NULL column without a default that some of the records lack, or None. Keys do not count."""
         required = table.traits.required - table.generated - set(map(table.column, keys))
         if not required or self._db.family == "generic":
             return None
@@ -88,7 +89,10 @@ class Widening:
         *,
         is_from_mysql: bool,
     ) -> SqlTable | None:
-        """Make one alteration that these changes need, and return the table. None if they need none."""
+        """Alter the first column that cannot store its values in these changes.
+
+        Return the table's new description, or None if nothing was altered.
+        """
         if self._db.family == "generic" or table.traits.is_view:
             return None
         alterations = self._tables.alterations
@@ -101,7 +105,7 @@ class Widening:
             has_null = (
                 may_be_null and column in table.traits.not_null and any(row.get(field, 0) is None for row in rows)
             )
-            # A trigger may supply the value, and the error of a row that it leaves null has the statement too.
+            # A trigger may supply the value. If it does not, the resulting error shows the statement.
             is_left = table.traits.has_triggers and not self._options.evolves and self._db.family == "postgresql"
             if has_null and not is_left and column not in self._db.primary_key(table.name):
                 cause = f"the column {column} of the table {table.name} cannot be null, but its source can"
@@ -130,7 +134,10 @@ class Widening:
         return None
 
     def _padding(self, table: SqlTable, column: str, schema: Schema | None) -> list[str]:
-        """Spell the numbers that SQLite has turned into text like new values, or the key 1.50 would not find 1.5."""
+        """Return the statements that pad decimals with zeros after SQLite has converted their column to text.
+
+        Without the padding, the key 1.50 would not find the stored 1.5.
+        """
         scale = (schema.scale or 0) if schema is not None and schema.type == "decimal" else 0
         if self._db.family != "sqlite" or scale < 1:
             return []
@@ -143,7 +150,10 @@ class Widening:
         ]
 
     def _varying(self, table: SqlTable, column: str, values: Iterable[Any], schema: Schema) -> _Type | None:
-        """The type for a CHAR, ENUM or BINARY column of MySQL, if no such column can have had these values."""
+        """Return a VARCHAR or VARBINARY type if a MySQL CHAR, ENUM or BINARY column cannot keep these values.
+
+        Such values show that the source's column has changed its type. Otherwise return None.
+        """
         declared = self._declared(table, column)
         if schema.type == "bytes" and declared.startswith("binary("):
             lengths = {len(value) for value in values if isinstance(value, bytes)}
@@ -151,7 +161,8 @@ class Widening:
         if schema.type != "string" or schema.name is not None:
             return None
         texts = (value for value in values if isinstance(value, str))
-        # Earlier releases let the server remove these spaces, so a sink that may not alter the column goes on.
+        # Earlier releases let the server remove trailing spaces. An upgraded sink that may not alter the column
+        # continues to do so.
         if (
             declared.startswith("char(")
             and (self._options.evolves or self._options.is_new)
@@ -166,7 +177,10 @@ class Widening:
         return _text(table.declared.get(column) or table.columns[column].compile(dialect=self._db.connection.dialect))
 
     def _covers(self, table: SqlTable, column: str, schema: Schema | None) -> bool:
-        """Whether the column has no limit that a value of this schema can pass. It saves looking at the values."""
+        """Return whether the column's type is wide enough for any value of this schema.
+
+        If it is, the values need not be examined.
+        """
         type_, kind = table.columns[column], table.kinds[column]
         if kind in (ColumnKind.TEXT, ColumnKind.BYTES):
             return self._length(table, column) is None
@@ -193,6 +207,7 @@ class Widening:
         return kind_of(debezium_types.new_column(schema, self._db.family, captured=True))
 
     def _fits(self, table: SqlTable, column: str, values: Sequence[Any], schema: Schema | None) -> bool:
+        """Return whether the column can store all these non-null values without being widened."""
         type_, kind = table.columns[column], table.kinds[column]
         try:
             values = self._db.fitted(table, column, values)
@@ -210,22 +225,24 @@ class Widening:
             in_bytes = kind is ColumnKind.TEXT and not getattr(type_, "length", None)
             return max(map(len, map(str.encode, values) if in_bytes else values)) <= length
         if isinstance(type_, sa.REAL) and schema is not None and self._options.evolves and not self._may_round:
-            # The nearest real prints like the value, until the column is widened for another one.
+            # A rounded real prints like the value now, but would show its error if the column is widened later.
             return all(value != value or struct.unpack("f", struct.pack("f", value))[0] == value for value in values)
         return True
 
     def _range(self, type_: _Type) -> range:
+        """Return the range of the values that an integer column can store."""
         bits = next((bits for known, bits in _INTEGER_BITS if isinstance(type_, known)), 32)
         bits = 64 if self._db.family == "sqlite" else bits
         return range(2**bits) if getattr(type_, "unsigned", False) else range(-(2 ** (bits - 1)), 2 ** (bits - 1))
 
     def _length(self, table: SqlTable, column: str) -> int | None:
+        """Return the maximum length of a text or binary column, or None if it has no limit."""
         if self._db.family == "mysql" and (large := _MYSQL_LARGE.fullmatch(self._declared(table, column))):
             return _MYSQL_BYTES[large[1]]
         return None if self._db.family == "sqlite" else getattr(table.columns[column], "length", None)
 
     def _wider(self, table: SqlTable, column: str, values: Sequence[Any], schema: Schema | None) -> _Type | None:
-        """A type for the column's values and these, or None if the source's type is not a wider one."""
+        """Return a wider type for the column that also holds these values, or None if widening cannot help."""
         type_, kind, family = table.columns[column], table.kinds[column], self._db.family
         wanted = debezium_types.new_column(schema, family, captured=True) if schema else column_type(None, values)
         assert wanted is not None
@@ -255,6 +272,7 @@ class Widening:
         return None
 
     def _decimal(self, type_: _Type, values: Sequence[Any], schema: Schema | None) -> _Type:
+        """Return a decimal type with enough digits for both the column's current type and these values."""
         if self._db.family != "mysql":
             return sa.Numeric()
         numbers = map(Decimal, convert(ColumnKind.DECIMAL, values))
@@ -263,10 +281,11 @@ class Widening:
         return sa.Numeric(scale=_MYSQL_MAX_SCALE if isinstance(type_, sa.Float) else max(scales))
 
     def _string(self, table: SqlTable, column: str, values: Sequence[Any]) -> _Type:
+        """Return a text type for the column that is long enough for these values."""
         type_, longest = table.columns[column], max(map(len, map(text_of, values)))
         if isinstance(type_, sa.CHAR):  # its values are padded to the source's length
             return sa.CHAR(longest)
-        if self._db.family == "mysql" and not isinstance(type_, sa.Text):  # it may be in an index, which TEXT cannot
+        if self._db.family == "mysql" and not isinstance(type_, sa.Text):  # it may be indexed, so avoid TEXT
             length = max(2 * (getattr(type_, "length", None) or 0), longest, 255)
             if longest <= _MYSQL_KEY_CHARACTERS:
                 return sa.String(min(length, _MYSQL_KEY_CHARACTERS))
@@ -274,11 +293,12 @@ class Widening:
 
 
 def _text(declared: str) -> str:
+    """Normalize the text of a SQL type for comparison."""
     return declared.lower().replace(", ", ",")
 
 
 def _digits(type_: _Type) -> int:
-    """Of a second. MySQL's types have `fsp`."""
+    """Return how many fractional digits of a second the type keeps. MySQL's types call this `fsp`."""
     digits = (type_.fsp or 0) if hasattr(type_, "fsp") else getattr(type_, "precision", None)
     return 6 if digits is None else digits
 

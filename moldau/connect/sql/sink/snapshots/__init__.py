@@ -1,1 +1,1 @@
-"""How a copy loses the rows that a snapshot of its source did not find."""
+"""Deletes the rows of a target table that a new snapshot of its source table no longer has."""

@@ -1,7 +1,7 @@
-"""A table *appends* if it gets a row for each record, instead of keeping one row for each key of its source.
+"""Decides whether a table appends a row for each record, instead of keeping one row for each source key.
 
-It does so with `insert.mode=insert`, or if its key has the record's offset, time or other metadata. The sink then skips
-the rows that capture sends again by itself, warns, and counts `skipped_repeated_rows`.
+A table appends with `insert.mode=insert`, or if its key includes the record's offset, time or other metadata. For such
+a table, the sink skips the rows that capture repeats automatically.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from collections.abc import Collection
 from moldau.connect.records import SinkRecord
 from moldau.connect.sql.sink.options import SinkOptions
 
-# What ExtractNewRecordState adds by default, in whichever connector it runs, unless it is the same for all events.
+# Matches the metadata fields that ExtractNewRecordState adds, except fields that are the same for all events.
 _EVENT_FIELD = re.compile(r"__(?!deleted$|dbz__|(source_)?(table|schema|db|name|connector)$)")
 
 

@@ -1,30 +1,21 @@
-"""When capture has read a table again, the sink deletes the rows of the copy that the snapshot did not have.
+"""Deletes the rows of a target table that a new snapshot of its source table did not find.
 
-It waits for the records of all partitions and tasks, deletes in one statement, and logs and counts `removed_rows`. The
-table is never empty meanwhile. This needs upserts, `delete.enabled` and the right to create tables. A table without a
-key needs `truncate.enabled`, and is emptied first. Rows that you have added are deleted too, and so are the rows of
-detached partitions.
+A "copy" is a target table together with the topic that fills it. A "mark" is the header that says which snapshot a
+record belongs to (see `snapshot_marks`). The sink tracks a snapshot in three steps:
 
-Older records that arrive after the snapshot are skipped as `superseded_records`. So are those that arrive during it, if
-their rows have moved to other partitions.
+1. From the snapshot's first record on, it notes each key that it writes.
+2. It waits until all of the snapshot's records have arrived, in all partitions and tasks.
+3. It deletes the rows whose keys were not noted.
 
-The sink keeps all rows, warns and counts `unfinished_removals` if the snapshot was stopped, if the key changed
-meanwhile, or if records were lost to retention, compaction, a filter or the dead letter queue. Fix the cause, and send
-a snapshot signal.
+The table is therefore never empty meanwhile. An older record may still arrive afterwards from another partition. It is
+skipped, because its row is either gone or was written by a later record. A truncate is treated as a snapshot without
+rows.
 
-Implementation:
-Deletes the rows of a copy that a snapshot of its source table did not find. See `snapshot_marks` for the header.
+Nothing is deleted if records are missing, for example because of retention, compaction or a filter. Nothing is deleted
+from a table with other writers (see `table_writers`) or, by default, from a table that had rows before the sink.
 
-    first record of a snapshot -> note the keys that are written -> all of its records have come -> delete the others
-
-So the table is never empty meanwhile. A record from before the snapshot may still come afterwards, from another
-partition. Its row is gone, or a later record has it, so it is skipped. A truncate is a snapshot without rows.
-
-Nothing is deleted unless the count is right: records that were lost to retention, compaction, a filter or the dead
-letter queue leave it short. Nor is anything deleted from a table that has other writers (`table_writers`),
-or by default from one that had rows before.
-
-All state is in the database and changes with the rows. Tasks share a copy's lock, except while a snapshot is followed.
+All state is in the database, and is committed with the rows. Tasks lock a copy in shared mode, and exclusively while
+they track a snapshot.
 """
 
 from __future__ import annotations
@@ -69,7 +60,7 @@ Write = Callable[[Sequence[SinkRecord]], None]
 
 @dataclass
 class _Followed:
-    """A copy in one transaction."""
+    """The snapshot state and the pending records of one target table and topic, during one transaction."""
 
     copy: Copy
     tracking: Tracking
@@ -80,11 +71,15 @@ class _Followed:
 
     @property
     def noting(self) -> SnapshotProgress | None:
+        """The snapshot's progress while its keys are being collected, and otherwise None."""
         return self.progress if self.progress is not None and self.progress.phase is Phase.NOTING else None
 
 
 class GoneRows:
-    """For each batch: `prepare`, then in its transaction `lock` and `write`, and then `committed`."""
+    """Tracks snapshots of source tables, and deletes the target rows that a snapshot did not find.
+
+    For each batch, call `prepare`, then `lock` and `write` inside the transaction, and then `committed`.
+    """
 
     def __init__(
         self, database: Database, options: SinkOptions, tables: TargetTables, rows: RowWriter, connector: str
@@ -102,26 +97,29 @@ class GoneRows:
         self._store = SnapshotTables(database, tables, connector)
         self._has_store = False
         self._obstacle = None if options.deletes or options.truncates else "delete.enabled is false"
-        self._copies: set[Copy] = set()  # those that get captured records
+        self._copies: set[Copy] = set()  # the copies that get captured records
         self._sources: dict[Copy, set[object]] = defaultdict(set)  # as far as this task has seen them
-        self._dropped: set[Copy] = set()  # until the commit, because MySQL repeats a batch after creating a table
+        self._dropped: set[Copy] = set()  # kept until the commit, because MySQL repeats a batch after DDL
         self._warnings = LogLimiter(logger)
-        self._partitions: dict[str, int] = defaultdict(int)  # how many a topic has at least
+        self._partitions: dict[str, int] = defaultdict(int)  # by topic: a lower bound of the count
         self._followed: dict[Copy, _Followed] = {}
         self._committed: dict[Copy, SnapshotProgress | None] = {}  # as this task last saw it; only a hint
         self._ignored: dict[Copy, int] = {}  # the last snapshot of a copy that is not followed
-        self._ignoring: dict[Copy, int] = {}  # the same in this batch
+        self._ignoring: dict[Copy, int] = {}  # the additions to `_ignored` from this batch
         self._incomplete: set[tuple[int, str]] = set()  # the snapshots with a rejected record, by id and topic
         self._messages: list[tuple[int, str]] = []  # to log after the commit
 
     def open(self, partitions: Iterable[TopicPartition], origins: Origins) -> None:
-        """Take note of an assignment."""
+        """Remember the origins and the lowest possible partition counts of newly assigned topics."""
         self._origins = origins
         for topic, partition in partitions:
             self._partitions[topic] = max(self._partitions[topic], partition + 1)
 
     def prepare(self, records: Sequence[SinkRecord]) -> None:
-        """Register the writers of a batch's tables. Call it outside of a transaction."""
+        """Register which topics and source tables write to the batch's tables. Call this outside a transaction.
+
+        Also create the table for snapshot progress if needed, and check for source tables that overwrite each other.
+        """
         sources: dict[Copy, set[tuple[str | None, str | None]]] = defaultdict(set)
         has_marks = False
         for (topic, original), run in groupby(records, _TOPICS):
@@ -144,10 +142,11 @@ class GoneRows:
                 self._writers = TableWriters(self._db, self._connector)  # to register each copy as not tracked
         options = self._options
         may_collide = options.insert_mode == "upsert" and options.pk_mode != "kafka" and not options.shares_tables
-        # A fixed name or a router shows intent. A sink of an earlier release has not registered all its sources.
+        # Check only if the sharing is accidental, which it is not with a fixed name or a router. An upgraded sink
+        # cannot check, because it has not registered all its sources.
         if may_collide and options.is_new and self._tables.by_source and "${source.table}" in options.table_format:
             for copy in {copy.table: copy for copy in sources if sources[copy] - self._sources[copy]}.values():
-                # The write reports a bad record, or a failure of the database.
+                # Errors are ignored here, because the write reports them.
                 with suppress(self._db.driver_error, *self._db.data_errors), self._db.transaction():
                     self._require_own_rows(copy, records)
         for copy, of_copy in sources.items():
@@ -157,9 +156,10 @@ class GoneRows:
             self._warn_of_shared_tables(sources)
 
     def _require_own_rows(self, copy: Copy, records: Sequence[SinkRecord]) -> None:
-        """Stop if a source table that is not yet registered would replace the row of another with other values.
+        """Raise UnusableTable if a new source table would overwrite a row from another source table.
 
-        Rows do not name their source, so only a source's first batch can prove that a row is not its own.
+        Stored rows do not name their source. Only in a source's first batch is an existing row certain to be from
+        elsewhere.
         """
         known = self._writers.source_tables(copy.table)
         has_other_rows = bool(known) and not self._writers.older_rows(copy, is_routed=False)
@@ -169,7 +169,7 @@ class GoneRows:
                 continue
             source, row = str(source_of(event)[1]), event.value.get("after")
             flat = structs.replace(event, value=row or event.value.get("before"), value_schema=row_schema(event))
-            key = repr(key_of(self._options, flat))  # a truncate has none, which ends the check
+            key = repr(key_of(self._options, flat))  # raises for a truncate, which ends the check
             owner, earlier = written.get(key, (None, None))
             written[key] = source, row
             if source.casefold() in known or source == owner or event.value["op"] not in ("c", "r"):
@@ -182,6 +182,7 @@ class GoneRows:
                 )
 
     def _warn_of_shared_tables(self, sources: Mapping[Copy, Iterable[tuple[str | None, str | None]]]) -> None:
+        """Warn once for each table that several sources write to, because their keys may collide."""
         for copy, of_copy in sources.items():
             if self._sources[copy].issuperset(of_copy):
                 continue
@@ -193,7 +194,10 @@ class GoneRows:
                 self._warnings.warn(message, self._connector, copy.table, reason, key=copy.table)
 
     def lock(self, groups: Iterable[tuple[TableName, Sequence[SinkRecord]]]) -> None:
-        """Lock the copies of a batch, all in one order, read their progress, and report those that were dropped."""
+        """Lock the snapshot state of the batch's tables and load it. Report target tables that were dropped.
+
+        The locks are taken in a fixed order, to avoid deadlocks.
+        """
         self.counts.clear()
         self._messages.clear()
         self._ignoring.clear()
@@ -218,11 +222,15 @@ class GoneRows:
                 self._rows.wrong.add(copy.table, "dropped_copies", structs.replace(batches[copy][0], headers=[]), 1)
 
     def _by_copy(self, name: TableName, records: Sequence[SinkRecord]) -> Iterable[tuple[Copy, list[SinkRecord]]]:
+        """Split a table's records into consecutive runs by their original topic."""
         for (topic, original), run in groupby(records, _TOPICS):
             yield Copy(name, original or topic), list(run)
 
     def _is_settled(self, copy: Copy, records: Sequence[SinkRecord]) -> bool:
-        """Whether these records will probably not change the progress. A wrong guess only risks a deadlock."""
+        """Guess whether these records leave the snapshot progress unchanged, so that a shared lock is enough.
+
+        A wrong guess only risks a deadlock.
+        """
         if copy not in self._committed:
             return False
         progress = self._committed[copy]
@@ -240,7 +248,7 @@ class GoneRows:
         return bool(followed and followed.progress and followed.progress.precedes(record, find_mark(record.headers)))
 
     def write(self, name: TableName, records: Sequence[SinkRecord], write: Write, *, is_log: bool) -> None:
-        """Pass a table's records to `write`, except those that must change nothing.
+        """Pass a table's records to `write`, tracking snapshots and skipping outdated or repeated records.
 
         Args:
             name: The table.
@@ -259,12 +267,13 @@ class GoneRows:
             else:
                 self._follow(self._followed[copy], of_copy, write)
             if copy in self._copies and not (copy in self._followed and self._followed[copy].noting):
-                # A copy that keeps its gone rows never gets to `_remove`.
+                # `_remove` also does this, but is never called for a table whose rows are kept.
                 for mark in (find_mark(headers) for headers, _ in groupby(of_copy, _HEADERS)):
                     if mark is not None and mark.state is SnapshotState.LAST:
                         self._rows.wrong.repaired(name, mark.id)
 
     def _write_unfollowed(self, copy: Copy, records: Sequence[SinkRecord], write: Write, *, is_log: bool) -> None:
+        """Write records for a table whose snapshots are not tracked, and remember the snapshots for a warning."""
         kept: list[SinkRecord] = []
         for (_, headers), run in groupby(records, _RUN):
             mark = find_mark(headers)
@@ -277,7 +286,7 @@ class GoneRows:
             write(kept)
 
     def _without_repeats(self, copy: Copy, records: list[SinkRecord], *, is_log: bool = False) -> list[SinkRecord]:
-        """Leave out the rows that the source has sent again by itself, if the table would have them twice."""
+        """Filter out the rows that the source has automatically sent again, if the table would store them twice."""
         is_appended = partial(appends, self._options, event_fields=self._origins.event_fields, is_log=is_log)
         if not records or not is_appended(records[0]):
             return records
@@ -295,6 +304,7 @@ class GoneRows:
         return kept
 
     def _follow(self, followed: _Followed, records: Sequence[SinkRecord], write: Write) -> None:
+        """Write a table's records while tracking their snapshot, and store the progress if it has changed."""
         for (partition, headers), run in groupby(records, _RUN):
             mark, progress = find_mark(headers), followed.progress
             if progress is None and mark is None:
@@ -316,6 +326,10 @@ class GoneRows:
             followed.stored = state
 
     def _take(self, followed: _Followed, record: SinkRecord, mark: SnapshotMark | None, write: Write) -> None:
+        """Advance the snapshot's progress by one record, and either queue the record for writing or skip it.
+
+        The record may begin a new snapshot. If it completes a snapshot, the rows that the snapshot lacks are deleted.
+        """
         is_truncate = record.key is None and event_kind(record) is EventKind.CHANGE and record.value["op"] == "t"
         if mark is not None and (followed.progress is None or mark.id > followed.progress.id):
             self._flush(followed, write)
@@ -352,6 +366,11 @@ class GoneRows:
                 self._add(followed, [] if mark is None or mark.carrier else [record], write, notes=False)
 
     def _begin(self, followed: _Followed, record: SinkRecord, mark: SnapshotMark, *, is_proof: bool) -> None:
+        """Start tracking a new snapshot or truncate, and decide whether it may delete rows.
+
+        `is_proof` says that this record itself announces the snapshot or truncate, so no record after it can have been
+        missed.
+        """
         copy, options, was_tracked = followed.copy, self._options, followed.tracking is not Tracking.NONE
         progress = followed.progress = SnapshotProgress(mark.id, Phase.NOTING, record.timestamp, is_moved=mark.moved)
         followed.tracking = Tracking.STORED
@@ -360,7 +379,7 @@ class GoneRows:
         setting = "truncate" if is_truncate or (is_empty and record.key is None) else "delete"
         is_enabled = options.truncates if setting == "truncate" else options.deletes
         if mark.state is SnapshotState.KEPT or not (is_enabled if is_truncate else options.removes_gone_rows):
-            progress.phase = Phase.KEPT  # it is the user's wish, or the truncate record is reported
+            progress.phase = Phase.KEPT  # no warning: the user chose this, or the truncate is reported elsewhere
         elif not is_enabled:
             self._keep(followed, f"{setting}.enabled is false")
         elif options.insert_mode == "update" and not (is_truncate or options.removes_older_rows):
@@ -375,12 +394,13 @@ class GoneRows:
             self._keep(followed, reason)
         elif is_empty and not is_proof:
             table = self._tables.get(copy.table)
-            if was_tracked or table is None or not self._db.has_rows(table.name):  # no row is younger than the mark
+            if was_tracked or table is None or not self._db.has_rows(table.name):  # no row is newer than the mark
                 self._remove(followed)
             elif options.pk_mode != "record_value" and (options.pk_mode != "record_key" or record.key is None):
                 self._keep(followed, f"it has no key, and this sink may have missed that it was emptied; {_READ_AGAIN}")
 
     def _older_rows(self, copy: Copy, *, is_routed: bool = False) -> str | None:
+        """Return why the table may have older rows that a snapshot must not delete, or None."""
         if self._options.removes_older_rows:
             return None
         reason = "truncate.enabled is set to false" if self._options.keeps_truncated_rows else None
@@ -388,6 +408,7 @@ class GoneRows:
         return reason and f"{reason}. If it is only a copy, set moldau.reread.deletes=true, and {_READ_AGAIN}"
 
     def _sharing(self, copy: Copy) -> str | None:
+        """Return why other topics or source tables may also write to the table, or None."""
         tables = self._tables
 
         def may_write(topic: str) -> bool:
@@ -398,12 +419,14 @@ class GoneRows:
         return self._writers.sharing(copy, may_write)
 
     def _add(self, followed: _Followed, records: Sequence[SinkRecord], write: Write, *, notes: bool) -> None:
+        """Queue records for writing. `notes` says whether their keys must be noted for the current snapshot."""
         if notes != followed.notes_pending:
             self._flush(followed, write)
             followed.notes_pending = notes
         followed.pending += records
 
     def _flush(self, followed: _Followed, write: Write) -> None:
+        """Write the queued records, and note their keys for the current snapshot if required."""
         records, followed.pending = self._without_repeats(followed.copy, followed.pending), []
         if not records:
             return
@@ -416,11 +439,16 @@ class GoneRows:
             self._rows.on_written, self._rows.primary_keys.sweep = None, Sweep()
 
     def _may_sweep(self, copy: Copy) -> bool:
+        """Return whether a snapshot would be allowed to delete the table's rows that its source lacks."""
         options = self._options
         is_enabled = options.removes_gone_rows and options.deletes and options.insert_mode == "upsert"
         return is_enabled and not (self._sharing(copy) or self._older_rows(copy))
 
     def _note(self, followed: _Followed, table: SqlTable, columns: Sequence[str], keys: Rows) -> None:
+        """Store the keys of rows that were written during a snapshot, so that these rows are not deleted.
+
+        If the keys cannot be stored, or the key columns have changed, this snapshot will delete nothing.
+        """
         if (progress := followed.noting) is None or table.name != followed.copy.table:
             return
         types = {column: repr(table.columns[column]) for column in columns}
@@ -442,6 +470,7 @@ class GoneRows:
             self._keep(followed, f"the table with the keys that were read is missing; {_READ_AGAIN}")
 
     def _remove(self, followed: _Followed) -> None:
+        """Finish a complete snapshot by deleting the rows whose keys it did not write, if that is still safe."""
         copy, progress = followed.copy, followed.noting
         if progress is None:
             return
@@ -461,7 +490,8 @@ class GoneRows:
             self._messages.append((logging.WARNING if count else logging.INFO, message))
 
     def _delete(self, copy: Copy, table: SqlTable, snapshot: int, keys: Sequence[str]) -> int:
-        self._db.finish()  # the errors of earlier statements are those of records
+        """Delete the rows that the snapshot did not write, and return their number."""
+        self._db.finish()  # errors of earlier statements belong to records, and must not be caught below
         try:
             with self._rows.as_replica(table):
                 return self._store.delete_others(copy, table, snapshot, keys)
@@ -473,6 +503,7 @@ class GoneRows:
             ) from None
 
     def _give_up_waiting(self, followed: _Followed) -> None:
+        """Give up on an incomplete snapshot once all partitions are past it, or too many later records came."""
         progress, topic = followed.noting, followed.copy.topic
         if progress is None or progress.expected is None:
             return
@@ -488,6 +519,7 @@ class GoneRows:
             )
 
     def _keep(self, followed: _Followed, reason: str) -> None:
+        """Decide that the current snapshot deletes no rows, and queue a warning with the reason."""
         assert followed.progress is not None
         followed.progress.phase = Phase.KEPT
         self._report_kept(followed.copy, reason)
@@ -498,7 +530,7 @@ class GoneRows:
         self._messages.append((logging.WARNING, message))
 
     def committed(self) -> None:
-        """Report what the batch has done, and drop the tables that it has made obsolete."""
+        """Log what the committed batch has done, and drop the key tables of finished snapshots."""
         self._dropped.clear()
         for copy, snapshot in self._ignoring.items():
             if snapshot > self._ignored.get(copy, 0):
@@ -516,7 +548,7 @@ class GoneRows:
             self._store.drop_finished(changed)
 
     def _unfinished(self) -> dict[Copy, SnapshotProgress]:
-        """Return the snapshots whose records are not all written. Call it outside of a transaction."""
+        """Return the snapshots that still wait for records. Call this outside a transaction."""
         copies = [copy for copy, now in self._committed.items() if now is not None and now.phase is Phase.NOTING]
         if copies:
             with self._db.transaction():  # another task may have finished them
@@ -524,7 +556,7 @@ class GoneRows:
         return {copy: now for copy in copies if (now := self._committed[copy]) and now.phase is Phase.NOTING}
 
     def warn_of_unfinished(self) -> None:
-        """Name the snapshots that have ended with records missing. They may be in an idle partition, or lost."""
+        """Warn about snapshots that ended with records missing. The records may be unread so far, or lost."""
         for copy, progress in self._unfinished().items():
             if progress.expected is not None:
                 logger.warning(
@@ -534,7 +566,7 @@ class GoneRows:
                 )
 
     def warn_of_rejected(self, records: Iterable[SinkRecord]) -> None:
-        """Name the snapshots that cannot finish, because these records are skipped."""
+        """Warn about the snapshots that cannot be completed because these rejected records are skipped."""
         marks = {mark for record in records if (mark := find_mark(record.headers)) and mark.is_counted}
         for snapshot, topic in {(mark.id, mark.topic) for mark in marks} - self._incomplete:
             self._incomplete.add((snapshot, topic))
@@ -549,14 +581,20 @@ def is_captured(record: SinkRecord) -> bool:
 
 
 def _has_repeats(records: Iterable[SinkRecord]) -> bool:
-    """A user's transform may have removed all other signs of a capture."""
+    """Return whether a record has a header that marks it as a row that capture has sent again.
+
+    A user's transform may have removed every other sign that the record was captured.
+    """
     return any(REPEATED_TABLE in headers or REPEATED_ROW in headers for headers in filter(None, map(_HEADERS, records)))
 
 
 def _are_ordinary(
     progress: SnapshotProgress, partition: int, mark: SnapshotMark | None, records: Sequence[SinkRecord]
 ) -> bool:
-    """Whether records with the same headers come after a finished snapshot, and need no look at each."""
+    """Return whether these records follow a finished snapshot, so they need not be examined one by one.
+
+    All the records have the same headers.
+    """
     if progress.phase is Phase.NOTING or partition not in progress.begun:
         return False
     if mark is None:
@@ -566,15 +604,20 @@ def _are_ordinary(
 
 
 def _is_overtaken(progress: SnapshotProgress, record: SinkRecord, mark: SnapshotMark) -> bool:
-    """Whether the next snapshot does this one's work. The record may have that one's key, so it must not be noted."""
+    """Return whether the record announces another snapshot, which makes the current one unnecessary.
+
+    The record may already have the next snapshot's primary key, so its key must not be noted.
+    """
     if AWAITS_SNAPSHOT not in record.headers or mark.is_counted:
         return False
     return mark.state is SnapshotState.STOPPED or not (progress.keys or _may_empty(mark))
 
 
 def _may_empty(mark: SnapshotMark) -> bool:
+    """Return whether the mark is from a truncate or a snapshot without rows, which empties the table."""
     return not mark.rows and mark.state in (SnapshotState.READ, SnapshotState.TRUNCATED)
 
 
 def _state(tracking: Tracking, progress: SnapshotProgress | None) -> tuple[Tracking, bytes]:
+    """Return a comparable form of the snapshot state, for detecting changes."""
     return tracking, msgspec.json.encode(progress, order="deterministic")

@@ -1,4 +1,4 @@
-"""How far a sink has got with the latest snapshot of a captured table. It does no I/O; see `gone_rows`."""
+"""Holds a sink's progress through the latest snapshot of a captured table, for `gone_rows`. It does no I/O."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import msgspec
 from moldau.connect.records import SinkRecord
 from moldau.serialization.changes.snapshot_marks import AWAITS_SNAPSHOT, SnapshotMark, SnapshotState
 
-# A producer may stamp a batch when it sends it, so a record can be a little younger than one that was written after it.
+# A producer may stamp a batch when it sends it, so an earlier record can have a slightly later timestamp.
 TIMESTAMP_SLACK_MS = 10_000
 
 
@@ -21,25 +21,26 @@ class Phase(StrEnum):
 
 
 class SnapshotProgress(msgspec.Struct, omit_defaults=True):
-    """Stored as JSON, in the transaction that writes the records which it describes."""
+    """A sink's progress through one snapshot. It is stored as JSON, in the same transaction as the rows."""
 
     id: int
     phase: Phase
-    since_ms: int  # the timestamp of a record with this id; all earlier records are at most as young
-    expected: int | None = None  # the number of records that prove the snapshot complete, once a record has told it
+    since_ms: int  # the timestamp of a record of this snapshot; earlier records are not newer
+    expected: int | None = None  # the number of records in the complete snapshot, once it is known
     counted: int = 0
-    later: int = 0  # the records after the snapshot's end that came while some of its own were missing
+    later: int = 0  # how many later records came while the snapshot was still incomplete
     begun: set[int] = set()  # the partitions that have had a record with this id
-    ended: set[int] = set()  # those that can have no more of the snapshot's own records
+    ended: set[int] = set()  # the partitions that are past the end of the snapshot
     keys: dict[str, str] = {}  # the type of each key column, once keys are noted
-    is_overtaken: bool = False  # the next snapshot was announced before a key was noted, and takes its place
+    is_overtaken: bool = False  # whether the next snapshot was announced early, and replaces this one
     key_form: int | None = None  # a checksum of the names and types in its records' keys
     is_moved: bool = False  # see `SnapshotMark.moved`
 
     def precedes(self, record: SinkRecord, mark: SnapshotMark | None) -> bool:
-        """Return whether a record was written before the snapshot began, and only comes late.
+        """Return whether a record was produced before the snapshot began, and has only arrived late.
 
-        Its mark alone does not tell: it may be a later record of a connector whose offsets were reset or altered.
+        The timestamp is checked too, because a newer record can have an older mark after the source's offsets were
+        reset or altered.
         """
         if record.partition in self.begun or (mark is not None and mark.id >= self.id):
             return False
@@ -48,27 +49,28 @@ class SnapshotProgress(msgspec.Struct, omit_defaults=True):
     def supersedes(self, late: SinkRecord) -> bool:
         """Return whether a record from before the snapshot must be skipped.
 
-        A key with other names or types has other bytes. So its partition is not the one with the row's later records.
-        The same holds for any key after partitions were added.
+        It is skipped once the snapshot has deleted rows. During the snapshot, it is skipped if it could overwrite a
+        newer record of its row from another partition. That can happen after the key's names or types have changed, or
+        after partitions were added.
         """
         if self.phase is not Phase.NOTING:
             return self.phase is Phase.REMOVED
         return late.key is not None and (self.is_moved or self.key_form not in (None, _key_form(late)))
 
     def advance(self, record: SinkRecord, mark: SnapshotMark, *, is_truncate: bool) -> None:
-        """Take note of a record with this snapshot's id."""
+        """Update the progress with a record that has this snapshot's id."""
         self.begun.add(record.partition)
         if self.phase is not Phase.NOTING:
             return
         self.counted += mark.is_counted
-        has_own_key = mark.is_counted or AWAITS_SNAPSHOT not in record.headers  # else it may have the next one
+        has_own_key = mark.is_counted or AWAITS_SNAPSHOT not in record.headers  # otherwise the key may be new
         if self.key_form is None and record.value is not None and has_own_key:
             self.key_form = _key_form(record)
         if mark.state is SnapshotState.READING:
             return
         self.ended.add(record.partition)
         self.later += mark.state is not SnapshotState.LAST
-        # Without rows, the proof that no later record was missed is the record that began it.
+        # A snapshot without rows is complete when its opening record arrives, which proves that nothing was missed.
         self.expected = mark.rows or 1
         if not mark.rows and (mark.carrier or is_truncate):
             self.counted = 1
@@ -79,5 +81,6 @@ class SnapshotProgress(msgspec.Struct, omit_defaults=True):
 
 
 def _key_form(record: SinkRecord) -> int:
+    """Return a checksum of the key's schema, or of its field names if it has no schema."""
     names = list(record.key) if isinstance(record.key, dict) else None
     return zlib.crc32(repr(record.key_schema or names).encode())

@@ -1,11 +1,12 @@
-"""The tables in which a sink follows snapshots. It creates them when they are first needed.
+"""Manages the tables in which a sink tracks snapshots, and creates them when they are first needed.
 
     moldau_connect_snapshots               id | content    the `SnapshotProgress` of each copy, as JSON
     moldau_connect_keys_COPY_SNAPSHOT      k0 | k1 | ...   the keys that were written since a snapshot began
 
-`id` is the SHA-256 of the connector, the table and the topic, and COPY is its start. A table of keys has the types of
-the key columns, so that the database compares them as it does in the target. It is dropped after the transaction that
-finishes its snapshot, because DDL commits in MySQL; one that a crash leaves behind is dropped at the next start.
+`id` is the SHA-256 of the connector, the table and the topic, and COPY is its first 16 digits. A key table has the
+types of the target's key columns, so that the database compares keys in the same way. It is dropped only after the
+transaction that finishes its snapshot, because DDL commits in MySQL. A key table that a crash leaves behind is dropped
+at the next start.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from moldau.core.base.decoding import prepared
 
 logger = logging.getLogger("moldau.connect")
 
-_MYSQL_KEY_CHARACTERS = 700  # of up to four bytes, in an index of 3072
+_MYSQL_KEY_CHARACTERS = 700  # an index has 3072 bytes, and a character up to four
 _PROGRESS = sa.Table(
     SNAPSHOTS_TABLE,
     sa.MetaData(),
@@ -43,11 +44,11 @@ JOIN pg_namespace ON pg_namespace.oid = relnamespace WHERE inhparent = to_regcla
 
 
 class CannotCreate(Exception):
-    """The database has rejected a table. The transaction can go on."""
+    """The database has rejected the creation of a table. The transaction can continue."""
 
 
 class SnapshotTables:
-    """One connector's share of them. Methods run in the sink's transaction unless they say otherwise."""
+    """Stores one connector's snapshot progress and keys. Most methods run in the sink's transaction."""
 
     def __init__(self, database: Database, tables: TargetTables, connector: str) -> None:
         self._db = database
@@ -57,7 +58,7 @@ class SnapshotTables:
         self._rejected: dict[TableName, str] = {}  # the outcome of DDL that ran between two attempts
 
     def create(self) -> None:
-        """Create the table of progress, in a transaction of its own. Raises CannotCreate."""
+        """Create the progress table in a separate transaction, or raise CannotCreate."""
         try:
             with self._db.transaction():
                 _PROGRESS.create(self._db.connection, checkfirst=True)
@@ -67,13 +68,14 @@ class SnapshotTables:
                     raise CannotCreate(f"it cannot create {SNAPSHOTS_TABLE} ({_first_line(error)})") from None
 
     def load(self, copy: Copy) -> SnapshotProgress | None:
-        # With a lock, or MySQL would read it as of the start of the transaction.
+        """Return the stored snapshot progress of a table and topic, or None."""
+        # Without the lock, MySQL would read the row as of the start of the transaction.
         select = sa.select(_PROGRESS.c.content).where(_PROGRESS.c.id == self._id(copy)).with_for_update(read=True)
         content = self._db.connection.scalar(select)
         return None if content is None else msgspec.json.decode(content, type=prepared(SnapshotProgress))
 
     def save(self, copy: Copy, progress: SnapshotProgress) -> None:
-        """The caller has the copy's exclusive lock."""
+        """Store the snapshot progress of a table and topic. The caller must hold their exclusive lock."""
         # Not sorted: the order of `keys` is that of the columns in the table of keys.
         connection, content = self._db.connection, msgspec.json.encode(progress).decode()
         is_own = _PROGRESS.c.id == self._id(copy)
@@ -83,7 +85,11 @@ class SnapshotTables:
             connection.execute(_PROGRESS.update().where(is_own).values(content=content))
 
     def start_keys(self, copy: Copy, snapshot: int, target: SqlTable, columns: Sequence[str]) -> None:
-        """Provide an empty table for a snapshot's keys. Raises NeedsDdl and CannotCreate."""
+        """Create or empty the table for a snapshot's keys.
+
+        Raise NeedsDdl if the table must be created outside this transaction, and CannotCreate if its creation was
+        rejected.
+        """
         name = self._keys_name(copy, snapshot)
         if self._db.find(name) is not None:
             self._db.connection.execute(sa.delete(self._db.clause(name)))
@@ -98,6 +104,7 @@ class SnapshotTables:
             raise CannotCreate(f"it cannot create {name} ({self._rejected[name]})")
 
     def _create_keys(self, name: TableName, target: SqlTable, columns: Sequence[str]) -> None:
+        """Create a table for a snapshot's keys, with the target's key types. Record a failure in `_rejected`."""
         database = self._db
         table, names = database.quote(name), ", ".join(_key_names(columns))
         selected = ", ".join(map("{} AS {}".format, map(database.quote, columns), _key_names(columns)))
@@ -107,7 +114,7 @@ class SnapshotTables:
             statements = [f"CREATE TABLE IF NOT EXISTS {table} (INDEX ({index})) ENGINE=InnoDB {select}"]
         else:
             statements = [f"CREATE TABLE {table} AS {select}"]
-            if database.family != "postgresql":  # which joins by hashing or sorting
+            if database.family != "postgresql":  # PostgreSQL needs no index, as it joins by hashing or sorting
                 statements.append(f"CREATE INDEX {database.quote(f'{name.table}_k')} ON {table} ({names})")
         connection = database.connection  # waits for earlier statements, whose errors are not caught here
         try:
@@ -120,7 +127,7 @@ class SnapshotTables:
             self._rejected[name] = _first_line(error)
 
     def note_keys(self, copy: Copy, snapshot: int, target: SqlTable, columns: Sequence[str], rows: Rows) -> bool:
-        """Add keys, which may repeat. Returns False if their table is missing."""
+        """Add keys, which may repeat, to the snapshot's key table. Return False if that table is missing."""
         table = self._tables.get(self._keys_name(copy, snapshot))
         if table is None:
             return False
@@ -133,7 +140,10 @@ class SnapshotTables:
         return self._db.find(self._keys_name(copy, snapshot)) is not None
 
     def delete_others(self, copy: Copy, table: SqlTable, snapshot: int, keys: Sequence[str]) -> int:
-        """Delete the rows whose keys were not noted, and return their number. `keys` is empty if none were."""
+        """Delete the rows whose keys the snapshot did not write, and return their number.
+
+        `keys` names the key columns. If it is empty, all rows are deleted.
+        """
         quote = self._db.quote
         target, noted = quote(copy.table), quote(self._keys_name(copy, snapshot))
         statement = f"DELETE FROM {'ONLY ' * self._has_heirs(table)}{target}"
@@ -145,7 +155,11 @@ class SnapshotTables:
             return max(0, int(cursor.rowcount))
 
     def _has_heirs(self, table: SqlTable) -> bool:
-        """Whether tables with rows of their own inherit from it. Triggers or rules may put its own rows there."""
+        """Return whether a PostgreSQL table has inheritance children whose rows a DELETE must spare.
+
+        Triggers or rules may route the table's own rows to its children. In that case, only children that are
+        themselves copies of captured tables count.
+        """
         if self._db.family != "postgresql":
             return False
         heirs = self._db.connection.exec_driver_sql(_HEIRS, (self._db.quote(table.name),)).all()
@@ -154,7 +168,7 @@ class SnapshotTables:
         return bool(heirs)
 
     def drop_finished(self, progress: Mapping[Copy, SnapshotProgress]) -> None:
-        """Drop the tables of keys that these copies no longer need, in a transaction of its own."""
+        """Drop the key tables of finished snapshots in a separate transaction. A failure is only logged."""
         try:
             self._drop_finished(progress)
         except self._errors as error:  # the batch is committed, and must not be repeated for this
@@ -165,7 +179,7 @@ class SnapshotTables:
             names = [name for name in self._db.names_in(None, ["TABLE"]) if name.startswith(KEYS_TABLE_PREFIX)]
             for copy, latest in progress.items():
                 start = self._keys_name(copy, "").table
-                needed = latest.id + (latest.phase is not Phase.NOTING)  # another task may have begun a later one
+                needed = latest.id + (latest.phase is not Phase.NOTING)  # another task may be in a later snapshot
                 for name in names:
                     if name.startswith(start) and int(name.removeprefix(start)) < needed:
                         self._db.execute(f"DROP TABLE IF EXISTS {self._db.quote(name)}")
@@ -182,7 +196,10 @@ def _key_names(columns: Sequence[str]) -> list[str]:
 
 
 def _mysql_index(target: SqlTable, columns: Sequence[str]) -> str:
-    """The target's own key may have only the start of a long column, or not be these columns at all."""
+    """Return the column list for the MySQL index of a key table, with prefix lengths for long columns.
+
+    The columns can be too long for an index, because the target may index only their prefixes, or other columns.
+    """
     room, parts = _MYSQL_KEY_CHARACTERS // len(columns), []
     for name, column in zip(_key_names(columns), columns, strict=True):
         declared = target.declared[column]

@@ -1,29 +1,18 @@
-"""The sink also keeps all rows, with the same warning, if the table may be more than a copy.
+"""Records which topics and source tables write to each target table.
 
-It never deletes them if several topics or source tables are written to the table, or if the topic is not the one that
-capture wrote to. A mirror's prefix is allowed. In the following cases, set `moldau.reread.deletes=true` and send a
-snapshot signal if the table is only a copy:
+A snapshot may delete rows only from a table that is a copy of a single source. The facts are stored as rows of
+`moldau_connect_offsets`, because a sink may lack the right to create another table. In each row, `partition` is the
+CRC-32 of the target table's name.
 
-- The table had rows before the sink first wrote to it.
-- `insert.mode` is `update`, or you have set `truncate.enabled=false`.
-- An earlier release wrote the table, and either capture routes its topic, or the database has offsets of another
-  connector whose tables are unknown.
+    topic                 next_offset    meaning
+    moldau:topic NAME     a `Tracking`   this topic writes to the table
+    moldau:server NAME    0              this source server writes to the table
+    moldau:table NAME     0              this source table writes to the table
+    moldau:rows foreign   0              the table had rows before its first writer
+    moldau:rows unknown   0              the table had rows when an upgraded sink first registered
 
-The sink does not notice a later writer of records that are not captured, nor rows that were in the table before an
-earlier release first wrote to it.
-
-Implementation:
-Which topics and source tables are written to each target table. They are rows of `moldau_connect_offsets`:
-
-    topic                 partition                 next_offset
-    moldau:topic NAME     CRC-32 of the table       a `Tracking`
-    moldau:server NAME    the same                  0
-    moldau:table NAME     the same                  0
-    moldau:rows foreign   the same                  0    it had rows before its first writer
-    moldau:rows unknown   the same                  0    it had rows when an earlier release's sink was first noted
-
-Only captured records are noted. The rows are there, and not in a table of their own, because a sink may lack the right
-to create one. The first is also the lock by which the tasks of a sink agree on a table's snapshot.
+Only writers of captured records are registered. The `moldau:topic` row is also the lock with which the tasks of a sink
+agree on the table's snapshot.
 """
 
 from __future__ import annotations
@@ -57,7 +46,7 @@ class Copy(NamedTuple):
 
 
 class Tracking(IntEnum):
-    """What is known of the records that the table has got from the topic."""
+    """Which snapshots the records that a table has received from a topic may belong to."""
 
     NONE = 0  # they may belong to any snapshot
     UNMARKED = 1  # they belong to none
@@ -65,7 +54,7 @@ class Tracking(IntEnum):
 
 
 def source_of(record: SinkRecord) -> tuple[str | None, str | None]:
-    """Return the topic prefix of the connector that captured a record and its table, as far as the record has them."""
+    """Return a captured record's source server (its topic prefix) and table. Either is None if unknown."""
     if names_connector(record.value):
         source = record.value["source"]
         return str(source.get("name")), f"{source.get('schema') or source.get('db')}.{source.get('table')}"
@@ -82,7 +71,7 @@ def is_copy(database: Database, table: TableName) -> bool:
 
 
 def is_whole_copy(database: Database, table: TableName, *, may_have_older_rows: bool) -> bool:
-    """Return whether all rows of the table are from one topic, whose snapshots a sink follows."""
+    """Return whether all rows of the table come from one topic, and a sink tracks that topic's snapshots."""
     select = sa.select(OFFSETS.c.topic, OFFSETS.c.next_offset).where(OFFSETS.c.partition == _number(database, table))
     rows = database.connection.execute(select).all()
     if not may_have_older_rows and any(text.startswith(OLDER_ROWS) for text, _ in rows):
@@ -92,11 +81,12 @@ def is_whole_copy(database: Database, table: TableName, *, may_have_older_rows: 
 
 
 def _number(database: Database, table: TableName) -> int:
+    """Return the checksum that identifies a target table in the offsets table's column `partition`."""
     return zlib.crc32(f"{table.schema or database.default_schema}.{table.table}".casefold().encode()) >> 1
 
 
 class TableWriters:
-    """One connector's rows."""
+    """Registers and looks up the topics and source tables that write to one connector's target tables."""
 
     def __init__(self, database: Database, connector: str) -> None:
         self._db = database
@@ -104,23 +94,23 @@ class TableWriters:
         self._registered: set[tuple[int, str]] = set()
 
     def register(self, copy: Copy, sources: Iterable[tuple[str | None, str | None]], *, is_tracked: bool) -> None:
-        """Store the writers of a table in transactions of their own, before any of their records is written."""
-        number, own = self._number(copy.table), _text(TOPIC_WRITER, copy.topic)
+        """Register a table's topic and sources in separate transactions, before their records are written."""
+        number, topic_text = self._number(copy.table), _text(TOPIC_WRITER, copy.topic)
         texts = {
             _text(kind, name)
             for source in sources
             for kind, name in zip(WRITERS[1:], source, strict=True)
             if name is not None
         }
-        for text in (own, *sorted(texts)):
+        for text in (topic_text, *sorted(texts)):
             if (number, text) in self._registered:
                 continue
             with suppress(sa.exc.IntegrityError), self._db.transaction():  # another task was first
                 if self._db.connection.scalar(sa.select(OFFSETS.c.next_offset).where(self._row(number, text))) is None:
-                    if text == own and (older := self._older_rows(copy)):
+                    if text == topic_text and (older := self._older_rows(copy)):
                         self._insert(number, older)
                     self._insert(number, text)
-                elif text == own and not is_tracked:
+                elif text == topic_text and not is_tracked:
                     self.track(copy, Tracking.NONE)
             self._registered.add((number, text))
 
@@ -131,19 +121,20 @@ class TableWriters:
         return {text.removeprefix(WRITERS[2]).casefold() for text in texts}
 
     def _older_rows(self, copy: Copy) -> str | None:
-        """What is known of the rows that a table has before its first writer is registered."""
+        """Return the marker to store if the table has rows before its first writer is registered, or else None."""
         try:
             self._db.quote(copy.table)
         except ValueError:  # its records are rejected later
             return None
         rows = sa.select(sa.literal(1)).select_from(self._db.clause(copy.table)).limit(1)
-        # The rows come first: a task registers before it writes, so its rows never count as older.
+        # Check for rows before checking for writers. A task registers before it writes, so its rows never count.
         if self._db.find(copy.table) is None or not self._has_any(rows) or is_copy(self._db, copy.table):
             return None
         offsets = sa.select(OFFSETS.c.topic).where(OFFSETS.c.topic == copy.topic, OFFSETS.c.next_offset > 0)
         return _UNKNOWN if self._has_any(offsets.where(OFFSETS.c.connector == self._connector).limit(1)) else _FOREIGN
 
     def _has_any(self, select: sa.Select[Any]) -> bool:
+        """Return whether the query finds a row. Assume that it does if the user may not read the table."""
         return read_value(self._db, select, if_denied=True) is not None
 
     def older_rows(self, copy: Copy, *, is_routed: bool) -> str | None:
@@ -169,7 +160,7 @@ class TableWriters:
         return None
 
     def lock(self, copy: Copy, *, is_shared: bool) -> Tracking:
-        """Lock a registered copy until the end of the transaction."""
+        """Lock the registration of a table and topic until the transaction ends, and return its tracking state."""
         number, text = self._number(copy.table), _text(TOPIC_WRITER, copy.topic)
         select = sa.select(OFFSETS.c.next_offset).where(self._row(number, text)).with_for_update(read=is_shared)
         if (tracking := self._db.connection.scalar(select)) is None:  # somebody has deleted it
@@ -177,7 +168,7 @@ class TableWriters:
         return Tracking(tracking or 0)
 
     def track(self, copy: Copy, tracking: Tracking) -> None:
-        """Store what is known of a copy. This also makes its lock exclusive."""
+        """Store the tracking state of a table and topic. The update also makes the row's lock exclusive."""
         row = self._row(self._number(copy.table), _text(TOPIC_WRITER, copy.topic))
         self._db.connection.execute(OFFSETS.update().where(row).values(next_offset=int(tracking)))
 
@@ -186,7 +177,7 @@ class TableWriters:
 
         Args:
             copy: The table and its topic.
-            may_write: Whether a topic that the connector has read, but that is not registered, may go to the table.
+            may_write: Tells whether an unregistered topic that the connector has read may write to the table.
         """
         number, columns = self._number(copy.table), OFFSETS.c
         is_relevant = sa.or_(columns.connector == self._connector, columns.partition == number)
@@ -227,5 +218,6 @@ class TableWriters:
 
 
 def _text(kind: str, name: object) -> str:
+    """Return the prefix `kind` followed by the name. A long name is truncated and gets a checksum."""
     text = str(name)
     return kind + (text if len(text) <= _NAME_MAX else f"{text[:_NAME_MAX]}#{zlib.crc32(text.encode()):08x}")
