@@ -1,12 +1,11 @@
-"""A worker that cannot form its cluster runs the connectors of its own files alone, with a warning.
+"""Decides whether a worker that cannot form its cluster may run its connector files alone.
 
-That happens if it lacks the rights, if the topics are unsuitable, or if Kafka Connect uses the group or has left a
-connector of the same name. The worker stops instead if it can see that Moldau's workers have run tasks in this cluster,
-or that Kafka Connect is running that connector.
-
-Implementation:
 Release 0.2 ignored `config.storage.topic`, so that a file written for Kafka Connect could be used. Such a worker must
 keep working, and its connectors need no cluster.
+
+A worker runs alone if it lacks permissions, if the topics are unsuitable, or if Kafka Connect uses the group or has
+stored a connector of the same name. It must not run alone if Moldau has already run tasks in this cluster, or if Kafka
+Connect may be running the same connector.
 """
 
 from __future__ import annotations
@@ -28,9 +27,10 @@ _TOPIC_DENIED = (ErrorCode.INVALID_REPLICATION_FACTOR, ErrorCode.POLICY_VIOLATIO
 
 
 def reason_to_stay_alone(settings: WorkerSettings, connection: Connection, files: Collection[str]) -> str:
-    """Return what keeps the worker out of a cluster that Moldau has never run; empty if it should try to join.
+    """Return why the worker should run without its cluster, or "" if it should try to join.
 
-    `files` are the names of its own connectors. Raises KafkaException and Unreachable if the brokers do not respond.
+    `files` holds the names of the connectors that the worker runs from files. Raise KafkaException or Unreachable if
+    the brokers do not respond.
     """
     if not files:
         return ""
@@ -56,7 +56,7 @@ def reason_to_stay_alone(settings: WorkerSettings, connection: Connection, files
 
 
 def _stored_state(context: ClusterContext) -> ConfigState:
-    """The content of the config topic; empty if it is missing or hidden."""
+    """Read the config topic. Return an empty state if the topic is missing or access is denied."""
     connection, topic = context.connection, context.settings.config_topic
     try:
         if missing_permissions(connection, [RequiredAcl("read", TOPIC, topic)]) or not Admin(connection).has_topic(

@@ -28,7 +28,10 @@ class _AssignedTask:
 
 
 class AssignedTasks:
-    """One thread calls `update`, which never blocks. The flags may be set by any."""
+    """Runs the tasks that the cluster has assigned to this worker.
+
+    Only one thread may call `update`, which never blocks. Any thread may set `stops_all` and `stops_sources`.
+    """
 
     def __init__(self, context: ClusterContext) -> None:
         self.stops_all = False
@@ -37,25 +40,26 @@ class AssignedTasks:
         self._context = context
         self._control = TaskControl(context.settings, context.connection)
         self._tasks: dict[TaskId, _AssignedTask] = {}
-        self._sources: set[tuple[str, int]] = set()  # that were stopped by `stops_sources`, with their commit
+        self._sources: set[tuple[str, int]] = set()  # (connector, commit offset) stopped by `stops_sources`
 
     @property
     def running(self) -> dict[TaskId, WorkerTask]:
-        return {task_id: own.task for task_id, own in dict(self._tasks).items()}
+        return {task_id: assigned.task for task_id, assigned in dict(self._tasks).items()}
 
     @property
     def has_sources(self) -> bool:
-        return any(own.is_source for own in dict(self._tasks).values())
+        return any(assigned.is_source for assigned in dict(self._tasks).values())
 
     def close(self) -> None:
         self._control.close()
 
     def update(self) -> None:
+        """Start and stop tasks to match the current assignment."""
         state = self._context.configs.state
-        for task_id, own in list(self._tasks.items()):
-            if own.stopper is None:
-                self._update_one(task_id, own, self._wanted(state, task_id))
-            elif not own.stopper.is_alive():
+        for task_id, assigned in list(self._tasks.items()):
+            if assigned.stopper is None:
+                self._update_one(task_id, assigned, self._wanted(state, task_id))
+            elif not assigned.stopper.is_alive():
                 del self._tasks[task_id]
         for task_id in state.assignment.keys() - self._tasks.keys():
             stored = self._wanted(state, task_id)
@@ -63,36 +67,39 @@ class AssignedTasks:
                 self._start(task_id, stored)
 
     def statuses(self) -> dict[str, Status]:
-        """Of the tasks that are not stopping."""
-        found = {}
-        for task_id, own in self._tasks.items():
-            if own.stopper is None:
-                view = task_view(own.task, self._context.worker_id)
+        """Return the status of each task that is not stopping, by its key in the status topic."""
+        statuses = {}
+        for task_id, assigned in self._tasks.items():
+            if assigned.stopper is None:
+                view = task_view(assigned.task, self._context.worker_id)
                 details = StatusDetails(
-                    *(self._context.membership.name, own.commit_offset, own.restart_offset),
+                    *(self._context.membership.name, assigned.commit_offset, assigned.restart_offset),
                     failure=view.failure,
                     records=view.records,
                     skipped=view.skipped,
                     errors=view.errors,
                     progress=view.progress,
                 )
-                # UNASSIGNED would tell the others that the task is released.
+                # UNASSIGNED would tell the other workers that the task is released.
                 state = TaskState.RESTARTING if view.state is TaskState.UNASSIGNED else view.state
-                found[task_key(task_id)] = self._context.status(state, view.trace, details)
-        return found
+                statuses[task_key(task_id)] = self._context.status(state, view.trace, details)
+        return statuses
 
     def new_topics(self) -> Iterator[TopicRecord]:
-        """Takes the topics out of the tasks, so that after a reset only those that are used again come back."""
+        """Yield a status record for each topic that a task uses and the status topic does not list yet.
+
+        A task forgets a topic once it is listed. After a reset, a topic therefore reappears only if it is used again.
+        """
         state = self._context.statuses.state
-        for task_id, own in self._tasks.items():
-            for topic in own.task.topics.copy():
+        for task_id, assigned in self._tasks.items():
+            for topic in assigned.task.topics.copy():
                 if topic in state.topics(task_id.connector):
-                    own.task.topics.discard(topic)
+                    assigned.task.topics.discard(topic)
                 elif task_id.connector in self._context.configs.state.connectors:
                     yield topic_record(task_id, topic, time.time_ns() // 1_000_000)
 
     def _wanted(self, state: ConfigState, task_id: TaskId) -> StoredConnector | None:
-        """The task's connector, if this worker should run the task."""
+        """Return the task's connector if this worker should run the task, otherwise None."""
         membership, stored = self._context.membership, state.connectors.get(task_id.connector)
         if self.stops_all or not membership.is_member or state.assignment.get(task_id) != membership.name:
             return None
@@ -101,45 +108,56 @@ class AssignedTasks:
         return stored
 
     def _is_released(self, task_id: TaskId) -> bool:
-        """A live previous owner gets to commit. A dead one is fenced when the task starts."""
+        """Return whether the task is free to start, because no other live worker holds it.
+
+        Waiting lets a live previous owner commit. A dead owner is fenced when the task starts.
+        """
         status, membership = self._context.statuses.state.latest(task_key(task_id)), self._context.membership
         return status is None or not status.is_held(membership.members - {membership.name})
 
-    def _update_one(self, task_id: TaskId, own: _AssignedTask, stored: StoredConnector | None) -> None:
-        if self.stops_sources and own.is_source:
-            self._sources.add((task_id.connector, own.commit_offset))
+    def _update_one(self, task_id: TaskId, assigned: _AssignedTask, stored: StoredConnector | None) -> None:
+        """Stop the task in the background if it must end or restart. Otherwise pause or resume it."""
+        if self.stops_sources and assigned.is_source:
+            self._sources.add((task_id.connector, assigned.commit_offset))
             stored = None
         if (
             stored is None
-            or stored.commit_offset != own.commit_offset
-            or own.task.stopping.is_requested
-            or stored.must_restart(task_id.number, own.restart_offset, has_failed=own.task.state is TaskState.FAILED)
+            or stored.commit_offset != assigned.commit_offset
+            or assigned.task.stopping.is_requested
+            or stored.must_restart(
+                task_id.number, assigned.restart_offset, has_failed=assigned.task.state is TaskState.FAILED
+            )
         ):
-            own.task.request_stop()
-            own.stopper = threading.Thread(target=self._stop, args=(own,), name=f"stop-{own.task.name}", daemon=True)
-            own.stopper.start()
+            assigned.task.request_stop()
+            assigned.stopper = threading.Thread(
+                target=self._stop, args=(assigned,), name=f"stop-{assigned.task.name}", daemon=True
+            )
+            assigned.stopper.start()
         else:
-            own.restart_offset = stored.restart_offset
-            own.task.is_paused = stored.state is TaskState.PAUSED
+            assigned.restart_offset = stored.restart_offset
+            assigned.task.is_paused = stored.state is TaskState.PAUSED
 
-    def _stop(self, own: _AssignedTask) -> None:
-        late = self._control.stop([own.task])
+    def _stop(self, assigned: _AssignedTask) -> None:
+        late = self._control.stop([assigned.task])
         if self.stops_all:
             self.late += late
-        logger.info("%s has stopped", own.task.name)
+        logger.info("%s has stopped", assigned.task.name)
         self._context.changed.set()
 
     def _start(self, task_id: TaskId, stored: StoredConnector) -> None:
         assert stored.shares is not None
 
         def is_still_assigned() -> bool:
-            now = self._wanted(self._context.configs.read_to_end(), task_id)
-            return now is not None and now.commit_offset == stored.commit_offset
+            current = self._wanted(self._context.configs.read_to_end(), task_id)
+            return current is not None and current.commit_offset == stored.commit_offset
 
         task = self._control.create(
-            stored.name, stored.given, task_id.number, lambda _, config: setattr(own, "is_source", config.is_source)
+            stored.name,
+            stored.given,
+            task_id.number,
+            lambda _, config: setattr(assigned, "is_source", config.is_source),
         )
-        own = self._tasks[task_id] = _AssignedTask(task, stored.commit_offset, stored.restart_offset)
+        assigned = self._tasks[task_id] = _AssignedTask(task, stored.commit_offset, stored.restart_offset)
         task.share = stored.shares[task_id.number]
         task.is_paused = stored.state is TaskState.PAUSED
         task.is_still_assigned = is_still_assigned

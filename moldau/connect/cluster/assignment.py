@@ -1,12 +1,6 @@
-"""Tasks are assigned to workers by their number, not by their load.
+"""Computes which worker runs which task, without any I/O.
 
-When a worker joins, as few tasks as possible move, until the workers' task counts differ by at most one. No other task
-restarts. `scheduled.rebalance.max.delay.ms` is ignored, so the tasks of a restarting worker move away and partly back.
-
-When a source divides its work again, its tasks are stopped and fenced before the new ones start (KIP-618).
-
-Implementation:
-This module does no I/O.
+Workers are balanced by task count, not by load. As few tasks as possible move, until the counts differ by at most one.
 """
 
 from __future__ import annotations
@@ -18,7 +12,10 @@ from moldau.connect.cluster.config_state import TaskId
 
 
 def assign(tasks: Collection[TaskId], members: Collection[str], previous: Mapping[TaskId, str]) -> dict[TaskId, str]:
-    """The worker of each task. Where there is a choice, a connector's tasks go to different workers."""
+    """Return the worker of each task, moving as few tasks as possible from the `previous` assignment.
+
+    Where there is a choice, the tasks of a connector go to different workers.
+    """
     if not members:
         return {}
     owned: dict[str, list[TaskId]] = {member: [] for member in sorted(members)}

@@ -1,25 +1,19 @@
-"""The config topic has Kafka Connect's format, so Kafka Connect can take a cluster back.
+"""Encodes the records of the config topic and replays them into a state, without any I/O.
 
-- Set `exactly.once.source.support=enabled` in Kafka Connect first. Otherwise it also reads aborted records.
-- Kafka Connect logs each record with the key `moldau-assignment` as invalid, and skips it.
-- Its tasks show as failed until their connector has started. A paused connector starts when you resume it.
-- Moldau's `FileStreamSource` reads Kafka's offsets, but Kafka's does not read Moldau's and would repeat lines. Stop
-  that connector first, and set its offset to `{"position": BYTES}` for the partition `{"filename": PATH}`.
-
-Implementation:
-The records of the config topic, in Kafka Connect's format, and the state that they add up to. Pure.
+The records have Kafka Connect's format, so that Kafka Connect can take a cluster back. Names that start with "moldau"
+are extensions, which Kafka Connect skips.
 
     connector-NAME            {"properties": {...}}                           null deletes the connector
     target-state-NAME         {"state": "PAUSED", "state.v2": "STOPPED"}      STARTED, PAUSED or STOPPED
     task-NAME-INDEX           {"properties": {"moldau.share": "{...}"}}       in effect from the next commit
     commit-NAME               {"tasks": 2}
     tasks-fencing-NAME        {"task-count": 2}                               the tasks before that commit are fenced
-    restart-connector-NAME    {"include-tasks": true, "only-failed": false}   with our "moldau.task": only that task
+    restart-connector-NAME    {"include-tasks": true, "only-failed": false}   "moldau.task" selects a single task
     logger-cluster-LOGGER     {"level": "DEBUG"}
-    moldau-assignment         {"members": {MEMBER: [[NAME, INDEX], ...]}}     ours, with "group"; Kafka Connect skips it
+    moldau-assignment         {"members": {MEMBER: [[NAME, INDEX], ...]}}     "group" names the leader's group
 
-A connector record may have our "moldau.passwords": the names of its secret settings, for a worker without the class.
-Compaction never changes which tasks may run.
+A share is the part of a connector's work that one task does. A connector record may list its secret settings in
+"moldau.passwords", for workers that lack the connector's class. Compaction never changes which tasks may run.
 """
 
 from __future__ import annotations
@@ -51,14 +45,17 @@ class TaskId(NamedTuple):
 
 @dataclass(frozen=True)
 class StoredConnector:
-    """Offsets in the config topic serve as versions; -1 is none."""
+    """A connector as the config topic describes it.
+
+    The offsets of its records serve as version numbers. An offset of -1 means that there is no such record.
+    """
 
     name: str
     given: Mapping[str, str]
     config_offset: int
     state: TaskState = TaskState.RUNNING
     task_count: int = 0  # of the last commit
-    # None if that commit is for an earlier configuration, has no tasks, or is Kafka Connect's.
+    # Each task's part of the work. None if the last commit is outdated, is empty, or was written by Kafka Connect.
     shares: Sequence[Mapping[str, str]] | None = None
     commit_offset: int = -1
     is_fenced: bool = True  # no task from before the last commit can write
@@ -67,7 +64,7 @@ class StoredConnector:
 
     @property
     def tasks(self) -> int:
-        """How many tasks it has now."""
+        """The number of tasks that the connector has now."""
         return 0 if self.state is TaskState.STOPPED or self.shares is None else len(self.shares)
 
     def may_run(self, number: int) -> bool:
@@ -78,36 +75,47 @@ class StoredConnector:
         return max(self.restarts.values(), default=-1)
 
     def must_restart(self, number: int, after_offset: int, *, has_failed: bool) -> bool:
-        """Whether a request after that offset is for this task."""
+        """Return whether a restart request written after `after_offset` applies to task `number`."""
         kinds: list[str | int] = [_EVERY_TASK, number, *([_FAILED_TASKS] if has_failed else [])]
         return any(self.restarts.get(kind, -1) > after_offset for kind in kinds)
 
 
 class ConfigState:
-    """One thread replays. Others may read, and copy a dict before they iterate it."""
+    """The connectors, task assignment and log levels that result from replaying the config topic.
+
+    Only one thread may replay. Other threads may read, but must copy a dict before they iterate over it.
+    """
 
     def __init__(self) -> None:
         self.connectors: dict[str, StoredConnector] = {}
         self.fencing_counts: dict[str, int] = {}  # tasks that may have a producer, also of deleted connectors
         self.assignment: dict[TaskId, str] = {}
-        self.group = ""  # whose leader wrote the assignment
+        self.group = ""  # the group whose leader wrote the assignment
         self.levels: dict[str, tuple[int, str]] = {}  # offset and level, by logger
         self._targets: dict[str, TaskState] = {}  # a target state may come before its connector
         self._uncommitted: dict[str, dict[int, Mapping[str, str | None]]] = {}
 
     def tasks(self) -> list[TaskId]:
-        """The tasks to assign. Those that wait for a new division count, so that they stay on their workers."""
-        live = [each for each in dict(self.connectors).values() if each.state is not TaskState.STOPPED]
-        return [TaskId(each.name, number) for each in live for number in range(each.task_count)]
+        """Return the tasks to assign to workers.
+
+        Tasks whose connector has yet to divide its work again are included, so that they stay on their workers.
+        """
+        live = [stored for stored in dict(self.connectors).values() if stored.state is not TaskState.STOPPED]
+        return [TaskId(stored.name, number) for stored in live for number in range(stored.task_count)]
 
     def replay(self, offset: int, key: str, value: bytes | None) -> None:
-        """A malformed record is skipped with a warning, which does not quote it: it may hold secrets."""
+        """Apply a record of the config topic, or skip it with a warning if it is malformed.
+
+        The warning does not quote the value, which may hold secrets.
+        """
         try:
             self._replay(offset, key, None if value is None else msgspec.json.decode(value, type=dict[str, Any]))
         except (msgspec.MsgspecError, ValueError, KeyError, TypeError):
             logger.warning("skipped the malformed record %r at offset %d of the config topic", key, offset)
 
     def _replay(self, offset: int, key: str, value: dict[str, Any] | None) -> None:
+        """Apply a decoded record of the config topic, according to the prefix of its key."""
+
         def after(prefix: str) -> str:
             return key.removeprefix(prefix) if key.startswith(prefix) else ""
 
@@ -142,6 +150,7 @@ class ConfigState:
         self._update(name, state=self._targets.get(name, TaskState.RUNNING))
 
     def _configure(self, offset: int, name: str, value: dict[str, Any] | None) -> None:
+        """Create or update a connector from its record. A tombstone deletes the connector."""
         if value is None:
             self.connectors.pop(name, None)
             self._uncommitted.pop(name, None)
@@ -155,6 +164,7 @@ class ConfigState:
             self.connectors[name] = StoredConnector(name, given, offset, state, passwords=passwords)
 
     def _commit(self, offset: int, name: str, count: int) -> None:
+        """Apply a commit record, which puts the preceding task records of the connector into effect."""
         tasks = self._uncommitted.pop(name, {})
         texts = [text for number in range(min(count, len(tasks))) if (text := tasks.get(number, {}).get(_SHARE))]
         shares = [msgspec.json.decode(text, type=dict[str, str]) for text in texts] if 0 < count == len(texts) else None
@@ -170,6 +180,7 @@ def _properties(value: dict[str, Any]) -> dict[str, str | None]:
 
 
 def _restarted(request: dict[str, Any]) -> str | int:
+    """Return what a restart request applies to: a task number, or all, failed or no tasks."""
     if _ONE_TASK in request:
         return msgspec.convert(request[_ONE_TASK], int)
     if request.get("include-tasks") is not True:
@@ -190,12 +201,16 @@ def deletion_records(name: str) -> list[TopicRecord]:
 
 
 def target_record(name: str, state: TaskState) -> TopicRecord:
-    """`state` is for versions of Kafka Connect that do not know STOPPED."""
+    """Return the record that sets a connector's target state.
+
+    Its field "state" is for versions of Kafka Connect that do not know STOPPED.
+    """
     new = "STARTED" if state is TaskState.RUNNING else state.value
     return _record(f"target-state-{name}", {"state": "PAUSED" if new == "STOPPED" else new, "state.v2": new})
 
 
 def division_records(name: str, shares: Sequence[Mapping[str, str]]) -> list[TopicRecord]:
+    """Return a task record for each share of the connector's work, followed by the commit record."""
     tasks = [
         _record(f"task-{name}-{number}", {"properties": {_SHARE: msgspec.json.encode(dict(share)).decode()}})
         for number, share in enumerate(shares)
@@ -208,8 +223,8 @@ def fencing_record(name: str, count: int) -> TopicRecord:
 
 
 def restart_record(name: str, *, tasks: bool, only_failed: bool, number: int | None = None) -> TopicRecord:
-    one = {} if number is None else {_ONE_TASK: number}
-    return _record(f"restart-connector-{name}", {"include-tasks": tasks, "only-failed": only_failed, **one})
+    single = {} if number is None else {_ONE_TASK: number}
+    return _record(f"restart-connector-{name}", {"include-tasks": tasks, "only-failed": only_failed, **single})
 
 
 def level_record(name: str, level: str) -> TopicRecord:

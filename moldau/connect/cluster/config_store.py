@@ -1,12 +1,12 @@
-"""Changes the config topic. Any worker may, so no request is forwarded.
+"""Writes changes to the config topic. Any worker may write, so no request is forwarded to the leader.
 
     take the shared transactional id -> read the topic to its end -> decide -> write, commit -> read back
 
 Taking the id fences whoever has it, so a commit succeeds only if nobody has written since the state was read. A writer
 that was fenced decides again. A worker that wakes from a pause therefore cannot write an outdated decision.
 
-Writers that keep fencing each other would starve. So a worker writes all its waiting changes in one transaction, and
-after it was fenced it writes nothing until the other has had time to finish.
+Writers that keep fencing each other would starve. A worker therefore writes all its waiting changes in one transaction.
+After it is fenced, it waits so that the other writer has time to finish.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ Decision = Callable[[ConfigState], Sequence[TopicRecord]]
 
 
 def writer_id(group: str) -> str:
-    """The transactional id of Kafka Connect's leader."""
+    """Return the transactional id for writing the config topic. Kafka Connect's leader uses the same id."""
     return f"connect-cluster-{group}"
 
 
@@ -58,7 +58,7 @@ class _Change:
 
 
 class ConfigStore:
-    """Thread-safe."""
+    """Writes changes to the config topic in transactions. Thread-safe."""
 
     def __init__(self, connection: Connection, group: str, log: TopicLog[ConfigState], membership: Membership) -> None:
         self._connection = connection
@@ -71,13 +71,14 @@ class ConfigStore:
         self._backoff = Backoff(0.02, 1.0)
 
     def write(self, decide: Decision, subject: str = "", *, as_leader: bool = False) -> None:
-        """Write what `decide` returns. Raises what it raises, StorageUnavailable.
+        """Call `decide` with the current state, and write the records that it returns to the config topic.
 
-        `decide` may be called several times, on any thread. It does not see the changes of other subjects that share
-        its transaction, so `subject` must name the connector that it is about, if any. With `as_leader`, it is
-        called only if this worker still leads.
+        Exceptions from `decide` propagate. Raise StorageUnavailable if the write fails. After a successful write, every
+        worker that reads the topic to its end sees the records.
 
-        When this returns, every worker that reads the topic to its end sees the records.
+        `decide` may be called several times, on any thread. With `as_leader`, it is called only if this worker still
+        leads. `subject` must name the affected connector, if any: changes with different subjects may share a
+        transaction, and then do not see each other.
         """
         change = _Change(decide, subject, as_leader, time.monotonic() + _CONTENTION_S)
         with self._turn:
@@ -87,41 +88,45 @@ class ConfigStore:
                 self._attempt(batch)
             finally:
                 with self._turn:
-                    self._waiting = [each for each in self._waiting if not each.is_done]
+                    self._waiting = [other for other in self._waiting if not other.is_done]
                     self._is_writing = False
                     self._turn.notify_all()
         if change.error is not None:
             raise change.error
 
-    def _take_turn(self, own: _Change) -> list[_Change]:
-        """The oldest change of each subject; nothing once `own` is done."""
+    def _take_turn(self, awaited: _Change) -> list[_Change]:
+        """Wait until no other thread is writing, and return the oldest waiting change of each subject.
+
+        Return an empty list once the `awaited` change is done.
+        """
         with self._turn:
-            self._turn.wait_for(lambda: own.is_done or not self._is_writing)
-            if own.is_done:
+            self._turn.wait_for(lambda: awaited.is_done or not self._is_writing)
+            if awaited.is_done:
                 return []
             self._is_writing = True
             if self._waiting[0].needs_own_transaction:
                 return self._waiting[:1]
             oldest: dict[str, _Change] = {}
-            for each in self._waiting:
-                oldest.setdefault(each.subject, each)
+            for change in self._waiting:
+                oldest.setdefault(change.subject, change)
             return list(oldest.values())
 
     def _attempt(self, batch: Sequence[_Change]) -> None:
+        """Try once to write the changes. Mark each as done, or leave it waiting if it can be retried."""
         began_s = time.monotonic()
         try:
             self._write_once(batch)
         except KafkaError as error:
             if error.code in _FENCED:
-                _finish([each for each in batch if time.monotonic() > each.deadline], self._not_stored(error))
+                _finish([change for change in batch if time.monotonic() > change.deadline], self._not_stored(error))
                 time.sleep(time.monotonic() - began_s + self._backoff.failed())
             elif error.code != ErrorCode.MESSAGE_TOO_LARGE:
                 _finish(batch, self._not_stored(error))
             elif len(batch) == 1:
                 _finish(batch, ConfigError(f"the change is larger than a record of topic {self._log.name} may be"))
             else:
-                for each in batch:
-                    each.needs_own_transaction = True
+                for change in batch:
+                    change.needs_own_transaction = True
         except Exception as error:  # noqa: BLE001 - raised on the threads that wait for these changes
             _finish(batch, error)
         else:
@@ -129,26 +134,28 @@ class ConfigStore:
             self._backoff.succeeded()
 
     def _write_once(self, batch: Sequence[_Change]) -> None:
+        """Fence other writers, read the current state, and commit the changes in one transaction."""
         if not self._membership.is_member:
             raise StorageUnavailable(f"this worker is not in group {self._group}: {self._membership.problem}")
         producer = BulkProducer(self._connection, writer_id(self._group), _TRANSACTION_TIMEOUT_MS)
         try:
             try:
-                producer.connect(self._log.name)  # first: from `open` to the commit, any other writer fences this one
+                producer.connect(self._log.name)  # before `open`, to shorten the time in which it can be fenced
                 producer.open()
                 state = self._log.read_to_end(with_open=True)
-                if any(each.as_leader for each in batch):
-                    self._membership.describe()  # after the previous writer was fenced, so it is not outdated either
+                if any(change.as_leader for change in batch):
+                    self._membership.describe()  # after the fencing, so that the leadership check is current
             except (MoldauError, OSError) as error:
                 raise (error if isinstance(error, KafkaError) else self._not_stored(error)) from None
-            due = [each for each in batch if not each.as_leader or self._membership.leads]
-            if records := [record for each in due for record in _decided(each, state)]:
+            due = [change for change in batch if not change.as_leader or self._membership.leads]
+            if records := [record for change in due for record in _decided(change, state)]:
                 self._commit(producer, records)
         finally:
             with suppress(MoldauError, OSError):
                 producer.close()
 
     def _commit(self, producer: BulkProducer, records: Sequence[TopicRecord]) -> None:
+        """Write and commit the records, then wait until this worker has read them back."""
         topic, is_committed = self._log.name, False
         try:
             for key, value in records:
@@ -171,7 +178,7 @@ class ConfigStore:
 
 
 def _decided(change: _Change, state: ConfigState) -> Sequence[TopicRecord]:
-    """A change that is rejected is done, whatever becomes of the others."""
+    """Return the records for a change. If its `decide` raises, fail only that change and return none."""
     try:
         return change.decide(state)
     except (Exception, SystemExit) as error:  # noqa: BLE001 - raised on the thread that waits for this change
@@ -180,6 +187,6 @@ def _decided(change: _Change, state: ConfigState) -> Sequence[TopicRecord]:
 
 
 def _finish(changes: Sequence[_Change], error: BaseException | None) -> None:
-    for each in changes:
-        if not each.is_done:
-            each.error, each.is_done = error, True
+    for change in changes:
+        if not change.is_done:
+            change.error, change.is_done = error, True

@@ -1,4 +1,4 @@
-"""What the parts of a cluster's worker share: the two topics, the group, and the checks before it joins."""
+"""Holds what the components of a cluster worker share: the config topic, the status topic and the group."""
 
 from __future__ import annotations
 
@@ -20,13 +20,14 @@ from moldau.core.base.errors import ConfigError
 logger = logging.getLogger("moldau.connect")
 
 FIRST_READ_S = 120.0  # to read a topic from its start
-_TRACE_MAX = 16_000  # characters; its end names the error
-# Kafka Connect does not report a failure over a status of a later generation. Ours name their writer instead.
+_TRACE_MAX = 16_000  # characters; the end of a trace is kept, because it names the error
+# Kafka Connect does not overwrite a status of a later generation with a failure. Moldau therefore always writes
+# generation 0, and identifies a status by its writer.
 _GENERATION = 0
 
 
 class ClusterContext:
-    """`changed` is set whenever a topic or the group changes."""
+    """A worker's access to the cluster's topics and group. The event `changed` is set when any of them changes."""
 
     def __init__(self, settings: WorkerSettings, connection: Connection, worker_id: str) -> None:
         self.settings = settings
@@ -45,7 +46,10 @@ class ClusterContext:
         self.store = ConfigStore(connection, settings.group, self.configs, self.membership)
 
     def prepare(self) -> None:
-        """Check the rights and create the topics. Raises ConfigError, KafkaException, Unreachable."""
+        """Check the worker's permissions, and create the config and status topics if they are missing.
+
+        Raise ConfigError, KafkaException or Unreachable on failure.
+        """
         settings, cluster = self.settings, Admin(self.connection)
         operations = "read,write,create,describe-configs"
         require_permissions(
@@ -66,7 +70,7 @@ class ClusterContext:
         self._ensure_status_topic()
 
     def _ensure_status_topic(self) -> None:
-        """If it was deleted, the workers write their statuses again."""
+        """Create the status topic if it is missing. The workers then write their statuses again."""
         settings, cluster = self.settings, Admin(self.connection)
         ensure_topic(
             cluster, "status.storage.topic", settings.status_topic, settings.status_partitions, settings.status_replicas
@@ -88,12 +92,12 @@ class ClusterContext:
             logger.error("%s. They were: %s", self._lost_configs(), ", ".join(self.configs.state.connectors) or "none")
 
     def status(self, state: TaskState, trace: str, details: StatusDetails) -> Status:
-        """A status of this worker."""
+        """Return a status that names this worker and has the end of `trace`."""
         text = trace[-_TRACE_MAX:].encode(errors="replace").decode()
         return Status(state, text or None, self.worker_id, _GENERATION, None, details)
 
     def has_old_tasks(self, name: str, commit_offset: int) -> bool:
-        """Whether a live worker still runs a task of the connector from before that commit."""
+        """Return whether a live worker still runs a task of the connector that predates `commit_offset`."""
         return any(
             task.connector == name and status.is_held(self.membership.members) and status.moldau.offset < commit_offset
             for task, status in self.statuses.state.tasks()

@@ -1,10 +1,10 @@
-"""The connectors of a cluster, as the REST API of any of its workers reads and changes them.
+"""Reads and changes a cluster's connectors for the REST API. These modules make up the cluster:
 
     membership       the group says which workers are alive; the oldest one leads
     config_store     any worker changes the config topic, by compare and set
     leader           divides work, fences earlier tasks, and writes the assignment to the config topic
     assigned_tasks   each worker runs what is assigned to it
-    status_writer    and reports it in the status topic
+    status_writer    each worker reports its tasks in the status topic
 
 Workers never talk to each other. A request first reads the topics to their ends, so it sees every change that any
 worker has confirmed.
@@ -48,7 +48,10 @@ _SETTLE_MARGIN_S = 10.0  # beyond the time that tasks get to stop
 
 
 class ClusterHerder:
-    """Thread-safe. Every method may raise StorageUnavailable, and one that takes a name UnknownConnector."""
+    """Manages the connectors of a cluster on behalf of the REST API. Thread-safe.
+
+    Every method may raise StorageUnavailable. Methods that take a connector name may raise UnknownConnector.
+    """
 
     def __init__(
         self, settings: WorkerSettings, connection: Connection, worker_id: str, files: Callable[[], Collection[str]]
@@ -61,7 +64,7 @@ class ClusterHerder:
 
     @property
     def problem(self) -> str:
-        """Why this worker can run no tasks now; empty if it can."""
+        """The reason why this worker cannot run tasks now, or "" if it can."""
         if not self._membership.is_member:
             return f"this worker is not in group {self._settings.group}: {self._membership.problem}"
         return self._context.config_topic_problem
@@ -83,7 +86,7 @@ class ClusterHerder:
         return None if stored is None else self._view(stored, state, statuses)
 
     def add(self, given: Mapping[str, str], state: TaskState = TaskState.RUNNING) -> None:
-        """Raises BadSettings, ConnectorExists."""
+        """Create a connector. Raise BadSettings if it is invalid, or ConnectorExists if its name is taken."""
         name = self._validated_name(given)
 
         def decide(now: ConfigState) -> list[TopicRecord]:
@@ -94,7 +97,7 @@ class ClusterHerder:
         self._write(decide, name)
 
     def change(self, given: Mapping[str, str]) -> bool:
-        """Update or create a connector. Returns whether it is new. Raises BadSettings, ConnectorExists."""
+        """Update or create a connector, and return whether it is new. May raise BadSettings or ConnectorExists."""
         name, is_new = self._validated_name(given), False
 
         def decide(now: ConfigState) -> list[TopicRecord]:
@@ -123,7 +126,10 @@ class ClusterHerder:
         self._write_for(name, lambda _: [record])
 
     def change_offsets(self, name: str, changes: list[ConnectorOffsetChange] | None) -> None:
-        """Waits until the tasks of the stopped connector have ended or are fenced. Raises ConfigError."""
+        """Alter the offsets of a stopped connector, or reset them if `changes` is None.
+
+        First wait until its tasks have ended or are fenced. Raise ConfigError if the change is not possible.
+        """
         deadline = time.monotonic() + self._settings.stop_ms / 1000 + _SETTLE_MARGIN_S
         while True:
             stored = _existing(self._read()[0], name)
@@ -138,6 +144,7 @@ class ClusterHerder:
         offset_admin.alter_offsets(config, self._settings, self._context.connection, changes)
 
     def forget_topics(self, name: str) -> None:
+        """Reset the connector's list of active topics."""
         topics = self._read()[1].topics(name)
         self.member.writer.send_and_wait((topic_key(name, topic), None) for topic in topics)
 
@@ -147,19 +154,26 @@ class ClusterHerder:
         self.member.apply_levels()
 
     def read_levels(self) -> None:
-        """Apply the levels that were set through other workers. A worker that is cut off still shows its own."""
+        """Apply the log levels that were set through other workers.
+
+        A worker that cannot reach the cluster keeps the levels that it already knows.
+        """
         if self._membership.is_member:
             with suppress(StorageUnavailable):
                 self._read()
         self.member.apply_levels()
 
     def _validated_name(self, given: Mapping[str, str]) -> str:
-        """Also reads the statuses, for the names that connectors from files have reserved."""
+        """Validate a connector's settings and return its name.
+
+        Also refresh the statuses, which show the names that are reserved by connectors from files.
+        """
         name = validate_config(given, self._settings).name
         self._read()
         return name
 
     def _creation(self, name: str, given: Mapping[str, str], state: TaskState) -> list[TopicRecord]:
+        """Return the records that create a connector. Raise ConnectorExists if a worker runs it from a file."""
         owner = self._context.statuses.state.file_owner(name, self._membership.members)
         if owner is not None:
             raise ConnectorExists(f"Connector {name} already exists: worker {owner} runs it from a file")
@@ -172,6 +186,7 @@ class ClusterHerder:
         self._write(lambda state: decide(_existing(state, name)), name)
 
     def _read(self) -> tuple[ConfigState, StatusState]:
+        """Read the config and status topics to their ends, and return both states."""
         if problem := self.problem:
             raise StorageUnavailable(problem)
         try:
@@ -180,6 +195,7 @@ class ClusterHerder:
             raise StorageUnavailable(f"the cluster's connectors cannot be read: {error}") from None
 
     def _view(self, stored: StoredConnector, state: ConfigState, statuses: StatusState) -> ConnectorView:
+        """Combine a connector's configuration and statuses into the view that the REST API shows."""
         leader = self._membership.leader
         status = statuses.written_by(connector_key(stored.name), leader)
         is_current = status is not None and status.moldau.offset == stored.config_offset
@@ -198,6 +214,7 @@ class ClusterHerder:
         )
 
     def _task(self, stored: StoredConnector, number: int, state: ConfigState, statuses: StatusState) -> TaskView:
+        """Return the REST API's view of a task, based on the status that its assigned worker wrote."""
         task_id = TaskId(stored.name, number)
         owner = state.assignment.get(task_id, "")
         status = statuses.written_by(task_key(task_id), owner)
@@ -207,8 +224,8 @@ class ClusterHerder:
             or status.moldau.offset != stored.commit_offset
         ):
             return TaskView(TaskState.UNASSIGNED, worker_of(owner))
-        own = status.moldau
-        if stored.must_restart(number, own.restart_offset, has_failed=status.state is TaskState.FAILED):
+        details = status.moldau
+        if stored.must_restart(number, details.restart_offset, has_failed=status.state is TaskState.FAILED):
             return TaskView(TaskState.RESTARTING, status.worker_id)
         if status.state is TaskState.RESTARTING:  # it is starting
             return TaskView(TaskState.UNASSIGNED, status.worker_id)
@@ -219,11 +236,11 @@ class ClusterHerder:
             status.state,
             status.worker_id,
             status.trace or "",
-            own.failure,
-            own.records,
-            own.skipped,
-            own.errors,
-            own.progress,
+            details.failure,
+            details.records,
+            details.skipped,
+            details.errors,
+            details.progress,
         )
 
 
@@ -236,5 +253,5 @@ def _existing(state: ConfigState, name: str) -> StoredConnector:
 
 @lru_cache(maxsize=4096)
 def _connector_class(settings: WorkerSettings, name: str, _config_offset: int) -> type[Connector] | None:
-    """Cached, so that a module that cannot be imported is not run again for every request."""
+    """Look up a connector class, with a cache so that a failing import is not repeated for every request."""
     return connector_class(name, settings)

@@ -1,4 +1,4 @@
-"""What the oldest worker does for the cluster: it divides connectors' work, fences earlier tasks, and assigns tasks.
+"""Does the work of the cluster's leader: divides connectors into tasks, fences old tasks (KIP-618), and assigns tasks.
 
     new configuration -> divide -> task and commit records -> old tasks stop -> fence -> tasks-fencing record -> start
 
@@ -43,10 +43,10 @@ _ASSIGN_RETRY_S = 0.2, 2.0
 
 @dataclass
 class _Job:
-    """Work that may block, on a thread of its own. It returns the seconds until it must run again, if ever."""
+    """The state of a recurring piece of the leader's work, which runs on its own thread because it may block."""
 
     backoff: Backoff
-    version: object = None  # of what it is for
+    version: object = None  # the version of the connector that the job is for
     due_s: float = 0.0
     is_running: bool = False
     trace: str = ""
@@ -54,7 +54,10 @@ class _Job:
 
 
 class Leader:
-    """One thread calls `update`, which never blocks."""
+    """Divides, fences and assigns tasks while this worker is the oldest in the cluster.
+
+    Only one thread may call `update`, which never blocks.
+    """
 
     def __init__(self, context: ClusterContext) -> None:
         self._context = context
@@ -63,6 +66,7 @@ class Leader:
         self._assigning = _Job(Backoff(*_ASSIGN_RETRY_S))
 
     def update(self, *, is_closing: bool) -> None:
+        """Start the background jobs that are due: one per connector, and one that assigns tasks."""
         if is_closing or not self._membership.leads:
             self._jobs.clear()
             return
@@ -84,18 +88,21 @@ class Leader:
             self._run_if_due(self._assigning, "the assignment of tasks", None, self._assign)
 
     def statuses(self) -> dict[str, Status]:
-        """Of the connectors."""
-        found = {}
+        """Return the status of each connector, by its key in the status topic."""
+        statuses = {}
         for name, stored in dict(self._context.configs.state.connectors).items():
             job = self._jobs.get(name)
             if job is not None and job.version == (stored.config_offset, stored.state, stored.restart_offset):
                 details = StatusDetails(self._membership.name, stored.config_offset, failure=job.failure)
                 state = TaskState.FAILED if job.failure else stored.state
-                found[connector_key(name)] = self._context.status(state, job.trace, details)
-        return found
+                statuses[connector_key(name)] = self._context.status(state, job.trace, details)
+        return statuses
 
     def obsolete_statuses(self) -> Iterator[TopicRecord]:
-        """Tombstones for deleted connectors and for tasks that no longer exist. Another cluster may share the topic."""
+        """Yield tombstones for the statuses of connectors and tasks that no longer exist.
+
+        Another cluster may share the status topic, and its statuses are left alone.
+        """
         if not self._membership.leads:
             return
         statuses, members = self._context.statuses.state, self._membership.members
@@ -121,6 +128,11 @@ class Leader:
     def _run_if_due(
         self, job: _Job, name: str, stored: StoredConnector | None, work: Callable[[], float | None]
     ) -> None:
+        """Run `work` on a new thread if the job is due and is not already running.
+
+        `work` returns the seconds until its next run, or None if there is none. A failure is retried with backoff.
+        """
+
         def run() -> None:
             try:
                 wait_s = work()
@@ -145,6 +157,8 @@ class Leader:
         self._context.store.write(decide, connector, as_leader=True)
 
     def _assign(self) -> float:
+        """Write a new task assignment if it differs from the stored one. Return 0, the delay before the next run."""
+
         def decide(state: ConfigState) -> list[TopicRecord]:
             new = assign(state.tasks(), self._membership.members, state.assignment)
             return [] if new == state.assignment else [assignment_record(new, self._context.settings.group)]
@@ -153,6 +167,7 @@ class Leader:
         return 0.0
 
     def _settle(self, name: str) -> float | None:
+        """Divide a connector's work and fence its old tasks. Return the seconds until the next run, or None."""
         stored = self._context.configs.state.connectors.get(name)
         if stored is None:
             self._fence_deleted(name)
@@ -163,6 +178,10 @@ class Leader:
             self._fence(name)
 
     def _divide(self, stored: StoredConnector) -> float | None:
+        """Divide the connector's work among tasks and store any change.
+
+        Return the seconds until the next run, or None.
+        """
         context = self._context
         config = validate_config(stored.given, context.settings)
         if stored.state is TaskState.PAUSED and stored.shares is not None:
@@ -170,10 +189,10 @@ class Leader:
         division = divide(config, context.settings, context.connection)
 
         def decide(state: ConfigState) -> list[TopicRecord]:
-            now = state.connectors.get(stored.name)
-            if now is None or now.state is TaskState.STOPPED:
+            current = state.connectors.get(stored.name)
+            if current is None or current.state is TaskState.STOPPED:
                 return []
-            is_current = (now.config_offset, now.commit_offset) == (stored.config_offset, stored.commit_offset)
+            is_current = (current.config_offset, current.commit_offset) == (stored.config_offset, stored.commit_offset)
             return division_records(stored.name, division.shares) if is_current else []
 
         if division.shares != stored.shares:
@@ -181,6 +200,7 @@ class Leader:
         return division.interval_s
 
     def _fence(self, name: str) -> None:
+        """Fence the connector's old tasks, then write the record that lets its new tasks start."""
         context = self._context
         stored = context.configs.state.connectors.get(name)
         if stored is None or stored.is_fenced:
@@ -193,15 +213,15 @@ class Leader:
             connection = context.connection
 
         def is_pending(state: ConfigState) -> bool:
-            now = state.connectors.get(name)
-            return now is not None and now.commit_offset == stored.commit_offset and not now.is_fenced
+            current = state.connectors.get(name)
+            return current is not None and current.commit_offset == stored.commit_offset and not current.is_fenced
 
         if connection is not None and is_pending(context.configs.read_to_end()):
             fence_tasks(name, context.settings, connection, context.configs.state.fencing_counts.get(name, 0))
         self._write(lambda state: [fencing_record(name, stored.task_count)] if is_pending(state) else [], name)
 
     def _fence_deleted(self, name: str) -> None:
-        """A frozen worker's task must not write after its connector was deleted."""
+        """Fence the tasks of a deleted connector, so that a frozen worker cannot write when it wakes up."""
         context = self._context
         self._await_release(name, 1 << 63)
         is_file = context.statuses.state.file_owner(name, self._membership.members) is not None
@@ -210,7 +230,10 @@ class Leader:
         self._write(lambda state: [] if name in state.connectors else [fencing_record(name, 0)], name)
 
     def _await_release(self, name: str, commit_offset: int) -> None:
-        """Tasks that stop by themselves commit their work, and repeat nothing where there are no transactions."""
+        """Wait, up to a deadline, until the connector's tasks from before `commit_offset` have stopped.
+
+        A task that stops before it is fenced commits its work, which avoids duplicates when transactions are off.
+        """
         deadline = time.monotonic() + self._context.settings.stop_ms / 1000 + _RELEASE_MARGIN_S
         self._context.statuses.read_to_end()
         while self._context.has_old_tasks(name, commit_offset) and time.monotonic() < deadline:
@@ -218,4 +241,5 @@ class Leader:
 
 
 def _is_unfinished(stored: StoredConnector) -> bool:
+    """Return whether the leader still has to fence the connector's old tasks or divide its work."""
     return not stored.is_fenced or (stored.shares is None and stored.state is not TaskState.STOPPED)

@@ -1,17 +1,6 @@
-"""A worker of a cluster checks its rights when it joins, and then handles failures as follows.
+"""Runs a worker as a member of a cluster: it joins, follows the config topic, and leaves.
 
-- A worker that loses the brokers stops its tasks when its session may have expired. Until it is back, `/health` returns
-  500, and requests for the cluster's connectors return 503.
-- If the status topic is deleted, the workers create it again and write their statuses to it.
-- If the config topic is deleted, the connectors are lost. `/health` returns 500, and the log names them. Their tasks
-  continue until a worker starts and creates an empty topic. Create the connectors again; they keep their offsets.
-- A worker that names the config topic of another running `group.id` exits, or is unhealthy and runs nothing. It needs
-  `describe` on that group to notice this.
-- If a worker lacks a connector's class, the tasks that it gets fail and stay there. If it is the oldest worker, which
-  divides the work, the connector is `FAILED` and gets no new tasks.
-
-Implementation:
-The life of a worker in a cluster: it joins, follows the config topic, and leaves.
+A worker that loses the brokers stops its tasks as soon as its session may have expired.
 """
 
 from __future__ import annotations
@@ -35,14 +24,17 @@ from moldau.worker.rest import RestError
 
 logger = logging.getLogger("moldau.connect")
 
-_UPDATE_S = 0.2  # a task reports its state to nobody, so it is polled
+_UPDATE_S = 0.2  # tasks do not announce changes of state, so they are polled
 _UPDATE_MIN_S = 0.01  # changes that come faster are handled together
 _JOIN_S = 60.0
 _FLUSH_S = 3.0
 
 
 class ClusterMember:
-    """`files` returns the names of the connectors that this worker runs from files."""
+    """Keeps this worker's tasks, statuses and leader duties in step with the cluster.
+
+    `files` returns the names of the connectors that this worker runs from files.
+    """
 
     def __init__(self, context: ClusterContext, files: Callable[[], Collection[str]]) -> None:
         self.tasks = AssignedTasks(context)
@@ -56,7 +48,10 @@ class ClusterMember:
         self._thread = threading.Thread(target=self._run, name="cluster", daemon=True)
 
     def join(self, files: Collection[str], stop_asked: Callable[[float], bool]) -> None:
-        """Returns as a member, or when a stop is requested. Raises ConfigError, KafkaException, Unreachable."""
+        """Join the cluster, and block until this worker is a member or a stop is requested.
+
+        Raise ConfigError, KafkaException or Unreachable on failure.
+        """
         context, membership = self._context, self._context.membership
         context.prepare()
         context.configs.start()
@@ -94,7 +89,7 @@ class ClusterMember:
             task.is_draining = True
 
     def leave(self) -> list[str]:
-        """Stop all tasks, then leave the group. Returns the names of those that did not stop in time."""
+        """Stop all tasks, then leave the group. Return the names of the tasks that did not stop in time."""
         self.request_stop()
         if self._thread.ident is not None:
             self._thread.join()
@@ -106,6 +101,7 @@ class ClusterMember:
         return self.tasks.late
 
     def apply_levels(self) -> None:
+        """Apply the log levels that were written to the config topic since the last call."""
         with self._setting_levels:
             for name, (offset, level) in sorted(dict(self._context.configs.state.levels).items(), key=lambda x: x[1]):
                 if offset > self._level_offset:
@@ -127,6 +123,7 @@ class ClusterMember:
             self._context.changed.wait(_UPDATE_S)
 
     def _update(self, *, is_closing: bool) -> None:
+        """Update this worker's tasks, leader duties and log levels, then publish its statuses."""
         context, is_member = self._context, self._context.membership.is_member
         if is_member != self._was_member and not is_closing:
             self._report(is_member=is_member)
@@ -144,6 +141,7 @@ class ClusterMember:
             self.writer.send([*topics, *self._leader.obsolete_statuses()])
 
     def _file_statuses(self) -> dict[str, Status]:
+        """Return the statuses that reserve the names of the connectors that this worker runs from files."""
         context = self._context
         reserved = context.status(TaskState.RUNNING, "", StatusDetails(context.membership.name, is_file=True))
         return {connector_key(name): reserved for name in self._files()}

@@ -1,4 +1,4 @@
-"""Which workers are alive: the members of the consumer group `group.id`.
+"""Tracks which workers are alive, through their membership in the consumer group `group.id`.
 
 A worker joins with a consumer that reads nothing, and describes the group. Kafka Connect uses the same group with
 another protocol type, so the coordinator never admits both kinds of workers at the same time.
@@ -41,12 +41,14 @@ _KAFKA_CONNECT = "connect"  # its protocol type
 
 
 def worker_of(member: str) -> str:
-    """The `worker_id` in a member's name."""
+    """Return the `worker_id` that is part of a member's name."""
     return member.partition("@")[2]
 
 
 class Membership:
-    """`name` is this process's client id in the group. Names sort by start time, and the first member leads.
+    """Keeps this worker in the cluster's group, and tracks the other members.
+
+    `name` is this process's client id in the group. Names sort by start time, and the first member leads.
 
     `topic_group` returns the group that last assigned the tasks of the config topic.
     """
@@ -59,7 +61,8 @@ class Membership:
         on_change: Callable[[], None],
         topic_group: Callable[[], str],
     ) -> None:
-        # Other consumers of the group, and workers of another config topic, would be given tasks and not run them.
+        # Only members with this prefix count. Other consumers in the group, and workers that use another config topic,
+        # would not run the tasks assigned to them.
         self._prefix = f"{CONNECT_WORKER}{zlib.crc32(settings.config_topic.encode()):08x}-"
         self.name = f"{self._prefix}{time.time_ns() // 1_000_000:012x}{secrets.token_hex(3)}@{worker_id}"
         self.members: frozenset[str] = frozenset()  # as last described
@@ -79,7 +82,7 @@ class Membership:
 
     @property
     def is_member(self) -> bool:
-        """False as soon as the coordinator may have removed this worker."""
+        """Whether this worker is in the group. It turns false as soon as the session may have expired."""
         return time.monotonic() < self._member_until_s
 
     @property
@@ -91,7 +94,7 @@ class Membership:
         return self.is_member and self.leader == self.name
 
     def is_of_another_cluster(self, member: str) -> bool:
-        """Whether that worker has another config topic."""
+        """Return whether `member` is a worker that uses another config topic."""
         return member.startswith(CONNECT_WORKER) and not member.startswith(self._prefix)
 
     def start(self) -> None:
@@ -108,7 +111,11 @@ class Membership:
                 self._brokers.close()
 
     def describe(self) -> frozenset[str]:
-        """The members now. Raises Unreachable, KafkaError, and ConfigError if another cluster is in the way."""
+        """Fetch and return the group's members, and update whether this worker is among them.
+
+        Raise ConfigError if another cluster uses the group or the config topic. Raise Unreachable or KafkaError if the
+        request fails.
+        """
         with self._describing:
             if self._stops.is_set():
                 raise Unreachable("this worker is leaving its group")
@@ -129,7 +136,10 @@ class Membership:
         return members
 
     def _check_topic_group(self) -> None:
-        """The leaders of two groups would take the tasks from each other forever, and fence the wrong producers."""
+        """Raise ConfigError if running workers of another group use the same config topic.
+
+        The leaders of two groups would take the tasks from each other forever, and fence the wrong producers.
+        """
         other = self._topic_group()
         if other in ("", self._settings.group):
             return
@@ -138,7 +148,7 @@ class Membership:
         except errors.KafkaError as error:
             if error.code != ErrorCode.GROUP_AUTHORIZATION_FAILED:
                 raise
-            return  # it cannot be told from a group that was renamed
+            return  # the other group may just be this cluster's previous name
         if workers:
             self._member_until_s = -math.inf
             raise ConfigError(
@@ -147,18 +157,22 @@ class Membership:
             )
 
     def _ask(self, name: str) -> frozenset[str]:
+        """Return the workers in group `name` that use this config topic.
+
+        Raise ConfigError if Kafka Connect is there.
+        """
         if name not in self._coordinators:
             self._coordinators[name], _ = coordinator_of(self._brokers, name)
         (group,) = self._coordinators[name].ask(DescribeGroupsRequest([name]), DescribeGroupsResponse).groups
         if group.error_code != ErrorCode.GROUP_ID_NOT_FOUND:
             raise_for_error(group.error_code, group.error_message, resource=f"group {name}")
         if group.protocol_type == _KAFKA_CONNECT and group.members:
-            hosts = ", ".join(sorted({each.client_host.lstrip("/") for each in group.members}))
+            hosts = ", ".join(sorted({member.client_host.lstrip("/") for member in group.members}))
             raise ConfigError(
                 f"Kafka Connect is running in group {name}, on {hosts}. Its workers and Moldau's cannot share a "
                 "cluster: stop all of them first, or use another group.id and other topics"
             )
-        return frozenset(each.client_id for each in group.members if each.client_id.startswith(self._prefix))
+        return frozenset(member.client_id for member in group.members if member.client_id.startswith(self._prefix))
 
     def _run(self) -> None:
         while not self._stops.is_set():
@@ -174,6 +188,7 @@ class Membership:
             self._stops.wait(_RETRY_S)
 
     def _stay_in_group(self) -> None:
+        """Join the group and keep refreshing its members, until the worker stops or its certificates change."""
         certificates = TlsWatch(self._connection.settings)
         consumer = self._join()
         try:
@@ -194,6 +209,7 @@ class Membership:
             consumer.close()
 
     def _join(self) -> Consumer:
+        """Return a consumer that joins the group but reads no partitions."""
         settings = self._settings
         named = replace(self._connection, settings={**self._connection.settings, "client.id": self.name})
         consumer = named.consumer(

@@ -1,11 +1,11 @@
-"""The records of the status topic, in Kafka Connect's format, and the state that they add up to. Pure.
+"""Encodes the records of the status topic in Kafka Connect's format, and replays them into a state, without any I/O.
 
     status-connector-NAME               {"state", "trace", "worker_id", "generation", "version", "moldau": {...}}
     status-task-NAME-INDEX              the same
     status-topic-TOPIC:connector-NAME   {"topic": {"name", "connector", "task", "discoverTimestamp"}}
 
-Kafka Connect ignores the field `moldau`. It names the writer, and a task's status is the last one that its assigned
-worker wrote, so a late record of an earlier owner hides nothing.
+The field `moldau` names the writer, and Kafka Connect ignores it. A task's status is the last record from its assigned
+worker, so a late record from an earlier owner cannot hide it.
 """
 
 from __future__ import annotations
@@ -22,10 +22,12 @@ from moldau.connect.runtime.tasks import TaskState
 from moldau.core.base.decoding import prepared
 
 _CONNECTOR, _TASK, _TOPIC, _TOPIC_OF = "status-connector-", "status-task-", "status-topic-", ":connector-"
-_WRITERS_MAX = 8  # whose last status of a key is kept
+_WRITERS_MAX = 8  # per key, the last status of this many writers is kept
 
 
 class StatusDetails(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The fields that Moldau adds to Kafka Connect's status record."""
+
     member: str = ""
     offset: int = -1  # in the config topic: of a task's commit record, or of a connector's configuration
     restart_offset: int = -1  # of the last restart request that was handled
@@ -46,12 +48,15 @@ class Status(msgspec.Struct, frozen=True):
     moldau: StatusDetails = msgspec.field(default_factory=StatusDetails)
 
     def is_held(self, members: Collection[str]) -> bool:
-        """Whether its writer is alive and has not released it."""
+        """Return whether the writer of this status is alive and still owns the task or connector."""
         return self.state is not TaskState.UNASSIGNED and self.moldau.member in members
 
 
 class StatusState:
-    """One thread replays. Others may read."""
+    """The statuses and active topics that result from replaying the status topic.
+
+    Only one thread may replay. Other threads may read.
+    """
 
     def __init__(self) -> None:
         self._statuses: dict[str, dict[str, Status]] = {}  # by key and member, the latest last; replaced, not changed
@@ -68,7 +73,7 @@ class StatusState:
         elif key.startswith((_CONNECTOR, _TASK)):
             with suppress(msgspec.DecodeError, UnicodeDecodeError):  # such as Kafka Connect's state DESTROYED
                 status = msgspec.json.decode(value, type=prepared(Status))
-                others = [each for each in self._statuses.get(key, {}).items() if each[0] != status.moldau.member]
+                others = [item for item in self._statuses.get(key, {}).items() if item[0] != status.moldau.member]
                 self._statuses[key] = dict([*others[1 - _WRITERS_MAX :], (status.moldau.member, status)])
 
     def latest(self, key: str) -> Status | None:
@@ -78,21 +83,23 @@ class StatusState:
         return self._statuses.get(key, {}).get(member)
 
     def tasks(self) -> list[tuple[TaskId, Status]]:
-        """The latest status of each task."""
-        found = []
+        """Return the latest status of each task."""
+        tasks = []
         for key, statuses in dict(self._statuses).items():
             name, _, number = key.removeprefix(_TASK).rpartition("-")
             if key.startswith(_TASK) and number.isdecimal():
-                found.append((TaskId(name, int(number)), next(reversed(statuses.values()))))
-        return found
+                tasks.append((TaskId(name, int(number)), next(reversed(statuses.values()))))
+        return tasks
 
     def connectors(self) -> list[str]:
         return [key.removeprefix(_CONNECTOR) for key in list(self._statuses) if key.startswith(_CONNECTOR)]
 
     def file_owner(self, name: str, members: Collection[str]) -> str | None:
-        """The live worker that runs a connector of this name from a file."""
+        """Return the id of a live worker that runs connector `name` from a file, or None."""
         statuses = self._statuses.get(connector_key(name), {}).values()
-        return next((each.worker_id for each in statuses if each.moldau.is_file and each.is_held(members)), None)
+        return next(
+            (status.worker_id for status in statuses if status.moldau.is_file and status.is_held(members)), None
+        )
 
     def topics(self, name: str) -> frozenset[str]:
         return self._topics.get(name, frozenset())

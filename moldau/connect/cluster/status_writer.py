@@ -1,7 +1,7 @@
-"""Keeps the status topic equal to what this worker is doing.
+"""Publishes the statuses of this worker's tasks and connectors to the status topic.
 
-A status is written again until it is the last of its key, so neither a lost record nor an earlier owner's late one
-lasts, and compaction keeps the right one.
+A status is written again until it is the last record of its key. This repairs lost records and late records from an
+earlier owner, and ensures that compaction keeps the right status.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _DELIVERY_TIMEOUT_MS = 10_000
 
 
 class StatusWriter:
-    """`publish` and `send` are for one thread; `send_and_wait` is for any."""
+    """Writes to the status topic. Only one thread may call `publish` and `send`; any may call `send_and_wait`."""
 
     def __init__(self, connection: Connection, topic: str, member: str) -> None:
         self._connection = connection
@@ -38,7 +38,7 @@ class StatusWriter:
         self._timeout_s = connection.timeout_s
         settings = {
             "partitioner": "murmur2_random",
-            "enable.idempotence": False,  # it has fatal errors; one request at a time keeps the order
+            "enable.idempotence": False,  # avoids fatal errors; one request at a time keeps the order
             "max.in.flight": 1,
             "acks": "all",
             "allow.auto.create.topics": False,  # the broker would create it without compaction
@@ -47,12 +47,15 @@ class StatusWriter:
             "reconnect.backoff.max.ms": 1000,
         }
         self._producers = RenewedClient(connection.settings, lambda: connection.producer(settings))
-        self._written: dict[str, Status] = {}  # that are not released yet
-        self._sent_s: dict[str, float] = {}  # of the last `_REPEAT_S`
+        self._written: dict[str, Status] = {}  # the statuses that are not released yet
+        self._sent_s: dict[str, float] = {}  # send times by key, kept for `_REPEAT_S`
         self._is_failing = False
 
     def publish(self, state: StatusState, owned: Mapping[str, Status], ending: Iterable[str] = ()) -> None:
-        """Write the `owned` statuses, and release those that are neither owned nor `ending` any more."""
+        """Write the `owned` statuses, and write UNASSIGNED for keys that this worker no longer owns.
+
+        The keys in `ending` belong to tasks that may still be stopping, and are not released yet.
+        """
         now_s = time.monotonic()
         self._sent_s = {key: sent_s for key, sent_s in self._sent_s.items() if now_s - sent_s < _REPEAT_S}
         for key, status in owned.items():
@@ -74,13 +77,13 @@ class StatusWriter:
         self._producers.get().poll(0)
 
     def send(self, records: Iterable[TopicRecord]) -> None:
-        """Write records whose keys were not written a moment ago. The caller repeats those that do not arrive."""
+        """Send records without waiting, skipping keys that were just sent. The caller must resend lost records."""
         for key, value in records:
             if key not in self._sent_s:
                 self._produce(key, value)
 
     def send_and_wait(self, records: Iterable[TopicRecord]) -> None:
-        """Raises StorageUnavailable."""
+        """Send records and wait for their delivery. Raise StorageUnavailable if any is not delivered."""
         results: list[KafkaError | None] = []
         records, producer = list(records), self._producers.get()
         for key, value in records:
@@ -125,4 +128,5 @@ class StatusWriter:
 
 
 def _without_activity(status: Status) -> Status:
+    """Return the status without its counters and errors, which change all the time."""
     return structs.replace(status, moldau=structs.replace(status.moldau, records=0, skipped=0, errors=[]))

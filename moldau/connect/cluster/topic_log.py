@@ -31,7 +31,10 @@ S = TypeVar("S", bound=_Replayable)
 
 
 def ensure_topic(cluster: Admin, setting: str, name: str, partitions: int, replicas: int) -> int:
-    """Create the topic, or check that it is compacted. Returns its partitions. Raises ConfigError, KafkaException."""
+    """Create a compacted topic, or check that the existing topic is compacted. Return its partition count.
+
+    Raise ConfigError or KafkaException on failure.
+    """
     if not cluster.has_topic(name):
         cluster.create_unless_exists(name, partitions, replicas, COMPACTED)
     else:
@@ -40,7 +43,10 @@ def ensure_topic(cluster: Admin, setting: str, name: str, partitions: int, repli
 
 
 class TopicLog(Generic[S]):
-    """`state` is empty until the topic has been read to its end once. The callbacks run on the reading thread."""
+    """Follows a compacted topic on a background thread, and replays its records into `state`.
+
+    `state` is empty until the topic has been read to its end once. The callbacks run on the reading thread.
+    """
 
     def __init__(
         self,
@@ -75,7 +81,7 @@ class TopicLog(Generic[S]):
             self._asking.release()
 
     def read_to_end(self, timeout_s: float | None = None, *, with_open: bool = False) -> S:
-        """The state with all that is committed now. Raises Unreachable, KafkaError.
+        """Wait until all committed records are replayed, and return the state. May raise Unreachable or KafkaError.
 
         `with_open` also waits for open transactions, and for the markers of those that have just ended.
         """
@@ -90,6 +96,7 @@ class TopicLog(Generic[S]):
         return self.state
 
     def _ends(self, *, with_open: bool) -> dict[PartitionKey, int]:
+        """Fetch the end offsets of the topic, reconnecting once if an existing connection fails."""
         if not self._asking.acquire(timeout=self._connection.timeout_s):
             raise Unreachable(f"the leader of topic {self.name} does not respond")
         try:
@@ -122,7 +129,7 @@ class TopicLog(Generic[S]):
             self._stops.wait(_RETRY_S)
 
     def _failed(self, error: MoldauError) -> None:
-        self._positions = {}  # they may be those of a deleted topic
+        self._positions = {}  # the topic may have been deleted
         self._report(str(error))
         if isinstance(error, KafkaError) and error.code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
             try:
@@ -137,7 +144,7 @@ class TopicLog(Generic[S]):
         self._problem = problem
 
     def _read(self) -> None:
-        """From the beginning, until an error or `close`."""
+        """Replay the topic from its beginning and keep following it, until an error occurs or the log is closed."""
         state = self._new_state()
         with BulkReader(self._connection, max_wait_ms=_FETCH_WAIT_MS) as reader:
             partitions = self._partitions_of(reader)
@@ -153,6 +160,7 @@ class TopicLog(Generic[S]):
                 self._report(reader.problem)
 
     def _publish(self, state: S, positions: Mapping[PartitionKey, int]) -> None:
+        """Make the state and positions visible to other threads, and notify them of any change."""
         if state is not self.state or positions != self._positions:
             with self._moved:
                 self.state, self._positions = state, positions

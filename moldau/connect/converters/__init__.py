@@ -1,10 +1,6 @@
-"""Converters turn keys and values into bytes and back. They have Kafka Connect's names, with or without the package.
+"""Creates converters, which turn keys and values into bytes and back.
 
-A converter's settings take the prefix `key.converter.` or `value.converter.`. An unknown setting is an error, but the
-converters without schemas accept `schemas.enable=false`.
-
-Implementation:
-A converter's module is imported on first use.
+Converters have Kafka Connect's class names, with or without the package. A converter's module is imported on first use.
 """
 
 from __future__ import annotations
@@ -19,7 +15,7 @@ from moldau.core.base.extras import install_command
 __all__ = ["ConversionFailed", "Converted", "Converter", "create_converter"]
 
 _KAFKA = "org.apache.kafka.connect"
-# The full name -> the module that has a class with its last part.
+# Maps a converter's full name to the module that defines its class.
 _MODULES = {
     f"{_KAFKA}.json.JsonConverter": "json_converter",
     f"{_KAFKA}.storage.StringConverter": "plain",
@@ -64,7 +60,8 @@ def create_converter(name: str, settings: Mapping[str, str], *, is_key: bool = F
     for full, module in _MODULES.items():
         if name in (full, short := full.rpartition(".")[2]):
             if module in ("plain", "binary_data") and settings.get("schemas.enable", "").strip().lower() == "false":
-                # Often left over from JsonConverter, and it describes what these converters do.
+                # This setting is often left over from JsonConverter. It is harmless, because these converters write no
+                # schemas.
                 settings = {key: value for key, value in settings.items() if key != "schemas.enable"}
             try:
                 converter: Converter = getattr(importlib.import_module(f"{__name__}.{module}"), short)(settings)

@@ -1,4 +1,4 @@
-"""What a converter does, and how it reports a bad record."""
+"""Defines the interface of converters and the errors that they raise."""
 
 from __future__ import annotations
 
@@ -16,11 +16,14 @@ class ConversionFailed(ValueError):
 
 
 class UnsupportedSchema(ConfigError):
-    """No record with this schema can be converted. It is not their fault, so errors.tolerance does not apply."""
+    """No record with this schema can be converted.
+
+    The records themselves are not at fault, so `errors.tolerance` does not apply.
+    """
 
 
 class FormatLimit(Flag):
-    """Values of a valid schema that a format cannot hold."""
+    """The kinds of values that are valid in a schema but that a format cannot represent."""
 
     NONE = 0
     NULLS_IN_COLLECTIONS = auto()  # a null list or map, or a null in one
@@ -50,11 +53,11 @@ class Converter(Protocol):
     fixed_schemas: bool = False  # whether the schemas of a topic's records must be compatible with each other
     keeps_types: bool = True  # whether a reader gets the schema that was written, so that no header needs to carry it
     limits: FormatLimit = FormatLimit.NONE
-    follows_migrations: bool = False  # set by the worker: the schemas are a database's, which has changed them already
+    follows_migrations: bool = False  # set by the worker: schemas come from an already migrated database
     reads_headers: bool = False  # whether contents must go through `with_schema_id` before they are decoded
     reads_by_topic: bool = False  # whether the same content may mean different values in different topics
-    writes_log_records: bool = False  # set by the worker: parsers wrote the values, whatever fields they have now
-    omitted_log_fields: int = 0  # the values that a named schema had no field for; the worker resets it
+    writes_log_records: bool = False  # set by the worker: the values come from a log parser
+    omitted_log_fields: int = 0  # counts values that the configured schema has no field for; the worker resets it
 
     def open(self, client_settings: Mapping[str, str]) -> None:
         """Prepare the converter, before a task uses it.
@@ -147,11 +150,11 @@ class Converter(Protocol):
         """
         if contents.count(None) == len(contents):
             return contents, repeat(None)
-        found = [self.decode(content) for content in contents]
-        return [value for value, _ in found], [schema for _, schema in found]
+        decoded = [self.decode(content) for content in contents]
+        return [value for value, _ in decoded], [schema for _, schema in decoded]
 
     def decode_rows(self, contents: Sequence[bytes | None]) -> Rows | None:
-        """Return many values as rows if they are objects with the same fields and that is faster, or else None.
+        """Decode objects that all have the same fields as rows, or return None if this fast path does not apply.
 
         For internal use.
 

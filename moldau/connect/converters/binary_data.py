@@ -1,8 +1,4 @@
-"""Debezium's `BinaryDataConverter` passes on bytes, such as outbox payloads that the application has serialized.
-
-Its former name is `ByteBufferConverter`. Other values go to the converter that `delegate.converter.type` names, whose
-settings take that name as their prefix.
-"""
+"""Implements Debezium's `BinaryDataConverter`, which passes on bytes such as serialized outbox payloads."""
 
 from __future__ import annotations
 
@@ -61,4 +57,4 @@ class BinaryDataConverter(ByteArrayConverter):
 
 
 class ByteBufferConverter(BinaryDataConverter):
-    """Its name before Debezium 2."""
+    """The name of `BinaryDataConverter` before Debezium 2."""

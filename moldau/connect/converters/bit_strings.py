@@ -1,6 +1,7 @@
-"""Bit strings of varying length. Debezium's `Bits` is a number, which loses their leading zeros.
+"""Preserves the lengths of bit strings, because Debezium's `Bits` type loses leading zeros.
 
-The header `moldau.bits` is a JSON list with the place and the length of each: `[[["value", "after", "mask"], 5]]`.
+The header `moldau.bits` is a JSON list with the path and length of each bit string: `[[["value", "after", "mask"],
+5]]`.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ has_bits = SchemaCache(_has_bits).get
 
 
 def bit_lengths(value: Any, path: Path = ()) -> Iterator[tuple[Path, int]]:
-    """Yield the place and the length of each `BitString` in a value."""
+    """Yield the path and the length of each `BitString` in a value."""
     if type(value) is BitString:
         yield path, value.length
     elif isinstance(value, Mapping | list):
@@ -59,7 +60,7 @@ def bit_lengths(value: Any, path: Path = ()) -> Iterator[tuple[Path, int]]:
 
 
 def bits_headers(record: SourceRecord) -> tuple[tuple[str, bytes], ...]:
-    """Return the header for a record that is not encoded yet, or none if it has no `BitString`."""
+    """Return the header with the lengths of an unencoded record's bit strings, or () if it has none."""
     parts = (("key", record.key, record.key_schema), ("value", record.value, record.value_schema))
     lengths = [
         entry

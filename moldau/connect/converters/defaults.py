@@ -12,22 +12,27 @@ Filler = Callable[[Any], Any]
 
 
 def default_filler(schema: Schema, *, optionals: bool) -> Filler | None:
-    """A function that fills in defaults, or None if there are none to use.
+    """Return a function that replaces nulls by the schema's defaults, or None if no default applies.
 
-    `optionals`: whether a null is also replaced where the schema allows it.
+    With `optionals`, nulls in optional fields are replaced too.
     """
     return _filler(schema, optionals, {})
 
 
 def _filler(schema: Schema, optionals: bool, structs: dict[int, Filler | None]) -> Filler | None:
-    """`structs` is by the id of their fields: following each use of a shared type could take exponential time."""
+    """Recursively build the function that fills in a schema's defaults, or return None if none applies.
+
+    `structs` caches the results by the id of a struct's fields. Without it, shared types could take exponential time.
+    """
     default = schema.default if optionals or not schema.optional else None
     inner: Filler | None = None
     if schema.items is not None and (item := _filler(schema.items, optionals, structs)):
         inner = partial(_filled_items, fill=item)
     elif schema.fields:
         if id(schema.fields) not in structs:
-            fields = {name: fill for name, each in schema.fields.items() if (fill := _filler(each, optionals, structs))}
+            fields = {
+                name: fill for name, field in schema.fields.items() if (fill := _filler(field, optionals, structs))
+            }
             structs[id(schema.fields)] = partial(_filled_fields, fields=fields) if fields else None
         inner = structs[id(schema.fields)]
     if default is None and inner is None:
@@ -38,10 +43,10 @@ def _filler(schema: Schema, optionals: bool, structs: dict[int, Filler | None]) 
 def _filled_fields(value: Any, fields: dict[str, Filler]) -> Any:
     if not isinstance(value, dict):
         return value
-    return value | {name: each for name, fill in fields.items() if (each := fill(value.get(name))) is not None}
+    return value | {name: filled for name, fill in fields.items() if (filled := fill(value.get(name))) is not None}
 
 
 def _filled_items(value: Any, fill: Filler) -> Any:
     if isinstance(value, dict):
-        return {key: fill(each) for key, each in value.items()}
+        return {key: fill(item) for key, item in value.items()}
     return list(map(fill, value)) if isinstance(value, list | tuple) else value

@@ -1,7 +1,7 @@
-"""The header `moldau.values`: values of a row that a format cannot hold, such as a null list in Protobuf.
+"""Finds and replaces values that a format cannot hold, such as a null list in Protobuf.
 
-The record gets the nearest value that its format has. The header is a JSON list with the place of each such value, and
-the value as JsonConverter writes it: `[[["value", "after", "tags"], ["a", null]]]`.
+The record gets the nearest value that its format has, and the header `moldau.values` keeps the original. The header is
+a JSON list of paths and values, written as JsonConverter writes them: `[[["value", "after", "tags"], ["a", null]]]`.
 """
 
 from __future__ import annotations
@@ -33,7 +33,10 @@ def _is_nullable_float(schema: Schema) -> bool:
 
 
 def nearest(value: Any, schema: Schema, limits: FormatLimit) -> Any:
-    """Return what the format can hold of a value at such a place. That is the same object if it can hold all."""
+    """Return the closest value that a format with these limits can hold.
+
+    If the format can hold `value` exactly, the same object is returned.
+    """
     if schema.items is None:
         return None if type(value) is float and not math.isfinite(value) else value
     drops_nulls = FormatLimit.NULLS_IN_COLLECTIONS in limits
@@ -52,11 +55,10 @@ def nearest(value: Any, schema: Schema, limits: FormatLimit) -> Any:
 
 
 def with_replaced(data: Any, path: Sequence[str | int], replace: Callable[[Any], Any]) -> Any:
-    """Return `data` with `replace` applied at a path, without changing it. A null on the way ends the search.
+    """Return `data` with `replace` applied to the value at `path`, copying the containers that change.
 
-    Raises:
-        LookupError: There is no such place.
-        TypeError: The same.
+    If a container on the path is null, `data` is returned as it is. Raise LookupError or TypeError if the path does not
+    exist.
     """
     if not path:
         return replace(data)

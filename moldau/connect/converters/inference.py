@@ -35,7 +35,7 @@ CLASSES_OF_TYPE: dict[str, tuple[type, ...]] = {
 def infer_schema(value: Any) -> Schema:
     """Infer a value's schema. Everything is optional, because the next record may lack it."""
     if isinstance(value, dict):
-        return Schema("struct", optional=True, fields={name: infer_schema(each) for name, each in value.items()})
+        return Schema("struct", optional=True, fields={name: infer_schema(field) for name, field in value.items()})
     if isinstance(value, list | tuple):
         return Schema("array", optional=True, items=_common_schema(value))
     if isinstance(value, Decimal):
@@ -51,7 +51,7 @@ def infer_schema(value: Any) -> Schema:
 
 
 def _common_schema(values: Iterable[Any]) -> Schema:
-    """The schema that holds all items of an array, or else that of the first."""
+    """Infer a schema that fits all items of an array, falling back to the schema of the first item."""
     items = [item for item in values if item is not None]
     classes = set(map(type, items))
     if classes == {dict}:
@@ -59,7 +59,9 @@ def _common_schema(values: Iterable[Any]) -> Schema:
         for item in items:
             for name, value in item.items():
                 columns.setdefault(name, []).append(value)
-        return Schema("struct", optional=True, fields={name: _common_schema(own) for name, own in columns.items()})
+        return Schema(
+            "struct", optional=True, fields={name: _common_schema(column) for name, column in columns.items()}
+        )
     if classes and classes <= {list, tuple}:
         return infer_schema([inner for item in items for inner in item])
     if classes == {Decimal}:

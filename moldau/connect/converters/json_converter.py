@@ -1,4 +1,4 @@
-"""JsonConverter. With schemas a record is `{"schema": {...}, "payload": ...}`; without them, the payload alone."""
+"""Implements JsonConverter, which writes `{"schema": {...}, "payload": ...}` or just the payload."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class _Envelope(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class JsonConverter(Converter):
-    """JSON, with its schema in each record or without."""
+    """Converts values to and from JSON, with or without a schema in each record."""
 
     schemas = Setting("schemas.enable", bool, True, doc="Whether each record includes its schema.")
     cache = Setting("schemas.cache.size", int, _SCHEMA_CACHE_SIZE, least=1, doc="How many schemas are cached.")
@@ -81,14 +81,14 @@ class JsonConverter(Converter):
         return b'{"schema":%b,"payload":%b}' % (self._schema_of(value, schema), payload)
 
     def payload(self, value: Any, schema: Schema) -> bytes:
-        """The JSON of a value, or of one of its fields, for a source that assembles records by itself."""
+        """Return the JSON of a value or of a single field, for a source that assembles records itself."""
         if (schema.items or schema).name == BITS and value is not schema.default and any(bit_lengths(value)):
             raise ConversionFailed("the length of a bit string needs a header")
         fill = self._filler(schema)
         return to_json(value if fill is None else fill(value), self._numeric, schema, self._with_schemas)
 
     def frame(self, schema: Schema) -> tuple[bytes, bytes]:
-        """What `encode` writes before and after the payload."""
+        """Return the bytes that `encode` writes before and after the payload."""
         return (b'{"schema":%b,"payload":' % self._schema_of(None, schema), b"}") if self._with_schemas else (b"", b"")
 
     def encode_all(self, values: Sequence[Any]) -> Sequence[bytes | None]:
@@ -102,6 +102,7 @@ class JsonConverter(Converter):
         return super().encode_all(values)
 
     def _filler(self, schema: Schema) -> Filler | None:
+        """Return the cached function that fills in the schema's defaults, or None if no default applies."""
         known = self._fillers.get(id(schema))
         if known is None:
             if len(self._fillers) >= self._known_max:
@@ -110,6 +111,10 @@ class JsonConverter(Converter):
         return known[1]
 
     def _schema_of(self, value: Any, schema: Schema | None) -> bytes:
+        """Return the JSON of the value's schema, which is inferred if it is None.
+
+        The result is cached where possible.
+        """
         key: Any
         if schema is not None:
             key = id(schema)  # the cache holds the object, so its id is not reused
@@ -157,7 +162,11 @@ class JsonConverter(Converter):
         return (_EXACT_DECODER if self.exact_numbers else _DECODER).decode(content)
 
     def _uses_exact_decoder(self, contents: Sequence[bytes | None]) -> bool:
-        """The exact decoder is always right, so a sample may choose it for speed."""
+        """Return whether to read this batch with the decoder that keeps all digits of numbers.
+
+        That decoder is always correct. It is also chosen if a sample has few fractions, which saves scanning the whole
+        batch.
+        """
         if not self.exact_numbers:
             return False
         sample = b" ".join(filter(None, contents[::_SAMPLE_STEP]))
@@ -176,6 +185,7 @@ class JsonConverter(Converter):
         return None if self._with_schemas else self._rows.read(contents, self._uses_exact_decoder(contents))
 
     def _new_reader(self, written: bytes) -> tuple[Schema | None, Callable[[msgspec.Raw], Any]]:
+        """Parse the JSON of a schema, and return the schema with a function that decodes its payloads."""
         content = msgspec.json.decode(written)
         if content is None:
             return None, self._decode_plain
@@ -195,13 +205,14 @@ class _RowDecoders(NamedTuple):
 
 
 class _RowReader:
-    """Reads JSON objects that have the fields of the first one, without a dict for each."""
+    """Decodes a batch of JSON objects that have the same fields into tuples, without building a dict for each."""
 
     def __init__(self) -> None:
         self._decoders: dict[tuple[str, ...], _RowDecoders] = {}  # by the names of the fields
         self._passes = 0  # batches left to skip after the fields differed
 
     def read(self, contents: Sequence[bytes | None], exact: bool) -> Rows | None:
+        """Return the batch as rows, or None if that fails. After a failure, the next batches are not tried."""
         if self._passes:
             self._passes -= 1
             return None
@@ -221,7 +232,10 @@ class _RowReader:
             return None
 
     def _learn(self, fields: tuple[str, ...], first: Any) -> _RowDecoders:
-        """Raises ValueError, also for names that msgspec does not take."""
+        """Build and cache decoders for objects with these fields, taking the types from the object `first`.
+
+        Raise ValueError if there are no fields, the cache is full, or msgspec rejects a field name.
+        """
         if not fields or len(self._decoders) >= _SHAPES_MAX:
             raise ValueError("no fields, or too many kinds of them")
         types = {field: type(value) for field, value in first.items() if type(value) in _CHECKED_TYPES}

@@ -1,4 +1,4 @@
-"""Schemas as JsonConverter writes them into each record."""
+"""Converts schemas to and from the JSON that JsonConverter writes into each record."""
 
 from __future__ import annotations
 
@@ -15,32 +15,32 @@ _TYPE_NAMES = frozenset(get_args(SchemaType))
 
 
 def schema_to_json(schema: Schema, numeric: bool) -> dict[str, Any]:
-    """`numeric`: whether a decimal default is a JSON number."""
+    """Return a schema in JsonConverter's form. `numeric` writes the default of a decimal as a JSON number."""
     plain = to_primitive(schema)
-    found: dict[str, Any] = {"type": plain.type, "optional": plain.optional}
+    content: dict[str, Any] = {"type": plain.type, "optional": plain.optional}
     described = {"name": plain.name, "version": plain.version, "doc": plain.doc, "parameters": dict(plain.parameters)}
-    found |= {name: value for name, value in described.items() if value or value == 0}
+    content |= {name: value for name, value in described.items() if value or value == 0}
     if schema.default is not None:
-        found["default"] = to_payload(schema.default, numeric, schema)
+        content["default"] = to_payload(schema.default, numeric, schema)
     if schema.type == "struct":
-        found["fields"] = [{**schema_to_json(each, numeric), "field": name} for name, each in schema.fields.items()]
+        content["fields"] = [{**schema_to_json(field, numeric), "field": name} for name, field in schema.fields.items()]
     if schema.type == "array":
-        found["items"] = schema_to_json(schema.items or Schema("string", optional=True), numeric)
+        content["items"] = schema_to_json(schema.items or Schema("string", optional=True), numeric)
     if schema.type == "map":
-        found["keys"] = schema_to_json(schema.keys or Schema("string"), numeric)
-        found["values"] = schema_to_json(schema.items or Schema("string", optional=True), numeric)
-    return found
+        content["keys"] = schema_to_json(schema.keys or Schema("string"), numeric)
+        content["values"] = schema_to_json(schema.items or Schema("string", optional=True), numeric)
+    return content
 
 
 def schema_from_json(content: Any) -> Schema:
-    """Raises ConversionFailed."""
+    """Parse a schema in JsonConverter's form. Raise ConversionFailed if it is invalid."""
     try:
         inner = content.get("items") or content.get("values")
         plain = Schema(
             content["type"],
             bool(content.get("optional", False)),
             content.get("name"),
-            {each["field"]: schema_from_json(each) for each in content.get("fields") or ()},
+            {field["field"]: schema_from_json(field) for field in content.get("fields") or ()},
             None if inner is None else schema_from_json(inner),
             None if content.get("keys") is None else schema_from_json(content["keys"]),
             parameters=dict(content.get("parameters") or {}),
@@ -56,7 +56,10 @@ def schema_from_json(content: Any) -> Schema:
 
 
 def with_json_default(schema: Schema, default: Any) -> Schema:
-    """A default that Python cannot hold, such as the year 0, is left out: the records themselves may be good."""
+    """Return the schema with a default that is given in its JSON form.
+
+    A default that Python cannot hold, such as the year 0, is left out, because the records may still be valid.
+    """
     try:
         return schema if default is None else structs.replace(schema, default=from_payload(schema)(default))
     except ConversionFailed:

@@ -1,4 +1,4 @@
-"""Values are written as the same JSON as in Kafka Connect. Logical types have these forms:
+"""Converts values to and from the JSON payloads that Kafka Connect writes. Logical types have these forms:
 
     decimal    base64 of the unscaled number, or a JSON number with decimal.format=NUMERIC
     timestamp  milliseconds since 1970      date  days since 1970      time  milliseconds since midnight
@@ -39,7 +39,10 @@ PLAIN = frozenset({str, int, float, bool, type(None), msgspec.Raw})
 
 
 def to_json(value: Any, numeric: bool, schema: Schema | None = None, with_schema: bool = False) -> bytes:
-    """`with_schema`: whether the reader gets the schema, or else the inferred one. Raises ConversionFailed."""
+    """Encode a value as a JSON payload, or raise ConversionFailed.
+
+    `with_schema` means that the record will also carry a schema: either `schema` or an inferred one.
+    """
     kind = type(value)
     try:
         is_object = kind is dict and (schema is None or schema.keys is None)
@@ -56,11 +59,11 @@ def to_json(value: Any, numeric: bool, schema: Schema | None = None, with_schema
 
 
 def _has_non_finite(values: Iterable[Any]) -> bool:
-    return not all(math.isfinite(each) for each in values if type(each) is float)
+    return not all(math.isfinite(value) for value in values if type(value) is float)
 
 
 def to_payload(value: Any, numeric: bool, schema: Schema | None, with_schema: bool = True) -> Any:
-    """`value` with logical types in their JSON forms. Raises ValueError."""
+    """Return `value` with its logical types in their JSON forms. Raise ValueError if there is no such form."""
     if isinstance(value, float):
         return value if math.isfinite(value) else non_finite_text(value)
     if type(value) in PLAIN:
@@ -69,11 +72,11 @@ def to_payload(value: Any, numeric: bool, schema: Schema | None, with_schema: bo
         fields, items = ({}, None) if schema is None else (schema.fields, schema.items)
         if with_schema and schema is not None and schema.keys is not None and schema.keys.type != "string":
             return [
-                [to_payload(key, numeric, schema.keys), to_payload(each, numeric, items)] for key, each in value.items()
+                [to_payload(key, numeric, schema.keys), to_payload(item, numeric, items)] for key, item in value.items()
             ]
-        return {name: to_payload(each, numeric, fields.get(name, items), with_schema) for name, each in value.items()}
+        return {name: to_payload(item, numeric, fields.get(name, items), with_schema) for name, item in value.items()}
     if isinstance(value, list | tuple):
-        return [to_payload(each, numeric, None if schema is None else schema.items, with_schema) for each in value]
+        return [to_payload(item, numeric, None if schema is None else schema.items, with_schema) for item in value]
     if isinstance(value, bytes):
         return bytes(value)  # msgspec takes no subclass
     is_number = numeric and not with_schema and isinstance(value, Decimal) and value.is_finite()
@@ -98,7 +101,7 @@ def to_payload(value: Any, numeric: bool, schema: Schema | None, with_schema: bo
 
 
 def payload_reader(schema: Schema) -> Callable[[msgspec.Raw], Any]:
-    """A decoder for the payloads of a schema."""
+    """Return a function that decodes the JSON payloads of a schema."""
     if not _has_decimals(schema):
         convert = from_payload(schema)
         return lambda payload: convert(_DECODER.decode(payload))
@@ -109,11 +112,11 @@ def payload_reader(schema: Schema) -> Callable[[msgspec.Raw], Any]:
 
 def _has_decimals(schema: Schema) -> bool:
     inner = (*schema.fields.values(), schema.items)
-    return schema.type == "decimal" or any(each is not None and _has_decimals(each) for each in inner)
+    return schema.type == "decimal" or any(part is not None and _has_decimals(part) for part in inner)
 
 
 def from_payload(schema: Schema, readers: Readers | None = None) -> Callable[[Any], Any]:
-    """A function that converts a decoded JSON payload to the schema's value."""
+    """Return a function that converts a decoded JSON payload to a value of the schema."""
     readers = readers or _READERS
     convert = readers.get(schema.type)
     if needs_text(schema):
@@ -122,17 +125,19 @@ def from_payload(schema: Schema, readers: Readers | None = None) -> Callable[[An
         return _optional(lambda value: _decimal(value, schema.scale or 0))
     if schema.type == "array" and schema.items is not None:
         item = from_payload(schema.items, readers)
-        return _optional(lambda value: [item(each) for each in value])
+        return _optional(lambda value: [item(element) for element in value])
     if schema.type == "struct":
         special = {
-            name: from_payload(each, readers) for name, each in schema.fields.items() if _needs_reader(each, readers)
+            name: from_payload(field, readers) for name, field in schema.fields.items() if _needs_reader(field, readers)
         }
         if special:
             return _optional(lambda value: _struct(value, special))
     if schema.type == "map" and schema.items is not None:
         items = from_payload(schema.items, readers)
         return _optional(
-            lambda value: {name: items(each) for name, each in (value.items() if isinstance(value, dict) else value)}
+            lambda value: {
+                name: items(element) for name, element in (value.items() if isinstance(value, dict) else value)
+            }
         )
     return (lambda value: value) if convert is None else _optional(convert)
 
@@ -142,6 +147,7 @@ def _needs_reader(schema: Schema, readers: Readers) -> bool:
 
 
 def _struct(value: dict[str, Any], special: Mapping[str, Callable[[Any], Any]]) -> dict[str, Any]:
+    """Convert the `special` fields of a struct in place, and return the struct."""
     for name, convert in special.items():
         if name in value:
             value[name] = convert(value[name])
@@ -149,6 +155,8 @@ def _struct(value: dict[str, Any], special: Mapping[str, Callable[[Any], Any]]) 
 
 
 def _optional(convert: Callable[[Any], Any]) -> Callable[[Any], Any]:
+    """Wrap `convert` so that it passes None through and raises ConversionFailed for a bad value."""
+
     def read(value: Any) -> Any:
         try:
             return None if value is None else convert(value)
@@ -165,7 +173,7 @@ def _decimal(value: Any, scale: int) -> Decimal:
 
 
 def _time_of_text(text: str) -> time | str:
-    """Text that Python's times cannot hold stays text, which a database may still read."""
+    """Parse an ISO time. If Python cannot hold it, return the text, which a database may still accept."""
     try:
         return text if text.startswith("24") or _NANOSECONDS.search(text) else time.fromisoformat(text)
     except ValueError:
@@ -173,6 +181,7 @@ def _time_of_text(text: str) -> time | str:
 
 
 def _timestamp_of_text(text: str) -> datetime | str:
+    """Parse an ISO timestamp. Return the text if it is invalid, lacks a time zone or has nanoseconds."""
     try:
         at = datetime.fromisoformat(text)
     except ValueError:
@@ -181,8 +190,8 @@ def _timestamp_of_text(text: str) -> datetime | str:
 
 
 def _float(value: Any) -> Any:
-    if isinstance(value, list):  # a PostgreSQL array with several dimensions has the schema of one
-        return [_float(each) for each in value]
+    if isinstance(value, list):  # a multidimensional PostgreSQL array has a one-dimensional schema
+        return [_float(item) for item in value]
     if isinstance(value, str):
         return NON_FINITE.get(value, value)
     return float(value) if isinstance(value, Decimal) else value

@@ -1,7 +1,8 @@
 """Kafka Connect's logical types: their names, the primitive types that carry them, and the binary form of decimals.
 
-Kafka Connect has no type for a decimal without a fixed scale, or for times with microseconds. Where a format has none
-either, they are strings with a name of Moldau's: other readers get exact text, and our converters restore the type.
+Kafka Connect has no type for a decimal without a fixed scale, or for times with microseconds. If the format has no such
+type either, these values are written as strings with a Moldau-specific schema name. Other readers get exact text, and
+Moldau's converters restore the type.
 """
 
 from __future__ import annotations
@@ -42,17 +43,17 @@ _TEXT: dict[SchemaType, str] = {
     "time": "moldau.connect.MicroTime",
     "timestamp": "moldau.connect.MicroTimestamp",
 }
-_BY_KAFKA_NAME = {each.name: kind for kind, each in _KAFKA.items()}
+_BY_KAFKA_NAME = {logical.name: kind for kind, logical in _KAFKA.items()}
 _BY_TEXT_NAME = {name: kind for kind, name in _TEXT.items()}
 
 
 def needs_text(schema: Schema) -> bool:
-    """Whether Kafka Connect's logical type cannot hold the values of this schema."""
+    """Return whether the schema's values must be written as text, because no Kafka Connect type holds them."""
     return schema.scale is None if schema.type == "decimal" else schema.micros and schema.type in _TEXT
 
 
 def to_primitive(schema: Schema) -> Schema:
-    """A logical type as Kafka Connect describes it: a primitive type with a name. Other schemas are unchanged."""
+    """Return a logical type in Kafka Connect's form, a named primitive type. Other schemas are unchanged."""
     if needs_text(schema):
         return structs.replace(schema, type="string", name=_TEXT[schema.type])
     if schema.type not in _KAFKA:
@@ -63,7 +64,7 @@ def to_primitive(schema: Schema) -> Schema:
 
 
 def from_primitive(schema: Schema) -> Schema:
-    """The inverse of `to_primitive`. Raises ValueError."""
+    """Return the logical type that a named primitive type stands for. Raise ValueError if its scale is invalid."""
     if kind := _BY_TEXT_NAME.get(schema.name or ""):
         is_decimal = kind == "decimal"
         return structs.replace(schema, type=kind, name=None, scale=None if is_decimal else 0, micros=not is_decimal)
@@ -75,7 +76,7 @@ def from_primitive(schema: Schema) -> Schema:
 
 
 def with_metadata(schema: Schema, name: Any, doc: Any, version: Any, parameters: Any) -> Schema:
-    """Add what a registered schema says about its Connect type. Values of a wrong type are ignored."""
+    """Return the schema with the Connect metadata from a registered schema. Values of a wrong type are ignored."""
     described = structs.replace(
         schema,
         name=name if isinstance(name, str) else schema.name,
@@ -87,7 +88,7 @@ def with_metadata(schema: Schema, name: Any, doc: Any, version: Any, parameters:
 
 
 def to_text(value: Any) -> Any:
-    """The text of a decimal, time or timestamp. Other values, such as PostgreSQL's "infinity", are unchanged."""
+    """Return a decimal, time or timestamp as text. Other values, such as PostgreSQL's "infinity", are unchanged."""
     if isinstance(value, Decimal):
         return format(value, "f") if abs(value.adjusted()) < _DIGITS_MAX else str(value)
     if isinstance(value, datetime):
@@ -98,15 +99,15 @@ def to_text(value: Any) -> Any:
 
 
 def shortest_float(value: float) -> float:
-    """A 32-bit float with the digits that it was written with: 0.1, not 0.10000000149011612."""
+    """Return the shortest decimal form of a 32-bit float: 0.1, not 0.10000000149011612."""
     if not math.isfinite(value):
         return value
-    found: float = _FLOAT.to_json(_FLOAT.encode(value))
-    return found
+    shortest: float = _FLOAT.to_json(_FLOAT.encode(value))
+    return shortest
 
 
 def mysql_float(value: float) -> float:
-    """The same 32-bit float with the six digits that MySQL prints, or more if needed: 0.1 for 0.10000000149."""
+    """Round a 32-bit float to the six digits that MySQL prints, or to more if six would change its value."""
     stored = _FLOAT32.pack(value)
     for digits in (6, 7, 8):
         short = float(f"{value:.{digits}g}")
@@ -116,13 +117,13 @@ def mysql_float(value: float) -> float:
 
 
 def clock_text(micros: int) -> str:
-    """A time as [-]HH:MM:SS.ffffff. Like MySQL's TIME, it may be negative or longer than a day."""
+    """Format a time as [-]HH:MM:SS.ffffff. Like MySQL's TIME, it may be negative or longer than a day."""
     seconds, fraction = divmod(abs(micros), 1_000_000)
     return f"{'-' * (micros < 0)}{seconds // 3600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}.{fraction:06}"
 
 
 def scale_of(value: Decimal) -> int:
-    """The number of digits after the point. Raises ValueError."""
+    """Return the number of digits after the point. Raise ValueError if the value is not finite."""
     exponent = value.as_tuple().exponent
     if not isinstance(exponent, int):
         raise ValueError(f"{value} is not a finite number")
@@ -130,7 +131,7 @@ def scale_of(value: Decimal) -> int:
 
 
 def unscaled(value: Decimal, scale: int) -> bytes:
-    """Kafka Connect's binary form of a decimal. Raises ValueError."""
+    """Encode a decimal in Kafka Connect's binary form. Raise ValueError if it is out of range or would be rounded."""
     if not value.is_finite() or value.adjusted() + scale > _DIGITS_MAX:
         raise ValueError(f"{value} is out of range for a decimal")
     shifted = value.scaleb(scale, _EXACT)
@@ -141,5 +142,5 @@ def unscaled(value: Decimal, scale: int) -> bytes:
 
 
 def scaled(content: bytes, scale: int) -> Decimal:
-    """The decimal for Kafka Connect's binary form."""
+    """Decode a decimal from Kafka Connect's binary form."""
     return Decimal(int.from_bytes(content, "big", signed=True)).scaleb(-scale, _EXACT)

@@ -1,9 +1,6 @@
-"""These converters write records without a schema.
+"""Holds the converters that write no schema: for text, bytes, booleans, numbers and MessagePack.
 
-- `StringConverter` writes text, and `ByteArrayConverter` passes bytes on.
-- `BooleanConverter`, `ShortConverter`, `IntegerConverter`, `LongConverter`, `FloatConverter` and `DoubleConverter`
-  write the bytes of Kafka's serializers.
-- `MessagePackConverter` writes MessagePack, with decimals, dates and times of day as text.
+Booleans and numbers get the same bytes as with Kafka's serializers.
 """
 
 from __future__ import annotations
@@ -42,7 +39,7 @@ class ByteArrayConverter(Converter):
 
 
 class StringConverter(Converter):
-    """Text. Values other than str and bytes are written as JSON."""
+    """Converts text. Values other than str and bytes are written as JSON."""
 
     encoding = Setting("converter.encoding", str, "UTF-8", doc="The encoding of the text.")
     keeps_types = False
@@ -82,7 +79,7 @@ class StringConverter(Converter):
 
 
 class _FormatConverter(Converter):
-    """One of the serialization package's formats."""
+    """A converter that delegates to a format of the serialization package."""
 
     format: DataFormat
     schema: Schema | None = None
@@ -133,7 +130,7 @@ class FloatConverter(_FormatConverter):
 
 
 class MessagePackConverter(_FormatConverter):
-    """MessagePack has timestamps. Decimals, dates and times of day are written as text."""
+    """Converts values to and from MessagePack. Decimals, dates and times of day are written as text."""
 
     format = FORMATS["msgpack"]
     keeps_types = False

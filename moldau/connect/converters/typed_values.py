@@ -1,4 +1,4 @@
-"""Gives a value that was read without its schema the types of that schema.
+"""Restores the types of a value that was read without a schema, using the schema from a header.
 
 The value is checked too: a program between two topics may have changed it and kept the header with its old types.
 """
@@ -27,7 +27,7 @@ _CLASSES = {name: classes[0] for name, classes in CLASSES_OF_TYPE.items()}
 def typed_reader(schema: Schema, *, logical_text: bool = False) -> Reader:
     """Return a function that converts a value, without changing its argument.
 
-    The function raises ValueError, TypeError, LookupError or ArithmeticError if the schema is not the value's.
+    The function raises ValueError, TypeError, LookupError or ArithmeticError if the value does not match the schema.
 
     Args:
         schema: The schema that the value was written with.
@@ -38,10 +38,12 @@ def typed_reader(schema: Schema, *, logical_text: bool = False) -> Reader:
 
 
 def _ready_classes(schema: Schema) -> tuple[type, ...]:
+    """Return the classes of values that need no conversion for this schema."""
     return _CLASSES.get(schema.type, _NULL), _NULL
 
 
 def _conversion(schema: Schema, logical_text: bool) -> Reader:
+    """Return the function that converts a value which does not have the schema's type yet."""
     match schema.type:
         case "struct":
             fields = [(name, _ready_classes(f), _conversion(f, logical_text)) for name, f in schema.fields.items()]

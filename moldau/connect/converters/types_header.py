@@ -1,11 +1,11 @@
-"""The header `moldau.types`: the schemas of a key and a value, for formats that lose some or all of them.
+"""Encodes and decodes the header `moldau.types`, which carries a record's schemas for formats that lose them.
 
     {"key": {"type": "struct", "name": "db.public.t.Key", "fields": {"id": "int32"}},
      "value": {"envelope": "db.public.t", "source": "postgresql", "row": {"id": "int32", "day": "Date?"}}}
 
-A type is a name, with `?` if it is optional, or an object with that name as `type` and the attributes that differ.
-Names are Connect's types and those of `_NAMED`. An envelope has a form of its own, because each record repeats it.
-Records keep these names for ever: never change or remove one.
+A type is written as a name, followed by `?` if it is optional. If it needs more attributes, it is an object with the
+name under `type`. `_NAMED` lists all names. Debezium's envelope has a special short form, because each record repeats
+it. Stored records keep these names forever, so never change or remove one.
 """
 
 from __future__ import annotations
@@ -28,11 +28,11 @@ CAPTURE_HEADER = "__debezium.context.connectorName"  # shows that a record witho
 
 _ATTRIBUTES = ("name", "version", "scale", "micros", "parameters")
 _LABELS = "allowed"  # the parameter with all labels of an enum, which can be far longer than a row
-_SET = "io.debezium.data.EnumSet"  # it has at most 64, and their order is that of a stored value
+_SET = "io.debezium.data.EnumSet"  # keeps its labels: at most 64, and their order defines stored values
 
 
 class RecordTypes(NamedTuple):
-    """The schemas in a header. None: it says nothing about that part."""
+    """The key and value schemas in a header. A schema is None if the header does not have it."""
 
     key: Schema | None
     value: Schema | None
@@ -44,7 +44,7 @@ def pack_types(types: RecordTypes) -> bytes:
 
 
 def unpack_types(header: bytes) -> RecordTypes:
-    """Return the schemas in a header's value. Raises ConversionFailed."""
+    """Return the schemas in a header's value. Raise ConversionFailed if it cannot be read."""
     try:
         parts = msgspec.json.decode(header, type=dict[str, Any])
         return RecordTypes(*(_unpacked(parts[side]) if side in parts else None for side in RecordTypes._fields))
@@ -56,30 +56,32 @@ def unpack_types(header: bytes) -> RecordTypes:
 
 
 def _packed(schema: Schema) -> Any:
+    """Return a schema in the header's JSON form, using the short form for Debezium's envelope."""
     packed = _packed_type(schema)
     if (name := schema.name or "").endswith(".Envelope") and {"after", "source"} <= schema.fields.keys():
         row, source = _packed_fields(schema.fields["after"]), _packed_type(schema.fields["source"])
         short = {"envelope": name.removesuffix(".Envelope"), "source": source, "row": row}
-        if _packed_type(_unpacked(short)) == packed:  # unless a transform has changed it
+        if _packed_type(_unpacked(short)) == packed:  # false if a transform has changed the envelope
             return short
     return packed
 
 
 def _packed_type(schema: Schema) -> Any:
+    """Return a schema as the name of a known type, together with any attributes that differ from that type."""
     label = _LABELS_BY_NAME.get(schema.name or "")
     if label is None or _NAMED[label].type != schema.type:
         label = schema.type
     base = _NAMED[label]
     if schema.name != _SET:
         schema = structs.replace(schema, parameters={k: v for k, v in schema.parameters.items() if k != _LABELS})
-    own = {name: value for name in _ATTRIBUTES if (value := getattr(schema, name)) != getattr(base, name)}
+    overrides = {name: value for name in _ATTRIBUTES if (value := getattr(schema, name)) != getattr(base, name)}
     if list((fields := _packed_fields(schema)).items()) != list(_packed_fields(base).items()):
-        own["fields"] = fields
-    own |= {name: _packed_type(inner) for name in ("items", "keys") if (inner := getattr(schema, name))}
+        overrides["fields"] = fields
+    overrides |= {name: _packed_type(inner) for name in ("items", "keys") if (inner := getattr(schema, name))}
     if schema.default is not None:
-        own["default"] = to_payload(schema.default, False, schema)
+        overrides["default"] = to_payload(schema.default, False, schema)
     label += "?" * schema.optional
-    return {"type": label, **own} if own else label
+    return {"type": label, **overrides} if overrides else label
 
 
 def _packed_fields(schema: Schema) -> dict[str, Any]:
@@ -87,18 +89,19 @@ def _packed_fields(schema: Schema) -> dict[str, Any]:
 
 
 def _unpacked(packed: Any) -> Schema:
+    """Return the schema that a type in the header's JSON form describes."""
     if isinstance(packed, str):
         return structs.replace(_NAMED[packed.removesuffix("?")], optional=packed.endswith("?"))
     if "envelope" in packed:
         row = Schema("struct", True, f"{packed['envelope']}.Value", _unpacked_fields(packed["row"]))
         fields = {"before": row, "after": row, "source": _unpacked(packed["source"]), **_AFTER_SOURCE}
         return Schema("struct", name=f"{packed['envelope']}.Envelope", fields=fields, version=2)
-    own = {name: packed[name] for name in _ATTRIBUTES if name in packed}
-    msgspec.convert({"type": "struct", **own}, prepared(Schema))  # checks their types
-    own |= {name: _unpacked(packed[name]) for name in ("items", "keys") if name in packed}
+    overrides = {name: packed[name] for name in _ATTRIBUTES if name in packed}
+    msgspec.convert({"type": "struct", **overrides}, prepared(Schema))  # checks their types
+    overrides |= {name: _unpacked(packed[name]) for name in ("items", "keys") if name in packed}
     if "fields" in packed:
-        own["fields"] = _unpacked_fields(packed["fields"])
-    return with_json_default(structs.replace(_unpacked(packed["type"]), **own), packed.get("default"))
+        overrides["fields"] = _unpacked_fields(packed["fields"])
+    return with_json_default(structs.replace(_unpacked(packed["type"]), **overrides), packed.get("default"))
 
 
 def _unpacked_fields(packed: Mapping[str, Any]) -> dict[str, Schema]:

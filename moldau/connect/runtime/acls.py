@@ -1,23 +1,6 @@
-"""The rights of a connector follow from its `NAME` and from `GROUP`, the worker's `group.id` (default `connect`).
+"""Checks at startup that a source or sink has the ACLs that it needs.
 
-- **A sink** needs `read on topic TOPIC` and `read on group connect-NAME`, and `write,create` on its dead letter topic.
-- **A source** needs `write on topic TOPIC`, `read,write,create,describe-configs on topic GROUP-offsets` and
-  `write on transactional-id GROUP-NAME-0`.
-- **Several tasks** of a source need `write on transactional-id prefixed GROUP-NAME-`. A source runs only as many tasks
-  as it has ids for, and logs a warning.
-- **A source with `node`** uses the transactional id `GROUP-NAME@NODE-0` instead. `prefixed GROUP-NAME@` covers all
-  machines.
-- **A source with `topic.creation.*`** needs `create` on its topics, for the login of `admin.override.*` if that is set.
-- **Change data capture** needs `write on topic prefixed PREFIX`, and `write` on its heartbeat topic. The login of
-  `signal.consumer.*`, or else that of the worker, needs `read` on the signal topic.
-- **A transform that routes records** needs `write` on every topic that it chooses. This is not checked at startup.
-- **A worker of a Connect cluster** needs its connectors' rights, `read,write,create,describe-configs` on its config and
-  status topics, `read on group GROUP` and `write on transactional-id connect-cluster-GROUP`.
-
-A worker with access to `connect-offsets` uses that topic, unless `offset.storage.topic` names another, or the source
-has offsets only in `GROUP-offsets`. Offsets are never copied between topics. Before you revoke that access, read each
-source's offsets with the REST API. Afterwards, set them again while the source is stopped. Otherwise the source logs a
-warning and starts from the beginning.
+Topics that a transform chooses are not known at startup, and are not checked.
 """
 
 from __future__ import annotations
@@ -40,9 +23,12 @@ _SHARED = (
 def require_source_rights(
     connection: Connection, config: ConnectorConfig, offsets_topic: str, transactional_id: str | None
 ) -> None:
-    """Raises KafkaException. The worker's login reads the offsets, and the connector's login writes."""
+    """Raise KafkaException if a source lacks a permission that it needs.
+
+    The worker's login reads the offsets, and the connector's login writes.
+    """
     topic = config.given.get("topic", "")
-    # A user's class may store no positions, and its `topic` may be one of another system.
+    # A user's connector may store no offsets, and its setting `topic` may refer to another system.
     is_known = bool(topic) and ":" not in config.given.get("connector.class", "")
     warning = _SHARED if offsets_topic == SHARED_TOPIC else ""
     reading = [RequiredAcl("read,create,describe-configs", TOPIC, offsets_topic, warning=warning)]
@@ -61,7 +47,10 @@ def require_source_rights(
 def require_sink_rights(
     connection: Connection, config: ConnectorConfig, group: str, topics: Sequence[str], dead_letters: str | None = None
 ) -> None:
-    """Raises KafkaException. The connector's login reads, and the worker's login writes dead letters."""
+    """Raise KafkaException if a sink lacks a permission that it needs.
+
+    The connector's login reads the topics, and the worker's login writes dead letters.
+    """
     rights = [RequiredAcl("read", GROUP, config.client.get("group.id", group))]
     require_permissions(
         connection.with_settings(config.client), rights + [RequiredAcl("read", TOPIC, topic) for topic in topics]

@@ -1,9 +1,9 @@
-"""The file in which a worker without a cluster keeps the topics that its connectors have used.
+"""Stores the topics that each connector has used in a file, for a worker without a cluster.
 
     {"version": 1, "topics": {NAME: [TOPIC, ...]}}
 
-A cluster has them in its status topic. The file is replaced by a rename and not synced: a missing or damaged one only
-costs the topics of connectors that have not used them since.
+A cluster uses its status topic instead. The file is replaced by a rename and is not synced. Losing it does little harm,
+because a topic is listed again the next time it is used.
 """
 
 from __future__ import annotations
@@ -28,7 +28,10 @@ class _Content(msgspec.Struct):
 
 
 class ActiveTopicsFile:
-    """Beside the worker's connector file. Nothing is created before a connector uses a topic. Not thread-safe."""
+    """The file of each connector's active topics, next to the worker's connector file. Not thread-safe.
+
+    The file is created when a connector first uses a topic.
+    """
 
     def __init__(self, connector_file: Path) -> None:
         self._path = Path(f"{connector_file}.topics")
@@ -39,11 +42,14 @@ class ActiveTopicsFile:
             self._stored = {}
 
     def of(self, connector: str) -> set[str]:
-        """The stored topics of a connector."""
+        """Return the stored topics of a connector."""
         return set(self._stored.get(connector, ()))
 
     def update(self, topics: Mapping[str, Collection[str]]) -> None:
-        """Store the topics of these connectors, if they have changed. Others keep theirs; none removes a connector."""
+        """Store the topics of these connectors if they have changed, and keep the entries of other connectors.
+
+        An empty collection removes a connector's entry.
+        """
         merged = {name: sorted(used) for name, used in {**self._stored, **topics}.items() if used}
         if merged == self._stored:
             return

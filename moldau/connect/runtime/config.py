@@ -1,24 +1,8 @@
-"""The settings that all connectors share have Kafka Connect's names and meanings.
+"""Defines the settings that all connectors share, and validates a connector's configuration.
 
-All settings are validated before a connector starts, and an unsupported setting is an error. These prefixes configure
-the connector's Kafka clients:
-
-- `admin.override.` configures the client that creates the connector's topics.
-- `producer.override.` configures a source's producer, or a sink's producer of dead letters. In a source,
-  `compression.type` defaults to `lz4`. Any other override makes the built-in sources use a slower producer, and so does
-  a worker without transactions.
-- `consumer.override.` configures a sink's consumer. `max.poll.records` (default 5000) limits a batch. The partitions of
-  a killed worker move after `session.timeout.ms` (default 15000, or in a cluster the worker's value). A source reads
-  its offsets with the worker's settings, so it ignores this prefix, and rejects `bootstrap.servers` under it.
-- Without `max.poll.records`, a SQL sink with `pk.mode=none` takes up to 20,000 records while it writes a backlog fast.
-  The batch grows in steps of 5,000 until its values have 4 MiB, and stays at 5,000 for a while after a bad record.
-  Setting `max.poll.records`, higher or lower, replaces all these limits.
-
-`*.plugin.version` and `_comment*` have no effect. Kafka Connect's `offsets.storage.topic` and
-`transaction.boundary=connector` are rejected, and so is `errors.deadletterqueue.*` in a source.
-
-Implementation:
-`misplaced_settings` lists the only unknown settings that are ignored, with a warning.
+The settings have Kafka Connect's names and meanings. All are validated before a connector starts, and an unknown
+setting is an error. The exceptions are `*.plugin.version` and `_comment*`, which have no effect, and the names in
+`misplaced_settings`, which cause a warning.
 """
 
 from __future__ import annotations
@@ -47,11 +31,11 @@ from moldau.connect.transforms.java.regex import compile_pattern
 from moldau.core.base import config_providers
 from moldau.core.base.options import HIDDEN
 
-# Java's name -> librdkafka's, of producers and consumers.
+# Maps Java's names of producer and consumer settings to librdkafka's.
 _RENAMED = {"max.request.size": "message.max.bytes", "fetch.max.wait.ms": "fetch.wait.max.ms"}
 MAX_POLL_RECORDS = "max.poll.records"  # librdkafka has no such setting: the sink task enforces it
 
-# Headers are bytes here, and transforms write text: these converters agree with that.
+# Moldau passes headers on as bytes, and transforms write them as text. Only these converters behave that way.
 HEADER_CONVERTERS = (
     "org.apache.kafka.connect.storage.SimpleHeaderConverter",
     "org.apache.kafka.connect.storage.StringConverter",
@@ -208,7 +192,7 @@ class ConnectorConfig:
     client: Mapping[str, str]  # of its producer or consumer, in librdkafka's names
     admin_client: Mapping[str, str] = field(default_factory=dict)  # of the client that creates its topics
     dead_letter_client: Mapping[str, str] = field(default_factory=dict)  # of a sink's producer
-    transform_settings: Mapping[str, str] = field(default_factory=dict)  # with those of the predicates
+    transform_settings: Mapping[str, str] = field(default_factory=dict)  # includes the predicates' settings
     ignored: Mapping[str, str] = field(default_factory=dict)  # why each of these settings has no effect
 
     @property
@@ -223,7 +207,7 @@ class ConnectorConfig:
 
     @property
     def tasks(self) -> int:
-        """The task count, unless a source divides its work. A sink's tasks share its partitions."""
+        """The number of tasks. For a source it is 1, but a source that divides its work may run more."""
         return 1 if self.is_source else self.common.tasks_max
 
     @contextmanager
@@ -241,30 +225,34 @@ class ConnectorConfig:
         return self.kind(self.name, self.own)
 
     def make_chain(self, counts: Counter[str] | None = None) -> Chain:
-        """New instances of the transforms, for one run of a task."""
+        """Create new instances of the transforms, for one run of a task."""
         return Chain(registry.build_steps(self.transform_settings), counts)
 
 
 def validate_config(given: Mapping[str, str], worker: WorkerSettings) -> ConnectorConfig:
-    """Validate a connector's configuration without opening anything. Raises BadSettings with all problems."""
+    """Validate a connector's configuration without opening anything.
+
+    Raise BadSettings with all problems, and with any secrets hidden.
+    """
     try:
         return _validated(given, worker)
     except BadSettings as bad:
         redactor = worker.redactor(given, {})
         problems = {name: redactor.without_known(why) for name, why in bad.problems.items()}
         for name in problems.keys() & given.keys():
-            # Also a value that is too short to search for, or that is quoted only in part.
+            # The redactor misses a secret that is too short to search for, or that is quoted only in part.
             if config_providers.is_reference(given[name]) or hide_value(name, given[name]) != given[name]:
                 problems[name] = _QUOTED_VALUE.sub(f"Invalid value {HIDDEN}: ", problems[name])
         raise BadSettings(problems) from None
 
 
 def _validated(given: Mapping[str, str], worker: WorkerSettings) -> ConnectorConfig:
+    """Parse a connector's settings, transforms and converters. Raise BadSettings with all their problems."""
     if "connector.class" not in given:
         raise BadSettings({"connector.class": "missing required setting"})
     if not given.get("name"):
         raise BadSettings({"name": "missing required setting"})
-    # There is one version of each plugin, and the numbers of Java's say nothing about it.
+    # Moldau has one version of each plugin, so the version numbers of Java plugins are ignored.
     used = {
         name: value
         for name, value in given.items()
@@ -277,7 +265,7 @@ def _validated(given: Mapping[str, str], worker: WorkerSettings) -> ConnectorCon
     client = "producer.override." if is_source else "consumer.override."
     prefixes = ("key.converter.", "value.converter.", *_CLIENTS, *registry.PREFIXES, *(["topic.creation."] * is_source))
     known = declared(group)
-    taken = known.keys() - ({"node"} & declared(kind).keys())  # a user's connector may have had that name first
+    taken = known.keys() - ({"node"} & declared(kind).keys())  # a user's connector may declare its own `node`
     common = {name: value for name, value in resolved.items() if name in taken}
     own = {name: value for name, value in resolved.items() if name not in taken and not name.startswith(prefixes)}
     ignored = misplaced_settings(kind, own)
@@ -329,21 +317,21 @@ def _validated(given: Mapping[str, str], worker: WorkerSettings) -> ConnectorCon
 def _client_settings(overrides: Mapping[str, str], start: str) -> dict[str, str]:
     """Translate Java producer or consumer settings to librdkafka's, and validate them."""
     with checking(f"{start}*"):
-        found = {_RENAMED.get(name, name): value for name, value in from_java(overrides).items()}
-    if found:
+        settings = {_RENAMED.get(name, name): value for name, value in from_java(overrides).items()}
+    if settings:
         from confluent_kafka import KafkaException, Producer
 
-        for name, value in found.items():
+        for name, value in settings.items():
             if name == MAX_POLL_RECORDS:
                 continue
             try:
                 Producer({name: value, "log_level": "0"})
             except KafkaException as error:
                 raise BadSettings({start + name: error.args[0].str()}) from None
-    return found
+    return settings
 
 
-# Settings of Kafka Connect that are not supported, or not for this type of connector, by how they begin.
+# Prefixes of Kafka Connect settings that are unsupported, either entirely or for this type of connector.
 _UNSUPPORTED = {
     "offsets.storage.topic": "Moldau does not support an offsets topic per connector; remove it, or set the worker's "
     "offset.storage.topic",
@@ -351,7 +339,7 @@ _UNSUPPORTED = {
     "topic.creation.": "only sources create topics; remove it",
     "errors.deadletterqueue.": "only sinks have a dead letter queue; remove it",
 }
-# What ksqlDB and Confluent Cloud expand before Kafka Connect sees it. Without it, the records would differ.
+# Shorthands that ksqlDB and Confluent Cloud expand for Kafka Connect. Ignoring them would change the records.
 _SHORTHANDS = {
     "key": "the transforms ValueToKey and ExtractField$Key",
     "after.state.only": "the transform ExtractNewRecordState",
@@ -361,6 +349,7 @@ _SHORTHANDS = {
 
 
 def _explain_unsupported(name: str, why: str) -> str:
+    """Return a more helpful reason than `why` if the rejected setting is known from another product."""
     if name in _SHORTHANDS and "no such setting" in why:
         return f"it is a shorthand of another product; use {_SHORTHANDS[name]}"
     if name in declared(SinkSettings) or not name.startswith("errors."):
@@ -369,6 +358,7 @@ def _explain_unsupported(name: str, why: str) -> str:
 
 
 def _check_support(settings: Mapping[str, str], is_source: bool) -> dict[str, str]:
+    """Return the problems of settings whose values Kafka Connect accepts but Moldau does not support."""
     problems = {}
     short = [name.rpartition(".")[2] for name in HEADER_CONVERTERS]
     if settings.get("header.converter", short[0]).strip() not in (*HEADER_CONVERTERS, *short):
@@ -381,6 +371,7 @@ def _check_support(settings: Mapping[str, str], is_source: bool) -> dict[str, st
 
 
 def _check_node(node: str | None, kind: type[Connector]) -> dict[str, str]:
+    """Return a problem if the setting `node` is invalid or does not suit this connector."""
     if node is None:
         return {}
     if not re.fullmatch(r"[\w.:-]{1,253}", node):
@@ -391,6 +382,7 @@ def _check_node(node: str | None, kind: type[Connector]) -> dict[str, str]:
 
 
 def _check_combination(settings: SourceSettings | SinkSettings, worker: WorkerSettings) -> dict[str, str]:
+    """Return the problems of settings that conflict with each other or with the worker's settings."""
     if isinstance(settings, SourceSettings):
         if settings.support == "required" and worker.exactly_once == "disabled":
             return {"exactly.once.support": "it is required, but the worker has exactly.once.source.support=disabled"}

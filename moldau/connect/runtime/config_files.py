@@ -24,14 +24,14 @@ CLASS = "connector.class"
 
 
 class ConfigFiles(NamedTuple):
-    """The settings in a set of files. Each connector's include its `name`."""
+    """The settings in a set of files. The settings of each connector include its `name`."""
 
     worker: dict[str, str]
     connectors: list[dict[str, str]]
 
 
 def read(files: Mapping[str, bytes]) -> ConfigFiles:
-    """The settings in some files, given by name and content. Raises ConfigError, which names the file."""
+    """Parse worker and connector files, given as contents by file name. Raise ConfigError if one is invalid."""
     worker: dict[str, str] = {}
     worker_file = ""
     connectors: dict[str, tuple[str, dict[str, str]]] = {}
@@ -42,16 +42,17 @@ def read(files: Mapping[str, bytes]) -> ConfigFiles:
                     raise ConfigError(f"{name} has no {CLASS}, and the worker's settings are in {worker_file} already")
                 worker, worker_file = settings, name
                 continue
-            own = settings.get("name", "")
-            if not own:
+            connector = settings.get("name", "")
+            if not connector:
                 raise ConfigError(f"{name}: name: missing required setting")
-            if own in connectors:
-                raise ConfigError(f"{name}: connector {own} is already defined in {connectors[own][0]}")
-            connectors[own] = (name, settings)
+            if connector in connectors:
+                raise ConfigError(f"{name}: connector {connector} is already defined in {connectors[connector][0]}")
+            connectors[connector] = (name, settings)
     return ConfigFiles(worker, [settings for _, settings in connectors.values()])
 
 
 def _parse(name: str, content: bytes) -> Iterator[dict[str, str]]:
+    """Yield the settings of each worker or connector in a TOML, JSON or properties file."""
     ending = name.lower().rpartition(".")[2]
     if ending == "toml":
         yield from _toml(name, content)
@@ -64,15 +65,15 @@ def _parse(name: str, content: bytes) -> Iterator[dict[str, str]]:
             raise ConfigError(f"{name}: {error}") from None
         return
     try:
-        found = load_struct(decode_text(content, name), object)
+        document = load_struct(decode_text(content, name), object)
     except ValueError as error:
         raise ConfigError(f"{name} is not valid JSON: {error}") from None
-    for each in found if isinstance(found, list) else [found]:
-        yield from_json(each, name)
+    for entry in document if isinstance(document, list) else [document]:
+        yield from_json(entry, name)
 
 
 def from_json(content: Any, where: str) -> dict[str, str]:
-    """A connector's settings from the JSON of the REST API or of a file. Raises ConfigError."""
+    """Return a connector's settings from the JSON of a request or file. Raise ConfigError if it is malformed."""
     if not isinstance(content, dict):
         raise ConfigError(f"{where}: a connector must be an object with name and config")
     if not isinstance(content.get("config"), dict):
@@ -82,14 +83,14 @@ def from_json(content: Any, where: str) -> dict[str, str]:
         raise ConfigError(f"{where}: {', '.join(sorted(unknown))}: only name and config are allowed")
     settings = texts(content["config"], where)
     if content.get("name") is not None:
-        own = _text("name", content["name"], where)
-        if settings.setdefault("name", own) != own:
-            raise ConfigError(f"{where}: the connector is named {own}, but its config says {settings['name']}")
+        name = _text("name", content["name"], where)
+        if settings.setdefault("name", name) != name:
+            raise ConfigError(f"{where}: the connector is named {name}, but its config says {settings['name']}")
     return settings
 
 
 def texts(settings: Mapping[str, Any], where: str) -> dict[str, str]:
-    """Settings as strings. Raises ConfigError for a value that has no string form."""
+    """Convert the values of settings to strings. Raise ConfigError for a value that has no string form."""
     return {name: _text(name, value, where) for name, value in settings.items()}
 
 
@@ -98,33 +99,35 @@ def _text(name: str, value: Any, where: str) -> str:
         return "true" if value else "false"
     if isinstance(value, str | int | float):
         return str(value)
-    if isinstance(value, list) and all(isinstance(each, str | int | float) for each in value):
-        return ",".join(_text(name, each, where) for each in value)
+    if isinstance(value, list) and all(isinstance(item, str | int | float) for item in value):
+        return ",".join(_text(name, item, where) for item in value)
     raise ConfigError(
         f"{where}: {name}: must be a string, a number, true or false, not {msgspec.json.encode(value).decode()}"
     )
 
 
 def _toml(name: str, content: bytes) -> Iterator[dict[str, str]]:
+    """Yield the top-level settings of a TOML file, then the settings of each `[connectors.NAME]` table."""
     try:
-        found = load_toml(decode_text(content, name))
+        document = load_toml(decode_text(content, name))
     except tomllib.TOMLDecodeError as error:
         raise ConfigError(f'{name}: {error} (a name that begins with another one needs quotes: "a.b" = 1)') from None
     except ValueError as error:
         raise ConfigError(f"{name}: {error}") from None
-    connectors = found.pop("connectors", {})
-    if not isinstance(connectors, dict) or not all(isinstance(each, dict) for each in connectors.values()):
+    connectors = document.pop("connectors", {})
+    if not isinstance(connectors, dict) or not all(isinstance(table, dict) for table in connectors.values()):
         raise ConfigError(f"{name}: connectors: each one is a table, such as [connectors.logs]")
-    if found or not connectors:
-        yield from_table(found, name)
-    for own, settings in connectors.items():
-        yield {"name": own, **from_table(settings, f"{name}: {own}")}
+    if document or not connectors:
+        yield from_table(document, name)
+    for connector, settings in connectors.items():
+        yield {"name": connector, **from_table(settings, f"{name}: {connector}")}
 
 
 def from_table(table: Mapping[str, Any], where: str) -> dict[str, str]:
-    """The settings in a TOML table. Raises ConfigError.
+    """Flatten a TOML table into string settings. Raise ConfigError for a value that has no string form.
 
-    A key cannot be both a value and a table, so the tables under `transforms` are also that list, in their order.
+    In TOML, `transforms` cannot be both a list of names and a table. The list is therefore derived from the order of
+    the subtables, and likewise for `predicates`.
     """
     lists = {key: ",".join(table[key]) for key in ("transforms", "predicates") if isinstance(table.get(key), dict)}
     return lists | texts(dict(_flat(table)), where)

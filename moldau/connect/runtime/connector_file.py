@@ -1,26 +1,12 @@
-"""A worker without a cluster keeps the connectors that were created through the REST API in a file.
-
-`moldau up` uses `connectors.json` in its state directory. Otherwise the file is in `$XDG_STATE_HOME/moldau/connect`
-(usually `~/.local/state/moldau/connect`), or in systemd's `StateDirectory`. It needs no rights on the cluster.
-
-Two workers cannot share a file. The default name therefore depends on the path of the worker's settings file (or else
-the current directory), `listeners`, `group.id`, the bootstrap servers and the login's tenant. If you change one of
-these, except the tenant, the worker prints the name of its earlier file. `moldau.connectors.file` sets a fixed path.
-
-If a path that you set cannot be written, a request fails with status 503 and changes nothing. If the default file
-cannot be written, the change takes effect but does not survive a restart. The log, the response's `Warning` header and
-the connector's `trace` say so.
-
-Implementation:
-The file in which a worker without a cluster keeps the connectors that were created over REST.
+"""Stores the connectors that were created over REST in a file, for a worker without a cluster.
 
     {"version": 1, "worker": {...}, "connectors": {NAME: {"config": {...}, "state": "PAUSED", "passwords": []}}}
 
-A change writes a new file, syncs it and renames it, before it takes effect. Only the owner may read the file, because
-settings can be literal secrets. A worker locks PATH.lock while it uses the file.
+Before a change takes effect, a new file is written, synced and renamed. Only the owner may read the file, because
+settings can be literal secrets. Two workers cannot share a file, so a worker locks PATH.lock while it uses the file.
 
-The default file is optional, because many workers run on a read-only file system: a change that cannot be written takes
-effect with a warning, and is written together with the next change that can.
+The default file is optional, because many workers run on a read-only file system. A change that cannot be written to it
+takes effect with a warning, and is saved by the next successful write.
 """
 
 from __future__ import annotations
@@ -63,7 +49,7 @@ class _Content(msgspec.Struct):
 
 
 def default_path(worker: Mapping[str, str], environment: Mapping[str, str]) -> Path:
-    """A file of its own for each `worker`, which is what tells the workers of one user apart."""
+    """Return the default path of the connector file. Its name is a hash of the values that identify the worker."""
     home = environment.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")
     directory = environment.get("STATE_DIRECTORY", "").partition(":")[0] or os.path.join(home, "moldau", "connect")
     digest = hashlib.sha256(msgspec.json.encode(worker, order="sorted")).hexdigest()
@@ -71,7 +57,7 @@ def default_path(worker: Mapping[str, str], environment: Mapping[str, str]) -> P
 
 
 class ConnectorFile:
-    """Nothing is created before the first change. Not thread-safe."""
+    """The file that stores a worker's connectors. It is created at the first change. Not thread-safe."""
 
     def __init__(self, path: Path, worker: Mapping[str, str], *, is_optional: bool = False) -> None:
         self.path = path
@@ -83,7 +69,10 @@ class ConnectorFile:
         self._lock: int | None = None
 
     def load(self) -> None:
-        """Raises ConfigError if the file is unreadable, and StorageUnavailable if another worker uses it."""
+        """Lock and read the file, if it exists.
+
+        Raise ConfigError if it is unreadable, and StorageUnavailable if another worker uses it.
+        """
         if not os.path.exists(self.path):
             return
         with suppress(OSError):  # a read-only directory: the connectors run, and a change reports it
@@ -91,8 +80,11 @@ class ConnectorFile:
         self.connectors = self._read(self.path).connectors
 
     def similar_files(self) -> list[tuple[Path, str]]:
-        """Files with connectors that no worker uses, of workers that differ from this one in one respect."""
-        found = []
+        """Find connector files that this worker may have used before one of its identifying values changed.
+
+        Return the path and the differing value of each file that has connectors and is not in use.
+        """
+        files = []
         for path in sorted(self.path.parent.glob("connectors-*.json")) if os.path.isdir(self.path.parent) else []:
             with suppress(ConfigError, OSError):
                 content = self._read(path)
@@ -104,11 +96,14 @@ class ConnectorFile:
                 ):
                     with open(f"{path}.lock", "rb") as lock:
                         fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
-                    found.append((path, other[0]))
-        return found
+                    files.append((path, other[0]))
+        return files
 
     def set(self, name: str, connector: KeptConnector | None) -> None:
-        """Store a connector; None removes it. Raises StorageUnavailable, unless the file is optional."""
+        """Store a connector, or remove it if `connector` is None.
+
+        If the write fails, log a warning if the file is optional, and otherwise raise StorageUnavailable.
+        """
         changes = {**self._unwritten, name: connector}
         try:
             self._write(changes)
@@ -124,7 +119,7 @@ class ConnectorFile:
             self._unwritten = {}
 
     def warning(self, name: str) -> str:
-        """Why a restart would undo the last change of a connector; empty if it would not. Thread-safe."""
+        """Return why a restart would undo a connector's last change, or "" if the change is saved. Thread-safe."""
         if name not in self._unwritten:
             return ""
         what = "the last change of this connector" if name in self.connectors else "this connector"
@@ -135,9 +130,9 @@ class ConnectorFile:
             if self._lock is None:
                 self.path.parent.mkdir(0o700, parents=True, exist_ok=True)
                 self._acquire()
-                if self.path.exists():  # a worker with the same file has come and gone
+                if self.path.exists():  # another worker has used the file since this one started
                     self.connectors = self._read(self.path).connectors
-            connectors = {each: kept for each, kept in {**self.connectors, **changes}.items() if kept is not None}
+            connectors = {name: kept for name, kept in {**self.connectors, **changes}.items() if kept is not None}
             self._replace(msgspec.json.format(msgspec.json.encode(_Content(1, self._worker, connectors))) + b"\n")
         except OSError as error:
             raise StorageUnavailable(f"{self.path} cannot be written: {error.strerror}; {_ADVICE}") from None

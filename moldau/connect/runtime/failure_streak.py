@@ -1,8 +1,7 @@
-"""A failed task restarts automatically, after a delay that doubles with each failure.
+"""Tracks a task's consecutive failures, to decide when it has recovered and its restart delay is reset.
 
-The task has recovered when it commits past the record that failed, or commits any record if that one is not known. It
-has also recovered after running for `moldau.restart.reset.ms`. Until then, the `trace` in its status shows the failure.
-Progress in other partitions or files does not reset the delay.
+A task has recovered when it commits past the record that failed. If that record is unknown, any committed record
+counts. A task has also recovered after running for `moldau.restart.reset.ms`.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ STABLE_S = 30.0
 
 @dataclass
 class FailureStreak:
-    """The failures of one task since it last recovered. A run that works for `stable_s` has recovered from any."""
+    """The failures of one task since it last recovered. Running for `stable_s` always counts as a recovery."""
 
     backoff: Backoff
     stable_s: float = STABLE_S
@@ -32,26 +31,31 @@ class FailureStreak:
 
     @property
     def note(self) -> str:
-        """The last failure, for the status of a task that runs again. Empty once the task has got past it."""
+        """The last failure, to show in the status of a restarted task. It is empty once the task has recovered."""
         return "" if self._is_stable() else self._note
 
     def working(self) -> None:
-        """The run has started its connector."""
+        """Note that the task's connector has started."""
         if self._working_since_s is None:
             self._working_since_s = self.clock()
 
     def failed(self, why: str, record: RecordPosition | None, *, is_permanent: bool) -> None:
-        """End a run. `record` caused the failure, if it is known. A permanent failure repeats until a user acts."""
+        """Note that the task has failed.
+
+        `record` is the record that caused the failure, if known. `is_permanent` means that the failure repeats until a
+        user acts.
+        """
         if self._is_stable():
             self.backoff.succeeded()
-        # A run that starts has got past a failure of the start.
+        # A failure during startup needs no note, because the next successful start resolves it.
         self._note = "" if self._working_since_s is None else f"restarted after a failure: {why}"
         self._record, self._is_permanent, self._working_since_s = record, is_permanent, None
 
     def committed(self, records: int, offsets: Offsets) -> bool:
-        """Take note of a commit, with a sink's `offsets`. Return whether the task has got past its last failure.
+        """Note a commit, and return whether the task has recovered from its last failure.
 
-        A stuck task commits too: the offsets before its bad record, and the records of other partitions or files.
+        `offsets` are the offsets that a sink committed. A commit alone proves nothing: a stuck task still commits the
+        records before its bad record, and records of other partitions or files.
         """
         if (record := self._record) is not None:
             is_past = offsets.get(TopicPartition(record.topic, record.partition), -1) > record.offset

@@ -1,17 +1,13 @@
-"""A sink task that fails on one of its topics holds that topic back, and continues with the others.
+"""Lets a sink task pause a topic that fails, and continue with its other topics.
 
-The task is `FAILED` meanwhile, and its errors name each such topic. The topic's records wait, and none is skipped. The
-task retries one held topic after each restart delay. Restart the task to retry all of them at once. With `--once`, the
-task fails when it has written the other topics.
+The records of a held topic wait, and none is skipped. One held topic is retried after each restart delay.
 
-A locked table, a blocked index or an unavailable URL with `${topic}` is held back too, but the task stays `RUNNING`.
-
-Implementation:
-The sink need not say which topic has failed. If several have uncommitted records, each is next written alone:
+A sink does not have to say which topic failed. If several topics have uncommitted records, all become suspects, and
+each is then written alone:
 
     written with the others -> suspect: written and committed alone -> held: paused -> suspect again, when it is due
 
-Each failure ends the run, so no sink instance is used after an exception. This state outlasts the runs.
+Each failure ends the task's run, so no sink instance is used after an exception. This state is kept across runs.
 """
 
 from __future__ import annotations
@@ -34,7 +30,10 @@ class TopicFailure(NamedTuple):
 
 
 class HeldTopics:
-    """The topics that have failed one task. `failures` is replaced and never changed, because other threads read it."""
+    """Tracks the topics that made a sink task fail, and schedules their retries.
+
+    `failures` is replaced instead of changed, because other threads read it.
+    """
 
     def __init__(self, backoff: Backoff, clock: Callable[[], float] = time.monotonic) -> None:
         self.failures: dict[str, TopicFailure] = {}  # in the order of their retries
@@ -51,7 +50,10 @@ class HeldTopics:
         return self.failures.keys() - {self._retried}
 
     def blame(self, topics: Set[str], failure: TopicFailure) -> bool:
-        """Note a failure that one of these topics has caused. Return whether the next run can get further."""
+        """Note a failure that one of these topics caused. Return whether the next run can make more progress.
+
+        All the topics become suspects. If there is only one, it is held back.
+        """
         is_new = not topics <= self.suspects
         self.suspects |= topics
         if len(topics) != 1:
@@ -63,7 +65,10 @@ class HeldTopics:
         return True
 
     def retry_if_due(self) -> None:
-        """Let the next held topic be read. The wait begins with the first call, so joining the group does not count."""
+        """Unpause the next held topic if its retry is due.
+
+        The delay starts at the first call, so that the time spent joining the group does not count.
+        """
         now_s = self._clock()
         self._due_s = min(self._due_s, now_s + self._wait_s)
         if now_s >= self._due_s:
@@ -71,7 +76,10 @@ class HeldTopics:
             self._retried, self._due_s = next(iter(self.failures), None), math.inf
 
     def release(self, topic: str) -> None:
-        """Note that a suspect's records were written. The same repair may have helped the next held topic."""
+        """Clear a suspected topic whose records were written.
+
+        If it was held, retry the next held topic at once, because the same repair may have fixed both.
+        """
         self.suspects.discard(topic)
         if topic in self.failures:
             self._forget(topic)

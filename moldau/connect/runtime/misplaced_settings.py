@@ -1,21 +1,8 @@
-"""The capture connectors, the SQL source and the SQL sinks ignore some settings that belong elsewhere.
+"""Lists the settings that database connectors ignore with a warning, because they belong somewhere else.
 
-Many working files for Kafka Connect have them. Each causes a warning when the task starts.
-
-| The setting belongs to | Examples |
-|---|---|
-| the worker | `bootstrap.servers`, `offset.flush.timeout.ms`, `internal.key.converter` |
-| a client or converter, but lacks its prefix | `acks`, `producer.linger.ms`, `schemas.enable` |
-| a broker or topic | `message.max.bytes`, `retention.ms` |
-| Debezium for another database | `database.names`; `slot.name` in MySQL; `database.schema` in PostgreSQL |
-| a sink, but is in a source, or the reverse | `auto.create`; `decimal.handling.mode`, `poll.interval.ms` |
-| the other SQL sink | `schema.evolution` in Confluent's; `dialect.name` in Debezium's |
-
-Implementation:
-Settings that files for the database connectors often have, although they belong somewhere else.
-
-Kafka Connect ignores them there, so the records are the same without them. Only listed names are ignored, so that a
-typo stays an error. Nothing is listed that a user would rely on to encrypt, or to keep data out of a topic or table.
+Many working Kafka Connect files have such settings. Kafka Connect ignores them too, so the records are the same. Only
+listed names are ignored, so that a typo stays an error. Never list a setting that a user would rely on for encryption,
+or to keep data out of a topic or table.
 """
 
 from __future__ import annotations
@@ -113,7 +100,7 @@ _RULES = (
 
 
 def misplaced_settings(kind: type[Connector], names: Iterable[str]) -> dict[str, str]:
-    """Those of the names that this connector ignores, each with the reason."""
+    """Return the settings among `names` that this connector ignores, each with the reason."""
     target = f"{kind.__module__}:{kind.__name__}"
     rules = [
         rule for plugin in BUILT_IN if plugin.target == target for rule in _RULES if plugin.name in rule.connectors

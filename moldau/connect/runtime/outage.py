@@ -1,4 +1,4 @@
-"""What a task reports while its target or the schema registry is unavailable, and how long --once waits."""
+"""Reports that a task's target or schema registry is unavailable, and limits how long --once waits for it."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ _REGISTRY_RETRY_S = (0.05, 1.0)  # the converter has its own backoff: an early c
 
 
 class Outage:
-    """The task stays RUNNING, and its `trace` says why no records move."""
+    """Tracks a period in which a task's target is unavailable.
+
+    The task stays RUNNING, and its `trace` says why no records move.
+    """
 
     subject, brief_s = "the target", 1.0
 
@@ -38,11 +41,11 @@ class Outage:
 
     @property
     def is_brief(self) -> bool:
-        """Too short so far to log it, or to pause the partitions, which discards what the consumer has fetched."""
+        """Whether the outage is still too short to log it or to pause partitions, which discards fetched records."""
         return self.is_on and max(self.retries.due_s, time.monotonic()) - self._since_s < self.brief_s
 
     def failed(self, error: TargetUnavailable) -> None:
-        """Raises ConnectorTaskFailed when --once has waited too long."""
+        """Report a failed attempt and schedule a retry. Raise ConnectorTaskFailed if --once has waited too long."""
         now_s, task = time.monotonic(), self._task
         if not self.is_on:
             self._since_s = self._failing_s = now_s
@@ -61,6 +64,7 @@ class Outage:
             logger.warning("%s is %s", task.name, task.trace)
 
     def end(self) -> None:
+        """End the current outage, if any, and mark the task as working again."""
         if self.is_on:
             if self._logged_s >= self._since_s:
                 logger.info("%s continues after %.0f s", self._task.name, time.monotonic() - self._since_s)
@@ -69,7 +73,7 @@ class Outage:
 
 
 class RegistryOutage(Outage):
-    """The converters wait for the schema registry."""
+    """Tracks a period in which the converters wait for the schema registry."""
 
     subject, brief_s = "the schema registry", 0.0
 

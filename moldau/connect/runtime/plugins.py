@@ -20,7 +20,10 @@ ENTRY_POINTS = "moldau.connectors"
 
 
 class Plugin(NamedTuple):
-    """`target` is MODULE:CLASS. `aliases` are the names in Kafka Connect configurations."""
+    """A connector class and its names.
+
+    `target` is MODULE:CLASS. `aliases` are the names in Kafka Connect configurations.
+    """
 
     name: str
     target: str
@@ -28,7 +31,10 @@ class Plugin(NamedTuple):
 
 
 def _built_in(name: str, target: str, java_class: str = "", *more: str) -> Plugin:
-    """`target` is relative to `moldau.connect`. As in Kafka Connect, a class also has two short names."""
+    """Define a built-in connector. `target` is MODULE:CLASS, relative to `moldau.connect`.
+
+    As in Kafka Connect, the Java class may also be named without its package, and without the suffix "Connector".
+    """
     simple = java_class.rpartition(".")[2]
     names = (java_class, simple, simple.removesuffix("Connector"), *more) if java_class else ()
     return Plugin(name, f"moldau.connect.{target}", tuple(alias for alias in names if alias != name))
@@ -39,7 +45,7 @@ BUILT_IN: tuple[Plugin, ...] = (
     _built_in("FileStreamSource", "files.source:FileSource", f"{_KAFKA}.file.FileStreamSourceConnector"),
     _built_in("JdbcSource", "sql.source.connector:SqlSource", f"{_CONFLUENT}.jdbc.JdbcSourceConnector"),
     _built_in("JdbcSink", "sql.sink.connector:SqlSink", f"{_CONFLUENT}.jdbc.JdbcSinkConnector"),
-    # Its short names mean Confluent's sink.
+    # This sink has no short aliases, because they refer to Confluent's sink.
     Plugin(
         "DebeziumJdbcSink", "moldau.connect.sql.sink.debezium:DebeziumSqlSink", (f"{_DEBEZIUM}.jdbc.JdbcSinkConnector",)
     ),
@@ -65,7 +71,7 @@ BUILT_IN: tuple[Plugin, ...] = (
 
 
 def find(name: str, built_in: tuple[Plugin, ...] = BUILT_IN) -> type[Connector]:
-    """The class that `connector.class` means. Raises BadSettings."""
+    """Return the class that a value of `connector.class` names, or raise BadSettings."""
     name = name.strip()  # a properties file keeps the spaces at the end of a line
     for plugin in built_in:
         if name in (plugin.name, *plugin.aliases):
@@ -83,32 +89,32 @@ def find(name: str, built_in: tuple[Plugin, ...] = BUILT_IN) -> type[Connector]:
 
 
 def installed() -> list[Plugin]:
-    """The connectors of installed packages. Further entry points for the same class are its aliases."""
+    """Return the connectors of installed packages. Several entry points for one class become its aliases."""
     names: dict[str, list[str]] = {}
     for entry in entry_points(group=ENTRY_POINTS):
         names.setdefault(f"{entry.module}:{entry.attr}", []).append(entry.name)
-    return [Plugin(min(own, key=len), target, tuple(own)) for target, own in sorted(names.items())]
+    return [Plugin(min(aliases, key=len), target, tuple(aliases)) for target, aliases in sorted(names.items())]
 
 
 def loadable() -> Iterator[tuple[Plugin, type[Connector]]]:
-    """The connectors that can run here. One that cannot be imported says why when it is used."""
+    """Yield each connector that can be imported, with its class. Import errors are reported only on use."""
     for plugin in (*BUILT_IN, *installed()):
         with suppress(MoldauError):
             yield plugin, load(plugin.target)
 
 
 def is_same_plugin(one: str, other: str) -> bool:
-    """Whether two values of `connector.class` mean the same connector."""
+    """Return whether two values of `connector.class` mean the same connector."""
     return one == other or any({one, other} <= {plugin.name, *plugin.aliases} for plugin in (*BUILT_IN, *installed()))
 
 
 def load(target: str) -> type[Connector]:
-    """The class MODULE:CLASS. Raises BadSettings."""
+    """Import the connector class MODULE:CLASS. Raise BadSettings if that fails or it is not a connector."""
     module, _, name = target.partition(":")
     if not module or module.startswith("."):
         raise _bad(f"{target!r} is not MODULE:CLASS")
     try:
-        found = getattr(importlib.import_module(module), name, None)
+        kind = getattr(importlib.import_module(module), name, None)
     except ModuleNotFoundError as error:
         if error.name is None or not f"{module}.".startswith(f"{error.name}."):
             raise _bad(f"{module} needs {error.name or error}, which is not installed") from None
@@ -117,9 +123,9 @@ def load(target: str) -> type[Connector]:
         raise
     except Exception as error:  # noqa: BLE001 - a user's module may raise anything
         raise _bad(f"{module} cannot be imported: {describe_user_error(error)}") from None
-    if not isinstance(found, type) or not issubclass(found, SourceConnector | SinkConnector):
+    if not isinstance(kind, type) or not issubclass(kind, SourceConnector | SinkConnector):
         raise _bad(f"{target} is neither a SourceConnector nor a SinkConnector")
-    return found
+    return kind
 
 
 def _bad(why: str) -> BadSettings:

@@ -45,7 +45,10 @@ class StepResult(NamedTuple):
 
 
 class Trace(NamedTuple):
-    """One record on its way. `error` says why a sink's converters could not read it; then it has its bytes."""
+    """A record and the result of each transform.
+
+    If a sink's converters could not read the record, `error` says why, and `record` holds the raw bytes.
+    """
 
     record: Record
     steps: list[StepResult]
@@ -53,7 +56,10 @@ class Trace(NamedTuple):
 
 
 def preview(config: ConnectorConfig, connection: Connection, count: int, timeout_s: float) -> Iterator[Trace]:
-    """Up to `count` records that are available within `timeout_s`. Raises what the source or the consumer raises."""
+    """Yield up to `count` records that arrive within `timeout_s`, each with the results of the transforms.
+
+    Errors of the source or the consumer propagate.
+    """
     chain = config.make_chain()
     if config.is_source:
         inputs = _of_source(config, timeout_s, unsplit=bool(chain))
@@ -66,10 +72,11 @@ def preview(config: ConnectorConfig, connection: Connection, count: int, timeout
 
 
 def _traced(chain: Chain, record: Record) -> list[StepResult]:
+    """Apply the transforms to a record one by one, and return the result of each step."""
     results, records = [], [record]
     for step in chain.steps:
-        after = chain.apply_step(step, record, [_copied(each) for each in records])
-        error = next((each.why for each in after.rejected.values()), None)
+        after = chain.apply_step(step, record, [_copied(current) for current in records])
+        error = next((rejection.why for rejection in after.rejected.values()), None)
         records = [] if error else after.records
         results.append(StepResult(step.name, step.type, records, error))
         if not records:
@@ -78,12 +85,13 @@ def _traced(chain: Chain, record: Record) -> list[StepResult]:
 
 
 def _copied(record: Record) -> Record:
-    """What is shown before a step must not change, even if a user's class breaks the rule against it."""
-    value, key = (deepcopy(each) if isinstance(each, dict | list) else each for each in (record.value, record.key))
+    """Copy a record, so that a transform that wrongly changes its input cannot alter earlier results."""
+    value, key = (deepcopy(data) if isinstance(data, dict | list) else data for data in (record.value, record.key))
     return record.replace(value=value, key=key)
 
 
 def _of_source(config: ConnectorConfig, timeout_s: float, *, unsplit: bool) -> Iterator[tuple[Record, str | None]]:
+    """Run a source without stored offsets, and yield its records until it ends or the timeout passes."""
     divider = _source(config)
     try:
         shares = divider.divide(1)
@@ -98,7 +106,7 @@ def _of_source(config: ConnectorConfig, timeout_s: float, *, unsplit: bool) -> I
             deadline = time.monotonic() + timeout_s
             while time.monotonic() < deadline and (batch := source.poll(min(timeout_s, 1.0))) is not None:
                 records = source_conversion.before_split(batch.records) if unsplit else batch.records
-                yield from ((source_conversion.to_record(each), None) for each in records)
+                yield from ((source_conversion.to_record(record), None) for record in records)
         finally:
             source.stop()
 
@@ -114,6 +122,7 @@ def _source(config: ConnectorConfig) -> SourceConnector:
 
 
 def _of_sink(config: ConnectorConfig, connection: Connection, timeout_s: float) -> Iterator[tuple[Record, str | None]]:
+    """Yield each decoded record of a sink's topics with None, or the raw record with its conversion error."""
     config.key_converter.exact_numbers = config.value_converter.exact_numbers = getattr(
         config.kind, "exact_numbers", False
     )
@@ -129,6 +138,7 @@ def _of_sink(config: ConnectorConfig, connection: Connection, timeout_s: float) 
 
 
 def _messages(config: ConnectorConfig, connection: Connection, timeout_s: float) -> Iterator[Message]:
+    """Yield the messages of a sink's topics from the beginning, without joining its group or committing."""
     assert isinstance(config.common, SinkSettings)
     pattern, is_read = config.common.pattern, config.common.topic_filter()
     topics = Admin(connection).topics(config.common.topics) if pattern is None else Admin(connection).topics()

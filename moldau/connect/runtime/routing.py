@@ -11,7 +11,7 @@ from moldau.serialization.changes.snapshot_marks import Deletes
 
 
 class TopicRoutes:
-    """Follows the routers that look only at the topic's name. Other transforms may route records too."""
+    """Predicts topic names by applying the transforms that route by name alone. Other routing is not predicted."""
 
     def __init__(self, chain: Chain) -> None:
         self._steps = chain.steps

@@ -1,4 +1,4 @@
-"""Creates and stops the tasks of a process, for a worker alone and for one in a cluster."""
+"""Creates and stops the tasks of a worker, whether or not it is in a cluster."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ Prepare = Callable[[WorkerTask, ConnectorConfig], None]
 
 
 class TaskControl:
-    """Thread-safe."""
+    """Creates, runs and stops a worker's tasks. Thread-safe."""
 
     def __init__(self, settings: WorkerSettings, connection: Connection, *, once: bool = False) -> None:
         self._settings = settings
@@ -36,7 +36,10 @@ class TaskControl:
         self._tracer = tracer_from_environment("moldau-connect")
 
     def create(self, name: str, given: Mapping[str, str], index: int, prepare: Prepare | None = None) -> WorkerTask:
-        """A task that is not started. `prepare` runs on its thread before each run, and fails as the task does."""
+        """Create a task without starting it.
+
+        `prepare` is called on the task's thread before each run. If it raises, the task fails.
+        """
         settings, run = self._settings, partial(self._run, given, prepare)
         backoff = Backoff(settings.restart_ms / 1000, settings.restart_max_ms / 1000)
         task = WorkerTask(f"{name}-{index}", run, backoff, once=self._once, stable_s=settings.restart_reset_ms / 1000)
@@ -44,6 +47,7 @@ class TaskControl:
         return task
 
     def _run(self, given: Mapping[str, str], prepare: Prepare | None, task: WorkerTask) -> None:
+        """Validate the connector's settings, then run the task once as a source or a sink."""
         settings, connection = self._settings, self._connection
         try:
             # Resolve the settings on every start: a provider's secret may have changed.
@@ -69,7 +73,7 @@ class TaskControl:
             raise
 
     def stop(self, tasks: Sequence[WorkerTask]) -> list[str]:
-        """Stop tasks at the same time. Returns the names of those that did not stop in time."""
+        """Stop tasks in parallel, interrupting blocked calls. Return the names of tasks that did not stop in time."""
         for task in tasks:
             task.request_stop()
         deadline = time.monotonic() + self._settings.stop_ms / 1000
@@ -92,7 +96,7 @@ class TaskControl:
 
 
 def _open_resource(config: ConnectorConfig, task: WorkerTask) -> None:
-    """Before anything that needs a broker, so that a listener is open without one."""
+    """Open a source's long-lived resource, such as a listener. This works even while no broker is reachable."""
     if not issubclass(config.kind, SourceConnector) or config.kind.open_resource is SourceConnector.open_resource:
         return
     source = config.make_source()

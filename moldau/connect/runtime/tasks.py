@@ -1,18 +1,12 @@
-"""A task that is stopped by SIGTERM or Ctrl-C first commits everything that it has read.
+"""Runs a task on a thread, restarts it after failures, and pauses or stops it.
 
-A blocked task is interrupted 3 seconds after it was stopped or deleted. SQL connectors then cancel their statement.
+    UNASSIGNED -> RUNNING <-> PAUSED
+                     |  ^
+                     v  | after a backoff, or on a restart request
+                   FAILED
 
-With `--once`, a task fails after five attempts if none of a sink's topics exists, or if a table stays locked. Each
-attempt waits for PostgreSQL's `lock_timeout`, or else for 5 seconds. A task also fails if expected records do not
-arrive for a minute, or if its target is unavailable for a minute.
-
-Implementation:
-The life cycle of a task: a thread that runs a connector, restarts it after failures, and pauses or stops it.
-
-UNASSIGNED -> RUNNING <-> PAUSED
-                 |  ^
-                 v  | after a backoff, or on a restart request
-               FAILED
+A task that is stopped first commits everything that it has read. With `--once`, a task gives up after five failed
+attempts, or after a failure that retrying cannot fix.
 """
 
 from __future__ import annotations
@@ -50,7 +44,7 @@ _UNREADABLE_GRACE_S = 10.0  # for the gap in a rotation, or a short transaction
 
 
 class TaskState(StrEnum):
-    """As Kafka Connect's REST API names them."""
+    """The state of a task or connector, as Kafka Connect's REST API names it."""
 
     UNASSIGNED = "UNASSIGNED"
     RUNNING = "RUNNING"
@@ -69,15 +63,18 @@ class TaskFenced(ConnectorTaskFailed):
 
 
 class ClientsOutdated(MoldauError):
-    """A run has committed its work and ends, so that the next one uses new TLS files or partitions. Not a failure."""
+    """Ends a run after a commit, so that the next run uses new TLS files or partitions. It is not a failure."""
 
 
 class TopicHeld(MoldauError):
-    """A sink's run has failed on some of its topics. The next run begins at once, for the others."""
+    """A sink's run has failed on some of its topics. The next run starts at once, to write the other topics."""
 
 
 class WorkerTask:
-    """`run` receives this task: it checks `stopping` and `is_paused`, and reports its progress here."""
+    """A thread that runs a connector's task and restarts it after failures, with its state and counters.
+
+    The function `run` receives this object, checks `stopping` and `is_paused`, and reports its progress to it.
+    """
 
     def __init__(
         self,
@@ -109,8 +106,8 @@ class WorkerTask:
         self.skipped = 0  # because of errors.tolerance
         self.recent_errors: deque[PipelineError] = deque(maxlen=RECENT_MAX)  # of skipped records
         self.fatal_error: PipelineError | None = None  # if a record caused it, it outlasts the task's restarts
-        self.counts: Counter[str] = Counter()  # the connector's own
-        self.gauges: dict[str, float] = {}  # the same
+        self.counts: Counter[str] = Counter()  # the connector's own counters
+        self.gauges: dict[str, float] = {}  # the connector's own gauges
         self.topics: set[str] = set()  # that it wrote to, or read from
         self.connector: Connector | None = None  # the current instance, for `interrupt`
         self.resource: TaskResource | None = None  # of a source; it outlasts the instances
@@ -131,7 +128,7 @@ class WorkerTask:
 
     @property
     def trace(self) -> str:
-        """Why the task has failed or waits, or else the failure that it has not yet got past."""
+        """The reason why the task has failed or is waiting, or else its last failure until it has recovered."""
         stall, held = self.stall, [failure.trace for failure in self.held.failures.values()][-RECENT_MAX:]
         return (stall and stall.message) or self._trace or "\n".join(held) or self._streak.note
 
@@ -147,7 +144,7 @@ class WorkerTask:
 
     @property
     def has_work(self) -> bool:
-        """False once a stop is requested and all that the source has received is committed."""
+        """Whether the task must keep running: no stop is requested, or its source still holds received records."""
         return not self.stopping.is_requested or (self.resource is not None and self.resource.holds_records)
 
     def close_resource(self) -> None:
@@ -163,7 +160,7 @@ class WorkerTask:
                 logger.warning("%s could not be interrupted: %s", self.name, self.redacted(error, summary))
 
     def join(self, deadline: float) -> bool:
-        """Wait until `deadline` on the monotonic clock. Returns whether the task has ended."""
+        """Wait until `deadline` on the monotonic clock, and return whether the task has ended."""
         if self._thread.ident is not None:
             self._thread.join(max(0.0, deadline - time.monotonic()))
         return not self._thread.is_alive()
@@ -178,15 +175,16 @@ class WorkerTask:
             resource.drain()
 
     def equip(self, connector: Connector) -> None:
-        """Give a new instance this task's metrics, which outlast it."""
+        """Give a new connector instance the task's counters and gauges, which are kept across restarts."""
         connector.counts, connector.once = self.counts, self.once
         vars(connector)["gauges"] = self.gauges  # a user's setting of that name takes precedence
 
     def working(self, state: TaskState = TaskState.RUNNING) -> None:
-        """A source calls this after it has fenced its predecessor and before it writes.
+        """Set the state of a task that is working again, and clear its trace. Stop it if it was reassigned.
 
-        A worker that was frozen may have taken the transactional id of a task that is no longer its own. It finds out
-        here; if the task is reassigned later, its producer is fenced (KIP-618).
+        A source calls this after it has fenced its predecessor and before it writes. A worker that was frozen may have
+        taken the transactional id of a task that has moved, and notices that here. If the task moves later, its
+        producer is fenced (KIP-618).
         """
         if state is TaskState.RUNNING and not self._keeps_running():
             return
@@ -199,12 +197,12 @@ class WorkerTask:
             self.fatal_error = None
 
     def waiting(self, why: str) -> None:
-        """No records move, for a reason that passes by itself. `working` ends it."""
+        """Report a temporary reason why no records move. The next call of `working` clears it."""
         if why != self._trace or self.fatal_error is None:
             self._trace, self.fatal_error = why, reported_error(why)
 
     def hold_back(self, topics: Set[str], error: BaseException) -> bool:
-        """Note that one of a sink's `topics` has ended its run. Return whether it should run again without a delay."""
+        """Note that one of `topics` made a sink fail. Return whether to restart at once for the other topics."""
         names = " or ".join(sorted(topics)[:RECENT_MAX])
         why = f"topic {names} is held back: {self.redacted(error, summary)}"
         reported = replace(fatal_error(error, why), fatal=not isinstance(error, TopicUnavailable))
@@ -228,6 +226,7 @@ class WorkerTask:
             self.fatal_error = None
 
     def _keeps_running(self) -> bool:
+        """Return whether the task is still assigned to this worker, and request a stop if it is not."""
         if self.is_still_assigned is not None and not self.is_still_assigned():
             self.request_stop()
             return False
@@ -242,6 +241,7 @@ class WorkerTask:
             logger.warning("%s skipped %d records because of errors.tolerance=all", self.name, self.skipped)
 
     def _run_with_restarts(self) -> None:
+        """Run the task until it is stopped, recording each failure and restarting after a backoff."""
         while self.has_work:
             try:
                 if self._keeps_running():
@@ -267,17 +267,20 @@ class WorkerTask:
                 self._woken.wait(wait_s)
                 self._woken.clear()
                 if self.resource is not None and self.stopping.is_requested:
-                    self.resource.await_drained()  # only records that it holds are worth a last run
+                    self.resource.await_drained()  # a last run is needed only if the resource still holds records
                 self.restarts += 1
 
     def redacted(self, error: BaseException, describe: Callable[[BaseException], str]) -> str:
-        """The description of an error without secrets. In BadSettings, `password: why` is not one."""
+        """Return `describe(error)` with secrets hidden.
+
+        In BadSettings only known secrets are hidden, because a message such as `password: missing` looks like a secret.
+        """
         text = describe(error)
         return self.redactor.without_known(text) if isinstance(error, BadSettings) else self.redactor(text)
 
 
 def summary(error: BaseException) -> str:
-    """One line for the log. Errors other than Moldau's own include their type."""
+    """Return an error as one line for the log. Unexpected errors include their type."""
     return _with_notes(_own_summary(error), error)
 
 
@@ -296,7 +299,7 @@ def _own_summary(error: BaseException) -> str:
 
 
 def trace_of(error: BaseException) -> str:
-    """The `trace` of a failed task in the REST API."""
+    """Return the REST API's `trace` for an error: a message if the error is expected, otherwise a traceback."""
     if isinstance(error, ConfigError | ConnectorTaskFailed):
         return _with_notes(str(error), error)
     if isinstance(error, Unreachable):  # an outage, and no fault in the code

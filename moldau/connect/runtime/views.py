@@ -1,4 +1,4 @@
-"""What the REST API needs from whoever manages connectors: a worker alone, or a cluster."""
+"""Defines how the REST API sees and manages connectors, both on a single worker and in a cluster."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from moldau.connect.transforms.registry import chain_passwords
 from moldau.core.base.errors import ConfigError, MoldauError
 from moldau.worker.failures import RECENT_MAX, printable
 
-_STALLED_S = 5.0  # a time that changed with each poll would be written to a cluster's status topic all the time
+_STALLED_S = 5.0  # shorter stalls are not reported, or each poll would cause a write to the status topic
 
 
 class UnknownConnector(MoldauError):
@@ -43,7 +43,10 @@ def not_stopped(name: str) -> ConfigError:
 
 @dataclass(frozen=True)
 class TaskView:
-    """Its texts have no secrets. `failure` is the class of the exception in `trace`. `skipped` includes lost input."""
+    """A snapshot of a task's status, without secrets.
+
+    `failure` is the class name of the exception in `trace`. `skipped` includes lost input.
+    """
 
     state: TaskState
     worker_id: str
@@ -57,7 +60,10 @@ class TaskView:
 
 @dataclass(frozen=True)
 class ConnectorView:
-    """`kind` is None for a stored connector whose class this worker does not have. An empty `worker_id` is this one."""
+    """A snapshot of a connector's settings and status.
+
+    `kind` is None if this worker lacks the connector's class. An empty `worker_id` means this worker.
+    """
 
     name: str
     given: Mapping[str, str]
@@ -80,6 +86,7 @@ class ConnectorView:
 
 
 def task_view(task: WorkerTask, worker_id: str = "") -> TaskView:
+    """Return a snapshot of a local task's state, counters and errors, with secrets hidden."""
     problems = [task.differences] if task.differences else task.unreadable_inputs[:RECENT_MAX]
     if isinstance(task.connector, SourceConnector) and task.connector.wait_reason and _progress(task).stalled_since_ms:
         problems = [task.connector.wait_reason]
@@ -99,6 +106,7 @@ def task_view(task: WorkerTask, worker_id: str = "") -> TaskView:
 
 
 def _progress(task: WorkerTask) -> TaskProgress:
+    """Return what health checks need to know about a task, such as since when a source has stalled."""
     if isinstance(task.connector, SinkConnector):
         return TaskProgress(hold_ms=task.connector.commit_delay_ms, has_differences=bool(task.differences))
     stalled_since_ms = int(task.progress_s * 1000) if time.time() - task.progress_s > _STALLED_S else None
@@ -114,27 +122,33 @@ def connector_class(name: str, worker: WorkerSettings) -> type[Connector] | None
 
 
 def given_passwords(given: Mapping[str, str], worker: WorkerSettings) -> list[str]:
-    """The given settings that its classes declare as secret. They are stored, for a worker that lacks a class."""
+    """Return the names of the settings that the connector or its transforms declare as secret.
+
+    The names are stored with the connector, so that a worker that lacks a class can still hide the values.
+    """
     kind = connector_class(given.get("connector.class", ""), worker)
     own = [] if kind is None else [name for name in password_names(kind) if name in given]
     return own + chain_passwords(given)
 
 
 class Herder(Protocol):
-    """Kafka Connect's name for it. Methods raise this module's errors, BadSettings and ConfigError."""
+    """Manages connectors for the REST API. The name comes from Kafka Connect.
+
+    Its methods may raise BadSettings, ConfigError and the errors of this module.
+    """
 
     def views(self) -> dict[str, ConnectorView]: ...
 
     def view(self, name: str) -> ConnectorView | None: ...
 
     def local_tasks(self) -> list[tuple[str, WorkerTask]]:
-        """The tasks of this process, with their connectors' names."""
+        """Return the tasks of this process, each with its connector's name."""
 
     def add(self, given: Mapping[str, str], state: TaskState = TaskState.RUNNING) -> None:
         """Create a connector that survives a restart."""
 
     def change(self, given: Mapping[str, str]) -> bool:
-        """Update or create a connector. Returns whether it is new."""
+        """Update or create a connector, and return whether it is new."""
 
     def delete(self, name: str) -> None: ...
 
@@ -150,7 +164,7 @@ class Herder(Protocol):
 
 
 class ClusterHerderApi(Herder, Protocol):
-    """What a cluster adds."""
+    """A herder for a cluster, which also reports the cluster's health and shares log levels between workers."""
 
     @property
     def problem(self) -> str: ...

@@ -1,7 +1,6 @@
-"""`AvroConverter` maps a few values specially, because Avro's types differ from Connect's.
+"""Implements `AvroConverter`, and maps values between Avro's types and Connect's.
 
-A decimal with a negative scale is written with scale 0. The schema parameter `connect.decimal.precision` defaults
-to 64. Local timestamps are read as UTC, and `timestamp-nanos` is read as an integer.
+Connect has no local or nanosecond timestamps. Local timestamps are read as UTC, and `timestamp-nanos` as an integer.
 """
 
 from __future__ import annotations
@@ -29,7 +28,7 @@ from moldau.serialization.schemas.values import UnionValue, nanos_of
 
 
 class AvroConverter(RegistryConverter):
-    """Avro in Confluent's wire format."""
+    """Converts values to and from Avro in Confluent's wire format."""
 
     kind = "AVRO"
     follows_latest = False
@@ -67,18 +66,22 @@ class AvroConverter(RegistryConverter):
 
 class _AvroValueMapper(ValueMapper):
     def union(self, schema: Schema) -> Callable[[str, Any], Any] | None:
+        """Return the function that writes the chosen branch of a union, or None if the schema is not a union."""
         if schema.name != avro_schemas.UNION:
             return None
-        # The writer finds the branch of other values by their type. Two records may have the same fields.
-        records = {name: type_name(each.name) for name, each in schema.fields.items() if each.fields and each.name}
+        # The serializer picks other branches by the value's type. Records need a name, because two may have the same
+        # fields.
+        records = {
+            name: type_name(branch.name) for name, branch in schema.fields.items() if branch.fields and branch.name
+        }
         return lambda name, value: UnionValue(records[name], value) if name in records else value
 
     def map_of(self, schema: Schema, pairs: list[tuple[Any, Any]]) -> Any:
-        return dict(pairs) if has_string_keys(schema) else [{"key": key, "value": each} for key, each in pairs]
+        return dict(pairs) if has_string_keys(schema) else [{"key": key, "value": value} for key, value in pairs]
 
 
 class _AvroValueReader:
-    """Builds functions for values that are not null. None stands for a type whose values are already Connect's."""
+    """Builds functions that convert non-null Avro values to Connect's. None means that no conversion is needed."""
 
     def __init__(self, schemas: AvroSchemaReader, enhanced: bool) -> None:
         self._schemas = schemas
@@ -86,6 +89,7 @@ class _AvroValueReader:
         self._records: dict[str, Mapper | None] = {}
 
     def reader(self, type_: AvroType) -> Mapper | None:
+        """Return the function that converts values of an Avro type to Connect's, or None if none is needed."""
         if (entry := avro_schemas.map_entry(type_)) is not None:
             return partial(_map_of_entries, self._record(entry) or dict)
         match type_:
@@ -99,18 +103,22 @@ class _AvroValueReader:
         return _scalar_reader(type_, self._schemas.read(type_))
 
     def _record(self, record: AvroRecord) -> Mapper | None:
+        """Return the cached function that converts the fields of an Avro record, or None if none is needed."""
         name = record.name.full
         if name not in self._records:
-            self._records[name] = lambda value: (self._records[name] or dict)(value)  # for its use inside itself
+            self._records[name] = lambda value: (self._records[name] or dict)(value)  # for recursive types
             fields = [(field.name, read) for field in record.fields if (read := self.reader(field.type))]
             self._records[name] = partial(read_fields, fields) if fields else None
         return self._records[name]
 
     def _union(self, union: AvroUnion) -> Mapper | None:
+        """Return the conversion for an Avro union. Several non-null branches become a struct with a field for each."""
         branches = avro_schemas.branches_of(union)
         if len(branches) <= 1:
             return self.reader(branches[0]) if branches else None
-        readers = {each.label: (avro_schemas.branch_name(each, self._enhanced), self.reader(each)) for each in branches}
+        readers = {
+            branch.label: (avro_schemas.branch_name(branch, self._enhanced), self.reader(branch)) for branch in branches
+        }
         empty = dict.fromkeys(name for name, _ in readers.values())
 
         def read(chosen: UnionValue) -> dict[str, Any]:
@@ -128,6 +136,7 @@ def _map_of_entries(read: Mapper, entries: list[dict[str, Any]]) -> dict[Any, An
 
 
 def _scalar_reader(type_: AvroType, schema: Schema) -> Mapper | None:
+    """Return the function that converts an Avro scalar to Connect's value, or None if none is needed."""
     logical = type_.logical or ""
     if logical.endswith("-nanos"):
         return nanos_of

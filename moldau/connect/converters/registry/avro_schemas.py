@@ -1,4 +1,4 @@
-"""Connect schemas as Avro schemas and back, with the names and properties that Confluent's AvroConverter uses."""
+"""Converts Connect schemas to Avro schemas and back, with the names and properties of Confluent's AvroConverter."""
 
 from __future__ import annotations
 
@@ -61,11 +61,11 @@ _LOGICAL = {
     "local-timestamp-millis": Schema("timestamp"),
     "local-timestamp-micros": Schema("timestamp", micros=True),
     "uuid": Schema("string"),
-    # Python's times end at microseconds. The SQL sink knows the unit of this type.
+    # Python's times have no nanoseconds. The SQL sink knows the unit of this type.
     "timestamp-nanos": Schema("int64", name="io.debezium.time.NanoTimestamp"),
     "local-timestamp-nanos": Schema("int64", name="io.debezium.time.NanoTimestamp"),
 }
-_LOGICAL_NAMES = {(each.type, each.micros): name for name, each in _TIMES.items()}
+_LOGICAL_NAMES = {(schema.type, schema.micros): name for name, schema in _TIMES.items()}
 
 
 class AvroSchemaWriter:
@@ -80,21 +80,23 @@ class AvroSchemaWriter:
 
     def write(self, schema: Schema) -> Any:
         if schema.name == UNION:
-            branches = [self._required(each) for each in schema.fields.values()]
+            branches = [self._required(branch) for branch in schema.fields.values()]
             return ["null", *branches] if schema.optional else branches
-        found = self._required(schema)
+        avro_type = self._required(schema)
         if not schema.optional:
-            return found
-        return ["null", found] if self._default(schema) is None else [found, "null"]  # a default is of the first branch
+            return avro_type
+        # The default's type goes first.
+        return ["null", avro_type] if self._default(schema) is None else [avro_type, "null"]
 
     def _required(self, schema: Schema) -> Any:
+        """Return the Avro type of a schema with Connect's metadata, ignoring whether the schema is optional."""
         if schema.type == "decimal" and (schema.scale or 0) < 0:
             schema = _whole_decimal(schema)
-        found = self._type(schema)
-        if isinstance(found, str):
-            return found
+        avro_type = self._type(schema)
+        if isinstance(avro_type, str):
+            return avro_type
         if schema.type in ("int8", "int16"):
-            found["connect.type"] = schema.type
+            avro_type["connect.type"] = schema.type
         # Confluent's converter would read a logical type with Kafka's name as milliseconds.
         if self._meta_data and not schema.micros:
             plain = to_primitive(schema)
@@ -104,11 +106,11 @@ class AvroSchemaWriter:
                 "connect.parameters": dict(plain.parameters) or None,
                 "connect.name": plain.name,
             }
-            found |= {name: value for name, value in described.items() if value is not None}
-        return found["type"] if len(found) == 1 else found
+            avro_type |= {name: value for name, value in described.items() if value is not None}
+        return avro_type["type"] if len(avro_type) == 1 else avro_type
 
     def _type(self, schema: Schema) -> dict[str, Any] | str:
-        """A definition, or the name of a type that is already defined."""
+        """Return the Avro definition of a schema's type, or just its name if it is already defined."""
         item = schema.items or Schema("string", optional=True)
         match schema.type:
             case "struct":
@@ -144,7 +146,10 @@ class AvroSchemaWriter:
         return _UNNAMED if self._unnamed == 1 else f"{_UNNAMED}{self._unnamed}"
 
     def _known(self, name: str, schema: Schema) -> str | None:
-        """The name if that type is defined. Otherwise the caller defines it."""
+        """Return `name` if the type is already defined.
+
+        Otherwise remember it and return None, so the caller defines it.
+        """
         if name not in self._defined:
             self._defined[name] = schema
             return None
@@ -157,22 +162,22 @@ class AvroSchemaWriter:
         if self._known(name, schema):
             return name
         written = field_names(schema.fields, self._scrubs)
-        fields = [self._field(written[field], each) for field, each in schema.fields.items()]
+        fields = [self._field(written[field], inner) for field, inner in schema.fields.items()]
         return {"type": "record", **_named(name), **({"doc": schema.doc} if schema.doc else {}), "fields": fields}
 
     def _field(self, name: str, schema: Schema) -> dict[str, Any]:
-        found = {"name": name, "type": self.write(schema)}
+        field = {"name": name, "type": self.write(schema)}
         if schema.doc and schema.type != "struct":
-            found["doc"] = schema.doc
+            field["doc"] = schema.doc
         default = self._default(schema)
-        return found | {"default": default} if default is not None or schema.optional else found
+        return field | {"default": default} if default is not None or schema.optional else field
 
     def _default(self, schema: Schema) -> Any:
         return None if schema.default is None or schema.name == UNION else _default_json(schema, schema.default)
 
 
 def _whole_decimal(schema: Schema) -> Schema:
-    """Avro has no negative scales. Scale 0 holds the same numbers, with more digits."""
+    """Return a decimal schema with scale 0 and more digits in place of a negative scale, which Avro lacks."""
     parameters = dict(schema.parameters)
     if PRECISION in parameters:
         parameters[PRECISION] = str(int(parameters[PRECISION]) - (schema.scale or 0))
@@ -180,23 +185,26 @@ def _whole_decimal(schema: Schema) -> Schema:
 
 
 def _named(name: str) -> dict[str, str]:
-    """A type without a namespace says so: it would otherwise get that of the record around it."""
+    """Split a full name into Avro's name and namespace.
+
+    An empty namespace is kept, because the type would otherwise inherit the namespace of the enclosing record.
+    """
     space, _, short = name.rpartition(".")
     return {"name": short, "namespace": space}
 
 
 def _default_json(schema: Schema, value: Any) -> Any:
-    """A value as Avro writes defaults: bytes as Latin-1 text, and logical types as their primitives."""
+    """Return a value in the form of an Avro default: bytes as Latin-1 text, logical types as primitives."""
     if value is None:
         return None
     if schema.type == "struct":
-        return {name: _default_json(each, value.get(name, each.default)) for name, each in schema.fields.items()}
+        return {name: _default_json(field, value.get(name, field.default)) for name, field in schema.fields.items()}
     if schema.items is not None and schema.type == "array":
-        return [_default_json(schema.items, each) for each in value]
+        return [_default_json(schema.items, item) for item in value]
     if schema.items is not None and has_string_keys(schema):
-        return {key: _default_json(schema.items, each) for key, each in value.items()}
+        return {key: _default_json(schema.items, item) for key, item in value.items()}
     if schema.items is not None:
-        return [{"key": key, "value": _default_json(schema.items, each)} for key, each in value.items()]
+        return [{"key": key, "value": _default_json(schema.items, item)} for key, item in value.items()]
     if schema.type == "decimal" and schema.scale is not None:
         value = unscaled(value, max(schema.scale, 0))
     if schema.micros:
@@ -205,17 +213,17 @@ def _default_json(schema: Schema, value: Any) -> Any:
 
 
 def branches_of(union: AvroUnion) -> list[AvroType]:
-    """The branches other than null."""
+    """Return the branches of a union other than null."""
     return [branch for branch in union.branches if branch.kind != "null"]
 
 
 def branch_name(branch: AvroType, enhanced: bool) -> str:
-    """The field of a union's struct that holds this branch."""
+    """Return the name of the field that holds this branch when a union is read as a struct."""
     return branch.name.short if isinstance(branch, NamedType) and not enhanced else branch.label
 
 
 def map_entry(type_: AvroType) -> AvroRecord | None:
-    """The record of the entries, if this array stands for a map."""
+    """Return the record type of the entries if `type_` is an array that represents a map, otherwise None."""
     entry = type_.items if isinstance(type_, AvroArray) else None
     if not isinstance(entry, AvroRecord) or [field.name for field in entry.fields] != ["key", "value"]:
         return None
@@ -238,11 +246,13 @@ class AvroSchemaReader:
         if len(branches) == 1:
             return structs.replace(self.read(branches[0]), optional=optional)
         fields = {
-            branch_name(each, self._enhanced): structs.replace(self.read(each), optional=True) for each in branches
+            branch_name(branch, self._enhanced): structs.replace(self.read(branch), optional=True)
+            for branch in branches
         }
         return Schema("struct", optional, UNION, fields)
 
     def _type(self, type_: AvroType) -> Schema:
+        """Return the Connect schema of an Avro type that is not a union."""
         if type_.logical == "decimal":
             precision = {PRECISION: str(type_.properties["precision"])}
             return Schema("decimal", scale=type_.properties.get("scale", 0), parameters=precision)
@@ -285,7 +295,7 @@ class AvroSchemaReader:
 
 
 def _described(schema: Schema, type_: AvroType) -> Schema:
-    """The schema with Connect's own properties. A logical type of Avro already says all."""
+    """Return the schema with the Avro type's `connect.*` properties applied. Logical types do not need them."""
     if type_.logical is not None and schema.type not in _PRIMITIVES:
         return schema
     metadata = (type_.properties.get(f"connect.{key}") for key in ("name", "doc", "version", "parameters"))
@@ -293,7 +303,11 @@ def _described(schema: Schema, type_: AvroType) -> Schema:
 
 
 def _with_default(schema: Schema, default: Any) -> Schema:
-    """Only empty containers keep their default: inside one, Avro does not say which branch a value has."""
+    """Return the schema with the default of an Avro field, converted to Connect's value.
+
+    Defaults of unions, structs and non-empty containers are dropped, because Avro does not say which union branch a
+    value in a default belongs to.
+    """
     if default is None or (isinstance(default, list | dict) and (default or schema.type == "struct")):
         return schema
     if schema.name == UNION:
@@ -302,7 +316,7 @@ def _with_default(schema: Schema, default: Any) -> Schema:
         content = default.encode("latin-1")
         return structs.replace(schema, default=content if schema.type == "bytes" else scaled(content, schema.scale))
     if schema.micros and isinstance(default, int):
-        found = with_json_default(structs.replace(schema, micros=False), default // 1000).default
-        exact = None if found is None else found.replace(microsecond=default % 1_000_000)
+        truncated = with_json_default(structs.replace(schema, micros=False), default // 1000).default
+        exact = None if truncated is None else truncated.replace(microsecond=default % 1_000_000)
         return structs.replace(schema, default=exact)
     return with_json_default(schema, default)

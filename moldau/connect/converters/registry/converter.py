@@ -1,18 +1,10 @@
-"""`AvroConverter`, `ProtobufConverter` and `JsonSchemaConverter` write Confluent's wire format.
+"""Holds the base class of the Avro, Protobuf and JSON Schema converters, which use a schema registry.
 
-They also take the serializer settings, such as `schema.registry.url` (by default `MOLDAU_REGISTRY`),
-`basic.auth.user.info` and `use.latest.version`. `schemas.enable` only causes a warning.
+It handles their settings, access to the registry, and the choice of a schema for each value. Errors are of three kinds:
 
-- If the registry is down, hangs or rejects the login, a task continues with the schemas that it knows, and waits when
-  it needs another. It stays `RUNNING` and in its consumer group, and its `trace` and the log give the reason.
-- If a schema is incompatible, or the format cannot express it, the task fails and is restarted.
-- A record that has no schema id or an unknown one, or does not match its schema, is a bad record. Only bad records are
-  subject to `errors.tolerance` and the dead letter queue.
-
-Implementation:
-What the three registry converters share: settings, registry access, and the choice of a schema for each value.
-
-Besides ConversionFailed, their methods raise RegistryUnavailable, after which the call is repeated, and ConfigError.
+- ConversionFailed means a bad record, and is subject to `errors.tolerance`.
+- RegistryUnavailable makes the task wait and repeat the call.
+- ConfigError means an incompatible or unsupported schema, and fails the task.
 """
 
 from __future__ import annotations
@@ -55,14 +47,14 @@ _PLAIN_VALUES = "Set value.converter to the topic's format, such as JsonConverte
 
 
 class ConnectReader(NamedTuple):
-    """The Connect schema for a writer's schema, and what turns the deserializer's values into its values."""
+    """The Connect schema for a registered schema, and the function that converts deserialized values to it."""
 
     schema: Schema | None
     convert: Mapper | None
 
 
 class RegistryConverter(Converter, ABC):
-    """Reads the records of any topic. `for_topic` gives the converter that writes."""
+    """A converter that uses a schema registry. It reads any topic; to write, get a converter from `for_topic`."""
 
     kind: ClassVar[str]  # the registry's name of the format
     follows_latest: ClassVar[bool] = True  # whether `schema_text` depends on the subject's latest version
@@ -97,15 +89,15 @@ class RegistryConverter(Converter, ABC):
 
     @abstractmethod
     def schema_text(self, schema: Schema, latest: CachedSchema | None) -> str:
-        """The schema to register. Raises UnsupportedSchema."""
+        """Return the text to register for a Connect schema. Raise UnsupportedSchema if the format cannot express it."""
 
     @abstractmethod
     def connect_reader(self, written: CachedSchema, message_name: str) -> ConnectReader:
-        """Raises ValueError."""
+        """Return the Connect schema and value conversion for a registered schema, or raise ValueError."""
 
     @abstractmethod
     def mapper(self, schema: Schema) -> Mapper:
-        """What turns the values of a Connect schema into those of the serializer."""
+        """Return the function that prepares values of a Connect schema for the serializer."""
 
     @property
     def replaces_nulls(self) -> bool:
@@ -144,12 +136,12 @@ class RegistryConverter(Converter, ABC):
         raise TypeError("the subject depends on the topic: use for_topic")
 
     def with_schema_id(self, content: bytes | None, headers: Sequence[tuple[str, bytes | None]]) -> bytes | None:
-        found = wire_format.frame(content, headers, is_key=self.is_key) if headers and content is not None else None
-        if found is None:
+        frame = wire_format.frame(content, headers, is_key=self.is_key) if headers and content is not None else None
+        if frame is None:
             return content
-        if isinstance(found.schema, int):
-            return wire_format.prefix(found.schema) + found.payload
-        return bytes([wire_format.BY_GUID]) + UUID(found.schema).bytes + found.payload
+        if isinstance(frame.schema, int):
+            return wire_format.prefix(frame.schema) + frame.payload
+        return bytes([wire_format.BY_GUID]) + UUID(frame.schema).bytes + frame.payload
 
     def decode(self, content: bytes | None) -> Converted:
         return self.decode_from("", content)
@@ -167,6 +159,7 @@ class RegistryConverter(Converter, ABC):
             raise ConversionFailed(str(error)) from None
 
     def _reader(self, topic: str, written: CachedSchema, name: str) -> ConnectReader:
+        """Build and cache the Connect schema and value conversion for a registered schema."""
         try:
             schema, convert = self.connect_reader(written, name)
         except (ValueError, RecursionError) as error:
@@ -196,6 +189,7 @@ class _TopicWriter(Converter):
         return self._owner.decode_from(self._topic, content)
 
     def encode(self, value: Any, schema: Schema | None) -> bytes | None:
+        """Serialize a value. If a log record does not fit the configured schema, retry without its extra fields."""
         if value is None:
             return None
         try:
@@ -220,7 +214,7 @@ class _TopicWriter(Converter):
         return content
 
     def _named_log_schema(self, value: Any) -> Schema | None:
-        """The schema that the settings name, if they do and the value is a log record."""
+        """Return the registered schema that the settings select, or None if there is none or this is no log record."""
         if self._write_as_is is None or not (self._owner.writes_log_records or has_log_fields(value)):
             return None
         written = self._write_as_is.prepare()
@@ -235,6 +229,7 @@ class _TopicWriter(Converter):
         return super().encode_all(values)
 
     def _schemaless(self, value: Any) -> Any:
+        """Serialize a value that has no schema, using the configured schema or else an inferred one."""
         if self._write_as_is is not None:
             return self._write_as_is(value)
         if not isinstance(value, dict):
@@ -246,7 +241,7 @@ class _TopicWriter(Converter):
         return self._writer(schema)(row)
 
     def _widen(self, objects: Sequence[dict[str, Any]]) -> Schema:
-        """The inferred schema with the fields of these objects."""
+        """Add the fields of these objects to the topic's inferred schema where possible, and return the schema."""
         known, fields_max = self._inferred, self._owner.fields_max
         if known is not None and (self._is_fixed or inferred_struct.widened(known, objects, fields_max) is known):
             return known
@@ -263,13 +258,15 @@ class _TopicWriter(Converter):
         return self._inferred
 
     def _latest(self, schema: Schema) -> CachedSchema | None:
+        """Fetch the latest version of the schema's subject. Return None if there is none in this format."""
         owner = self._owner
         name = owner.registry.parsed(owner.kind, owner.schema_text(schema, None)).name
         subject = owner.registry.settings.subject(self._topic, name, is_key=owner.is_key)
-        found = owner.registry.latest_if_any(subject, self._topic, fresh=True)
-        return found if found is not None and found.kind == owner.kind else None
+        latest = owner.registry.latest_if_any(subject, self._topic, fresh=True)
+        return latest if latest is not None and latest.kind == owner.kind else None
 
     def _writer(self, schema: Schema) -> Mapper:
+        """Return the cached function that serializes values of a schema."""
         known = self._by_id.get(id(schema))
         if known is None:
             content = repr(schema)  # a source may build an equal schema for each record
@@ -278,11 +275,12 @@ class _TopicWriter(Converter):
         return known[1]
 
     def _new(self, schema: Schema) -> Mapper:
+        """Build the function that serializes values of a schema, or raise UnsupportedSchema."""
         owner = self._owner
         try:
             latest = self._latest(schema) if owner.follows_latest and self._write_as_is is None else None
             convert, serialize = owner.mapper(schema), self._serializer(owner.schema_text(schema, latest))
-        except (UnsupportedSchema, ValueError, TypeError, AttributeError) as error:  # the others: a wrong default
+        except (UnsupportedSchema, ValueError, TypeError, AttributeError) as error:  # also from an invalid default
             what = f"the {'key' if owner.is_key else 'value'} schema for topic {self._topic}"
             raise UnsupportedSchema(f"{type(owner).__name__} cannot write {what}: {error}") from None
         return lambda value: serialize(convert(value))
@@ -295,12 +293,15 @@ class _TopicWriter(Converter):
 def _within(
     named: Schema | None, value: Any, schema: Schema | None, omitted: dict[str, Any], prefix: str = ""
 ) -> tuple[Any, Schema | None]:
-    """The value and its schema without the fields that `named` lacks. Those go into `omitted`, by dotted name."""
+    """Return the value and its schema without the fields that the schema `named` lacks.
+
+    The removed values are added to `omitted`, by dotted name.
+    """
     if named is None or not named.fields or not isinstance(value, dict):
         return value, schema
     kept, schemas = {}, {} if schema is None else dict(schema.fields)
     for name, field in (dict.fromkeys(schemas) | value).items():
-        # A level or time that parsers now keep as text may meet a field that is meant for other data.
+        # Log parsers keep the level and time as text. A numeric field of the same name is meant for other data.
         if name not in named.fields or (
             name in REPEATED_FIELDS and type(field) is str and named.fields[name].type.startswith(_NUMBERS)
         ):

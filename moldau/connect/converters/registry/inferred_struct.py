@@ -1,21 +1,10 @@
-"""The objects of a topic that come without a schema, such as parsed log lines, share one inferred schema.
+"""Infers one shared schema for the schemaless objects of a topic, such as parsed log lines.
 
-That schema continues from the subject's latest version, and only grows. Each version can therefore read all earlier
-records. Plain text and numbers get the schema of their type instead.
+The schema continues from the subject's latest version and only grows, so each version can read all earlier records. A
+new field is optional, has the type of its first value, and gets a valid name: `http.status` becomes `http_status`.
 
-- A new field is added as optional, with the type of its first value. Names are scrubbed: `http.status` becomes
-  `http_status`.
-- An integer fits a floating-point field, and a number or boolean fits a string field as its text.
-- Any other value of the wrong type is written as text into the map `other_fields`, under its original name. So is a
-  field whose name differs from another only in case or underscores, and each new field once the schema has
-  `moldau.inferred.fields.max` fields. That limit also bounds the number of versions.
-
-To choose the schema yourself, register it, and set `auto.register.schemas=false` and `use.latest.version=true`. A field
-that your schema lacks then makes a bad record. Log records are an exception, because they gain fields in new releases.
-There the field is left out with a warning, and counted as `omitted_log_fields`. The same happens to a `level` or `time`
-that is text where the schema has a number.
-
-With `auto.register.schemas=false` alone, an inferred schema stays as it is, and new fields go into `other_fields`.
+Values that do not fit the schema are written as text into the map `other_fields`, under their original names. The limit
+on the number of fields also bounds the number of versions.
 """
 
 from __future__ import annotations
@@ -51,25 +40,28 @@ class _Misfit(Exception):
 
 
 def is_inferred(schema: Schema) -> bool:
-    """Whether this is a schema that `widened` returned."""
+    """Return whether the schema was inferred, which its map `other_fields` shows."""
     return OTHER_FIELDS in schema.fields and schema.fields[OTHER_FIELDS].type == "map"
 
 
 def fitted(schema: Schema, value: dict[str, Any]) -> dict[str, Any]:
-    """An object as a value of the schema. Raises ConversionFailed."""
+    """Fit an object to an inferred schema, putting values that do not fit into `other_fields` as text.
+
+    Raise ConversionFailed if such a value cannot be written as text.
+    """
     fields = schema.fields
     row: dict[str, Any] = {}
     others: dict[str, str] = {}
-    for name, each in value.items():
-        if each is None:
+    for name, item in value.items():
+        if item is None:
             continue
         try:
             field = scrubbed(str(name))
             if field in row or field not in fields:
                 raise _Misfit
-            row[field] = _fitted(fields[field], each)
+            row[field] = _fitted(fields[field], item)
         except _Misfit:
-            others[str(name)] = _text(each)
+            others[str(name)] = _text(item)
     if others:
         row[OTHER_FIELDS] = others
     return row
@@ -81,6 +73,7 @@ def _text(value: Any) -> str:
 
 
 def _fitted(schema: Schema, value: Any) -> Any:
+    """Convert a value to the schema's type without loss, or raise _Misfit."""
     kind = type(value)
     if kind is _CLASSES.get(schema.type) and (kind is not int or -(2**63) <= value < 2**63):
         return value
@@ -89,35 +82,39 @@ def _fitted(schema: Schema, value: Any) -> Any:
     if kind in (int, float, bool) and schema.type == "string":
         return _text(value)
     if kind in (list, tuple) and schema.type == "array" and schema.items is not None:
-        return [_fitted(schema.items, each) for each in value]
+        return [_fitted(schema.items, item) for item in value]
     if kind is dict and schema.type == "struct":
-        present = [(scrubbed(str(name)), each) for name, each in value.items() if each is not None]
-        row = {name: _fitted(schema.fields[name], each) for name, each in present if name in schema.fields}
+        present = [(scrubbed(str(name)), item) for name, item in value.items() if item is not None]
+        row = {name: _fitted(schema.fields[name], item) for name, item in present if name in schema.fields}
         if len(row) == len(present):
             return row
     raise _Misfit
 
 
 def widened(schema: Schema, values: Sequence[dict[str, Any]], fields_max: int) -> Schema:
-    """The schema with the fields of these objects; the same object if none can be added."""
+    """Return the schema with the fields of these objects added, or the same object if none can be added."""
     room = fields_max + 1 - _count(schema)
     return _SchemaWidener(room).struct(schema, values, ()) if room > 0 else schema
 
 
 def _count(schema: Schema) -> int:
-    return sum(1 + _count(each.items or each) for each in schema.fields.values())
+    """Count the fields of a schema, including nested fields."""
+    return sum(1 + _count(field.items or field) for field in schema.fields.values())
 
 
 class _SchemaWidener:
+    """Adds fields to an inferred schema, up to a limit."""
+
     def __init__(self, room: int) -> None:
         self._room = room  # how many fields may still be added
 
     def struct(self, schema: Schema, values: Iterable[dict[str, Any]], path: tuple[str, ...]) -> Schema:
+        """Return the struct schema with an optional field for each new name in `values`, while there is room."""
         columns: dict[str, list[Any]] = {}
         for value in values:
-            for name, each in value.items():
-                if each is not None:
-                    columns.setdefault(scrubbed(str(name)), []).append(each)
+            for name, item in value.items():
+                if item is not None:
+                    columns.setdefault(scrubbed(str(name)), []).append(item)
         fields = dict(schema.fields)
         taken = set(map(_folded, fields))
         for name, column in columns.items():
@@ -133,22 +130,23 @@ class _SchemaWidener:
         return schema if fields == schema.fields else structs.replace(schema, fields=fields)
 
     def _wider(self, schema: Schema, values: list[Any], path: tuple[str, ...]) -> Schema:
+        """Return the schema of an existing field, extended by the nested fields that occur in `values`."""
         if schema.type == "struct":
-            return self.struct(schema, (each for each in values if type(each) is dict), path)
+            return self.struct(schema, (value for value in values if type(value) is dict), path)
         if schema.type == "array" and schema.items is not None:
             return structs.replace(schema, items=self._wider(schema.items, _items(values), path))
         return schema
 
     def _new(self, values: list[Any], path: tuple[str, ...]) -> Schema | None:
-        """The type of the first value; None if the values do not show one."""
+        """Infer the schema of a new field from its values. Return None if they show no usable type."""
         kind = type(values[0])
         if kind in SCALARS:
             return SCALARS[float if kind is int and float in map(type, values) else kind]
         if kind is dict and len(path) < _DEPTH_MAX:
-            found = self._wider(Schema("struct", name=f"Struct_{'__'.join(path)}"), values, path)
-            return found if found.fields else None
+            struct = self._wider(Schema("struct", name=f"Struct_{'__'.join(path)}"), values, path)
+            return struct if struct.fields else None
         # Protobuf has no lists of lists, and no nulls in lists.
-        items = [each for each in _items(values) if each is not None and type(each) not in (list, tuple)]
+        items = [element for element in _items(values) if element is not None and type(element) not in (list, tuple)]
         item = self._new(items, path) if items else None
         return None if item is None else Schema("array", items=item)
 
@@ -158,5 +156,8 @@ def _items(values: list[Any]) -> list[Any]:
 
 
 def _folded(name: str) -> str:
-    """Protobuf rejects user_id next to userId, and SQL sinks reject ID next to id."""
+    """Return a name in lower case without underscores, to detect clashes between field names.
+
+    Protobuf rejects user_id next to userId, and SQL sinks reject ID next to id.
+    """
     return name.replace("_", "").lower()

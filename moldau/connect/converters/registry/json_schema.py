@@ -1,10 +1,4 @@
-"""`JsonSchemaConverter` maps a few values specially, because JSON's types differ from Connect's.
-
-- NaN makes a bad record, except in a nullable column of a captured row.
-- The formats `date-time`, `date` and `decimal` are read as those types. A string with `"contentEncoding": "base64"` is
-  read as bytes.
-- A dropped field stays in a closed schema as an optional property.
-"""
+"""Implements `JsonSchemaConverter`, and maps values between JSON's types and Connect's."""
 
 from __future__ import annotations
 
@@ -33,7 +27,7 @@ from moldau.serialization.schemas.json_schema import JsonSchema
 
 
 class JsonSchemaConverter(RegistryConverter):
-    """JSON in Confluent's wire format, described by a JSON Schema."""
+    """Converts values to and from JSON in Confluent's wire format, described by a JSON Schema."""
 
     kind = "JSON"
     keeps_types = False  # a registered schema keeps dropped fields, and requires none
@@ -54,14 +48,14 @@ class JsonSchemaConverter(RegistryConverter):
     )
 
     def schema_text(self, schema: Schema, latest: CachedSchema | None) -> str:
-        # A property that is added to an open object is an incompatible change, and so is closing the object.
+        # Adding a property to an open object is incompatible. Closing an open object is incompatible too.
         is_open = latest is not None and _is_open(latest) if self.is_open is None else self.is_open
         mapping = JsonMapping(self.decimals == "NUMERIC", is_open, self.omits_nulls)
-        found = to_json_schema(schema, mapping)
+        json_schema = to_json_schema(schema, mapping)
         if latest is not None and self.registry.settings.auto_register:
             assert isinstance(latest.parsed, JsonSchema)
-            json_schemas.keep_dropped_properties(found, latest.parsed.document.contents)
-        return msgspec.json.encode(found).decode()
+            json_schemas.keep_dropped_properties(json_schema, latest.parsed.document.contents)
+        return msgspec.json.encode(json_schema).decode()
 
     def mapper(self, schema: Schema) -> Mapper:
         mapping = JsonMapping(numeric=self.decimals == "NUMERIC", omits_nulls=self.omits_nulls)
@@ -75,6 +69,7 @@ class JsonSchemaConverter(RegistryConverter):
 
 
 def _is_open(written: CachedSchema) -> bool:
+    """Return whether a registered JSON Schema allows additional properties."""
     assert isinstance(written.parsed, JsonSchema)
     content = written.parsed.document.contents
     if isinstance(content, dict) and "oneOf" in content:  # an optional struct
@@ -91,12 +86,13 @@ class _JsonValueMapper(ValueMapper):
         return (lambda _name, value: value) if schema.name == json_schemas.UNION else None
 
     def map_of(self, schema: Schema, pairs: list[tuple[Any, Any]]) -> Any:
-        return dict(pairs) if has_string_keys(schema) else [{"key": key, "value": each} for key, each in pairs]
+        return dict(pairs) if has_string_keys(schema) else [{"key": key, "value": value} for key, value in pairs]
 
     def struct(self, schema: Schema) -> Mapper | None:
+        """Return a function that removes a struct's null fields, or None if they are to be written."""
         # An inferred schema has the fields of all records, and each record has few of them.
         if self._mapping.omits_nulls or is_inferred(schema):
-            return lambda row: {name: each for name, each in row.items() if each is not None}
+            return lambda row: {name: value for name, value in row.items() if value is not None}
         return None
 
     def scalar(self, schema: Schema) -> Mapper | None:
@@ -106,7 +102,7 @@ class _JsonValueMapper(ValueMapper):
 
 
 class _JsonValueReader:
-    """Builds functions for values that are not null. None stands for a type whose values are already Connect's.
+    """Builds functions that convert non-null JSON values to Connect's. None means that no conversion is needed.
 
     Records are not validated by default, so a container of another JSON type is left as it is.
     """
@@ -115,6 +111,7 @@ class _JsonValueReader:
         self._structs: dict[int, Mapper | None] = {}  # by the id of their fields, which all uses of a type share
 
     def reader(self, schema: Schema | None) -> Mapper | None:
+        """Return the function that converts JSON values to the schema's values, or None if none is needed."""
         if schema is None:
             return None
         if schema.type == "struct":
@@ -132,8 +129,8 @@ class _JsonValueReader:
 
     def _struct(self, schema: Schema) -> Mapper | None:
         if schema.name == json_schemas.UNION:
-            return partial(_union, [(name, each, self.reader(each)) for name, each in schema.fields.items()])
-        fields = [(name, read) for name, each in schema.fields.items() if (read := self.reader(each))]
+            return partial(_union, [(name, field, self.reader(field)) for name, field in schema.fields.items()])
+        fields = [(name, read) for name, field in schema.fields.items() if (read := self.reader(field))]
         return (lambda value: read_fields(fields, value) if isinstance(value, dict) else value) if fields else None
 
 
@@ -154,17 +151,18 @@ def _date(of_days: Mapper, value: Any) -> Any:
 
 
 def _union(branches: list[tuple[str, Schema, Mapper | None]], value: Any) -> Any:
+    """Return a union's value as a struct in which only the best matching branch is set."""
     name, _, read = min(branches, key=lambda branch: _distance(branch[1], value))
-    return {each: None for each, _, _ in branches} | {name: read_optional(read, value)}
+    return {branch: None for branch, _, _ in branches} | {name: read_optional(read, value)}
 
 
 def _distance(schema: Schema, value: Any) -> float:
-    """How far a JSON value is from a branch: of several objects, the one with the closest fields is chosen."""
+    """Return how badly a JSON value matches a union branch: 0 is a perfect match, and infinity a wrong type."""
     kind = to_primitive(schema).type
     if not isinstance(value, _CLASSES.get(kind, int)) or isinstance(value, bool) != (kind == "boolean"):
         return math.inf
     if kind == "struct":
-        missing = [name for name, each in schema.fields.items() if not each.optional and name not in value]
+        missing = [name for name, field in schema.fields.items() if not field.optional and name not in value]
         return len(value.keys() - schema.fields.keys()) + len(missing)
     return 0.5 if kind in ("map", "float", "double") else 0
 

@@ -1,4 +1,4 @@
-"""Connect schemas as JSON Schemas and back, with the keywords that Confluent's JsonSchemaConverter uses."""
+"""Converts Connect schemas to JSON Schemas and back, with the keywords of Confluent's JsonSchemaConverter."""
 
 from __future__ import annotations
 
@@ -49,30 +49,33 @@ class JsonMapping(NamedTuple):
 
 
 def to_json_schema(schema: Schema, mapping: JsonMapping, *, nullable: bool = True) -> dict[str, Any]:
-    """`nullable`: whether an optional schema allows null."""
+    """Convert a Connect schema to a JSON Schema. With `nullable`, an optional schema also allows null."""
     null = [{"type": "null"}] if schema.optional and nullable else []
     if schema.name == UNION:
-        return {"oneOf": [*null, *(to_json_schema(each, mapping, nullable=False) for each in schema.fields.values())]}
+        return {
+            "oneOf": [*null, *(to_json_schema(branch, mapping, nullable=False) for branch in schema.fields.values())]
+        }
     plain = to_primitive(schema)
     described = {
         "title": plain.name,
         "description": plain.doc,
         "default": None if schema.default is None else to_payload(schema.default, mapping.numeric, schema),
         "connect.version": plain.version,
-        "connect.parameters": {key: each for key, each in plain.parameters.items() if not key.startswith(_ENUM)}
+        "connect.parameters": {key: text for key, text in plain.parameters.items() if not key.startswith(_ENUM)}
         or None,
     }
-    found = _json_type(schema, mapping) | {name: value for name, value in described.items() if value is not None}
-    return {"oneOf": [*null, found]} if null else found
+    content = _json_type(schema, mapping) | {name: value for name, value in described.items() if value is not None}
+    return {"oneOf": [*null, content]} if null else content
 
 
 def _json_type(schema: Schema, mapping: JsonMapping) -> dict[str, Any]:
+    """Return the JSON Schema keywords that describe a schema's type, without its metadata or nullability."""
     if schema.type == "struct":
         properties = {
-            name: {**to_json_schema(each, mapping, nullable=not mapping.omits_nulls), "connect.index": index}
-            for index, (name, each) in enumerate(schema.fields.items())
+            name: {**to_json_schema(field, mapping, nullable=not mapping.omits_nulls), "connect.index": index}
+            for index, (name, field) in enumerate(schema.fields.items())
         }
-        required = [name for name, each in schema.fields.items() if mapping.omits_nulls and not each.optional]
+        required = [name for name, field in schema.fields.items() if mapping.omits_nulls and not field.optional]
         closed = {} if mapping.is_open else {"additionalProperties": False}
         return {"type": "object", "properties": properties, **closed, **({"required": required} if required else {})}
     if schema.type in ("array", "map"):
@@ -84,7 +87,7 @@ def _json_type(schema: Schema, mapping: JsonMapping) -> dict[str, Any]:
         entry = {"type": "object", "properties": {"key": to_json_schema(schema.keys, mapping), "value": item}}
         return {"type": "array", "connect.type": "map", "items": entry}
     if _ENUM in schema.parameters:
-        symbols = [each for key, each in schema.parameters.items() if key.startswith(f"{_ENUM}.")]
+        symbols = [symbol for key, symbol in schema.parameters.items() if key.startswith(f"{_ENUM}.")]
         return {"type": "string", "enum": symbols}
     kind, narrow = _JSON_TYPES[to_primitive(schema).type]
     if schema.type == "decimal" and schema.scale is not None and mapping.numeric:
@@ -94,7 +97,10 @@ def _json_type(schema: Schema, mapping: JsonMapping) -> dict[str, Any]:
 
 
 def keep_dropped_properties(schema: dict[str, Any], before: Any) -> None:
-    """Add the fields that only the earlier version has, as optional ones: a closed object may not lose a property."""
+    """Copy into `schema` the properties that only its earlier version `before` has, as optional properties.
+
+    Removing a property from a closed object would be an incompatible change.
+    """
     schema, before = _not_null(schema), _not_null(before)
     if not isinstance(before, dict):
         return
@@ -112,6 +118,7 @@ def keep_dropped_properties(schema: dict[str, Any], before: Any) -> None:
 
 
 def _not_null(content: Any) -> Any:
+    """Return the non-null branch of a nullable JSON Schema. Other schemas are unchanged."""
     choices = content.get("oneOf") if isinstance(content, dict) else None
     return choices[1] if choices and len(choices) == 2 and choices[0] == {"type": "null"} else content
 
@@ -123,7 +130,10 @@ def _has_reference(content: Any) -> bool:
 
 
 class JsonSchemaReader:
-    """Builds the Connect schema of one JSON Schema. What allows any value has none, and is left out of its struct."""
+    """Builds the Connect schema of one JSON Schema.
+
+    A property that allows any value has no Connect schema, and is left out of its struct.
+    """
 
     def __init__(self) -> None:
         self._known: dict[int, Schema | None] = {}  # by the id of the JSON
@@ -134,26 +144,28 @@ class JsonSchemaReader:
             return None
         if id(content) not in self._known:
             self._known[id(content)] = None  # inside itself, a recursive type has no schema
-            found = self._type(node)
-            self._known[id(content)] = None if found is None else _described(found, content)
+            schema = self._type(node)
+            self._known[id(content)] = None if schema is None else _described(schema, content)
         return self._known[id(content)]
 
     def _type(self, node: SchemaNode) -> Schema | None:
+        """Return the Connect schema of a JSON Schema node, resolving `$ref`, `oneOf`, `anyOf` and `allOf`."""
         content = node.schema
         if isinstance(content.get("$ref"), str):
             return self.read(node.target(content["$ref"]))
         kinds = content.get("type") or _implied_types(content)
         if not kinds and (choices := content.get("oneOf") or content.get("anyOf")):
-            branches = [each for each in choices if not (isinstance(each, dict) and each.get("type") == "null")]
-            return _union([self.read(node.child(each)) for each in branches], len(branches) < len(choices))
+            branches = [choice for choice in choices if not (isinstance(choice, dict) and choice.get("type") == "null")]
+            return _union([self.read(node.child(branch)) for branch in branches], len(branches) < len(choices))
         kinds = [kinds] if isinstance(kinds, str) else kinds
         own = _union([self._of_kind(node, kind) for kind in kinds if kind != "null"], "null" in kinds)
-        parts = [part for part in (own, *(self.read(node.child(each)) for each in content.get("allOf", ()))) if part]
+        parts = [part for part in (own, *(self.read(node.child(child)) for child in content.get("allOf", ()))) if part]
         if len(parts) <= 1:
             return parts[0] if parts else None
-        return structs.replace(parts[0], fields={name: each for part in parts for name, each in part.fields.items()})
+        return structs.replace(parts[0], fields={name: field for part in parts for name, field in part.fields.items()})
 
     def _of_kind(self, node: SchemaNode, kind: str) -> Schema | None:
+        """Return the Connect schema of a JSON Schema node for one of its JSON types, such as "object"."""
         content = node.schema
         narrow = content.get("connect.type")
         if kind == "object":
@@ -173,7 +185,7 @@ class JsonSchemaReader:
         if kind == "string" and content.get("contentEncoding") == "base64":
             return Schema("bytes")
         if kind == "string" and "enum" in content:
-            symbols = {f"{_ENUM}.{each}": each for each in content["enum"] if isinstance(each, str)}
+            symbols = {f"{_ENUM}.{symbol}": symbol for symbol in content["enum"] if isinstance(symbol, str)}
             return Schema("string", parameters={_ENUM: "", **symbols})
         return Schema(_BY_CONNECT_TYPE.get(str(narrow)) or _BY_JSON_TYPE[kind])
 
@@ -187,29 +199,33 @@ class JsonSchemaReader:
 
 
 def _index(field: tuple[str, Any]) -> int:
+    """Return the sort key of a property: its `connect.index`, or a large number if it has none."""
     index = field[1].get("connect.index") if isinstance(field[1], dict) else None
     return index if isinstance(index, int) else 2**31
 
 
 def _implied_types(content: dict[str, Any]) -> list[str]:
+    """Return the JSON types that `properties`, `enum` or `const` imply for a schema without a `type`."""
     if "properties" in content:
         return ["object"]
     values = content.get("enum", [content["const"]] if "const" in content else [])
     names = {type(None): "null", str: "string", bool: "boolean", int: "integer"}
-    return sorted({names[type(each)] for each in values}) if all(type(each) in names for each in values) else []
+    return sorted({names[type(value)] for value in values}) if all(type(each) in names for each in values) else []
 
 
 def _union(branches: list[Schema | None], optional: bool) -> Schema | None:
-    known = [each for each in branches if each is not None]
+    """Return the Connect schema of a union of these branches, or None if any branch has no schema."""
+    known = [branch for branch in branches if branch is not None]
     if not known or len(known) < len(branches):
         return None
     if len(known) == 1:
         return structs.replace(known[0], optional=optional or known[0].optional)
-    fields = {f"{UNION}.field.{index}": structs.replace(each, optional=True) for index, each in enumerate(known)}
+    fields = {f"{UNION}.field.{index}": structs.replace(branch, optional=True) for index, branch in enumerate(known)}
     return Schema("struct", optional, UNION, fields)
 
 
 def _described(schema: Schema, content: dict[str, Any]) -> Schema:
+    """Return the schema with the title, description, default and Connect metadata of a JSON Schema."""
     name = None if schema.name == UNION else content.get("title")
-    found = with_metadata(schema, name, *map(content.get, ("description", "connect.version", "connect.parameters")))
-    return found if found.type in ("struct", "map") else with_json_default(found, content.get("default"))
+    described = with_metadata(schema, name, *map(content.get, ("description", "connect.version", "connect.parameters")))
+    return described if described.type in ("struct", "map") else with_json_default(described, content.get("default"))

@@ -23,7 +23,7 @@ _INVALID_CHARACTER = re.compile(r"[^A-Za-z0-9_]")
 
 @lru_cache(maxsize=10_000)
 def scrubbed(name: str) -> str:
-    """A valid name, the same that Confluent's converters choose: "http.status" becomes "http_status"."""
+    """Return a name that Avro and Protobuf allow, as Confluent does: "http.status" becomes "http_status"."""
     if _VALID.fullmatch(name):
         return name
     encoded = quote_plus(name, safe="*", errors="replace").replace("~", "%7E")
@@ -31,13 +31,16 @@ def scrubbed(name: str) -> str:
 
 
 def type_name(name: str) -> str:
-    """A valid name for a type, with its namespace. It is always scrubbed, because no value depends on it."""
+    """Return a type's dotted name with invalid characters replaced. This is safe, because no value depends on it."""
     return ".".join(map(scrubbed, name.split(".")))
 
 
 def field_names(names: Iterable[str], scrubs: bool) -> dict[str, str]:
-    """The name that each field is written with. Raises UnsupportedSchema."""
-    found: dict[str, str] = {}
+    """Map each field name to the valid name that is written for it.
+
+    Raise UnsupportedSchema if two names clash, or if a name is invalid and `scrubs` is false.
+    """
+    originals: dict[str, str] = {}
     for name in names:
         written = scrubbed(name)
         if written != name and not scrubs:
@@ -46,7 +49,7 @@ def field_names(names: Iterable[str], scrubs: bool) -> dict[str, str]:
                 f"the capture connector. Otherwise, scrub.invalid.names=true makes it {written}; for a converter, that "
                 "setting needs the prefix `value.converter.` or `key.converter.`"
             )
-        if written in found:
-            raise UnsupportedSchema(f"the fields {found[written]!r} and {name!r} would both be named {written}")
-        found[written] = name
-    return {name: written for written, name in found.items()}
+        if written in originals:
+            raise UnsupportedSchema(f"the fields {originals[written]!r} and {name!r} would both be named {written}")
+        originals[written] = name
+    return {name: written for written, name in originals.items()}

@@ -1,9 +1,6 @@
-"""`ProtobufConverter` maps a few values specially, because Protobuf's types differ from Connect's.
+"""Implements `ProtobufConverter`, and maps values between Protobuf's types and Connect's.
 
-- A null in a list makes a bad record. A null list or map is written as an empty one, for a list with a warning.
-  Captured rows keep these values in a header.
-- `uint64` is read as a decimal, and a `Timestamp` with nanoseconds as ISO 8601 text.
-- A field keeps its number when other fields are added or dropped, and a dropped number is reserved.
+Protobuf has no null lists or maps, so they are written as empty. A null inside a list makes a bad record.
 """
 
 from __future__ import annotations
@@ -38,7 +35,7 @@ logger = logging.getLogger("moldau.connect")
 
 
 class ProtobufConverter(RegistryConverter):
-    """Protobuf in Confluent's wire format."""
+    """Converts values to and from Protobuf in Confluent's wire format."""
 
     kind = "PROTOBUF"
     keeps_types = False  # it has no place for the names of scalar types, nor for defaults
@@ -98,7 +95,7 @@ class ProtobufConverter(RegistryConverter):
 
 
 def _message(written: CachedSchema, name: str) -> Any | None:
-    """The descriptor of a message, by default the first one; None if the file has none."""
+    """Return the descriptor of the named message, by default the first. Return None if the file has no message."""
     assert isinstance(written.parsed, ProtobufSchema)
     name = name or written.parsed.name
     return written.parsed.linked.pool.FindMessageTypeByName(name) if name else None
@@ -109,10 +106,11 @@ class _ProtobufValueMapper(ValueMapper):
         return (lambda name, value: {scrubbed(name): value}) if protobuf_schemas.is_union(schema) else None
 
     def struct(self, schema: Schema) -> Mapper | None:
-        unions = [scrubbed(name) for name, each in schema.fields.items() if protobuf_schemas.is_union(each)]
-        arrays = [scrubbed(name) for name, each in schema.fields.items() if each.type == "array"]
+        """Return a function that inlines a struct's unions and warns of null lists, or None if it has neither."""
+        unions = [scrubbed(name) for name, field in schema.fields.items() if protobuf_schemas.is_union(field)]
+        arrays = [scrubbed(name) for name, field in schema.fields.items() if field.type == "array"]
         if is_inferred(schema):
-            arrays.clear()  # there, null stands for a missing field
+            arrays.clear()  # in an inferred schema, null means a missing field
 
         def finished(row: dict[str, Any]) -> dict[str, Any]:
             for name in unions:
@@ -134,7 +132,7 @@ class _ProtobufValueMapper(ValueMapper):
 
 
 class _ProtobufValueReader:
-    """Builds functions for values that are not null. None stands for a type whose values are already Connect's."""
+    """Builds functions that convert non-null Protobuf values to Connect's. None means that no conversion is needed."""
 
     def __init__(self, schemas: ProtobufSchemaReader, mapping: ProtobufMapping) -> None:
         self._schemas = schemas
@@ -142,15 +140,18 @@ class _ProtobufValueReader:
         self._messages: dict[str, Mapper | None] = {}
 
     def message(self, message: Any, schema: Schema) -> Mapper | None:
+        """Return the function that converts values of a message type to Connect's, or None if none is needed."""
         name = message.full_name
         if protobuf_schemas.is_wrapper(message):
             return _scalar_reader(schema)
         if name in _WELL_KNOWN or schema.type != "struct" or name in protobuf_schemas.JSON_MESSAGES:
             return _WELL_KNOWN.get(name)
         if name not in self._messages:
-            self._messages[name] = lambda value: (self._messages[name] or dict)(value)  # for its use inside itself
+            self._messages[name] = lambda value: (self._messages[name] or dict)(value)  # for recursive types
             schemas = self._schemas.fields(message)
-            fields = [(each.name, read) for each in message.fields if (read := self._field(each, schemas[each.name]))]
+            fields = [
+                (field.name, read) for field in message.fields if (read := self._field(field, schemas[field.name]))
+            ]
             unions = protobuf_schemas.union_fields(message, self._mapping)
             self._messages[name] = chained(
                 partial(read_fields, fields) if fields else None, partial(_with_unions, unions) if unions else None
@@ -158,6 +159,7 @@ class _ProtobufValueReader:
         return self._messages[name]
 
     def _field(self, field: Any, schema: Schema) -> Mapper | None:
+        """Return the function that converts the value of a message's field, or None if none is needed."""
         if not is_repeated(field) or schema.items is None:
             return self._item(field, schema)
         if schema.type == "array":
@@ -167,11 +169,12 @@ class _ProtobufValueReader:
         return partial(_map_of, entry)
 
     def _item(self, field: Any, schema: Schema) -> Mapper | None:
+        """Return the function that converts a single, non-repeated value of a field, or None if none is needed."""
         if field.message_type is not None:
             return self.message(field.message_type, schema)
         if field.enum_type is None:
             return _scalar_reader(schema)
-        numbers = {each.name: each.number for each in field.enum_type.values}
+        numbers = {symbol.name: symbol.number for symbol in field.enum_type.values}
         # A number that the schema does not have is kept.
         return (lambda value: numbers.get(value, value)) if self._mapping.enums_as_numbers else str
 
@@ -182,21 +185,24 @@ def _scalar_reader(schema: Schema) -> Mapper | None:
 
 def _map_of(read: Mapper | None, value: Any) -> dict[Any, Any]:
     pairs = value.items() if isinstance(value, dict) else ((entry["key"], entry["value"]) for entry in value)
-    return {key: read_optional(read, each) for key, each in pairs}
+    return {key: read_optional(read, item) for key, item in pairs}
 
 
 def _with_unions(unions: dict[str, str], value: dict[str, Any]) -> dict[str, Any]:
-    found: dict[str, Any] = {}
-    for name, each in value.items():
+    """Group the members of each oneof into a nested struct, which is None if no member is set."""
+    grouped: dict[str, Any] = {}
+    for name, item in value.items():
         if name in unions:
-            found.setdefault(unions[name], {})[name] = each
+            grouped.setdefault(unions[name], {})[name] = item
         else:
-            found[name] = each
-    return found | {name: None for name in unions.values() if all(each is None for each in found[name].values())}
+            grouped[name] = item
+    return grouped | {
+        name: None for name in unions.values() if all(member is None for member in grouped[name].values())
+    }
 
 
 def _timestamp(value: Any) -> Any:
-    """Connect's values have no nanoseconds, so such a time is text."""
+    """Return a timestamp as ISO text if it has nanoseconds, which Connect cannot hold. Otherwise return it as is."""
     return f"{to_text(value)[:-1]}{value.nanosecond:03}Z" if hasattr(value, "nanosecond") else value
 
 

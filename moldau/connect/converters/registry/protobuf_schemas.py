@@ -1,4 +1,4 @@
-"""Connect schemas as Protobuf messages and back, with the types and options that Confluent's ProtobufConverter uses.
+"""Converts Connect schemas to Protobuf messages and back, with the types and options that Confluent uses.
 
 A field keeps the number that it has in the subject's latest version, and the number of a dropped field is reserved.
 Numbers by position would give a dropped column's number to its neighbour, and old readers would mix them up.
@@ -86,7 +86,10 @@ def is_wrapper(message: Any) -> bool:
 
 
 def is_map_entry(message: Any) -> bool:
-    """Confluent's converter writes a map as a repeated message of its own, which is the same on the wire."""
+    """Return whether a message is a map entry.
+
+    Confluent's converter declares a map as a repeated key-value message, which is the same on the wire.
+    """
     names = [field.name for field in message.fields if field.name != "key" or field.message_type is None]
     return bool(message.name.endswith("Entry") and names == ["key", "value"])
 
@@ -96,7 +99,7 @@ def _wrapper_of(scalar: str) -> str:
 
 
 class ProtobufSchemaWriter:
-    """Builds the text of one file. Raises UnsupportedSchema."""
+    """Builds the text of one .proto file from a Connect schema. Its methods may raise UnsupportedSchema."""
 
     def __init__(self, mapping: ProtobufMapping) -> None:
         self._mapping = mapping
@@ -104,15 +107,16 @@ class ProtobufSchemaWriter:
         self._unnamed = 0
 
     def write(self, schema: Schema, former: Any | None) -> str:
-        """`former` is the descriptor of the message in the subject's latest version."""
+        """Return the .proto text for a schema. `former` is the message's descriptor in the subject's latest version."""
         if schema.type != "struct":
             return self._raw_primitive(schema)
         package, _, name = type_name(schema.name or self._next_name()).rpartition(".")
         message = list(self._message(name, schema, former))
         head = ['syntax = "proto3";', *([f"package {package};"] if package else [])]
-        return "\n".join([*head, *(f'import "{each}";' for each in sorted(self._imports)), *message, ""])
+        return "\n".join([*head, *(f'import "{file}";' for file in sorted(self._imports)), *message, ""])
 
     def _raw_primitive(self, schema: Schema) -> str:
+        """Return the .proto text of a message that wraps a single value."""
         if schema.type in ("array", "map"):
             raise UnsupportedSchema(f"a Protobuf record is a struct or a single value, not a whole {schema.type}")
         scalar = _SCALARS.get(schema.type)
@@ -127,19 +131,20 @@ class ProtobufSchemaWriter:
         return f"{_UNNAMED}{self._unnamed}"
 
     def _message(self, name: str, schema: Schema, former: Any | None) -> Iterator[str]:
+        """Yield the .proto lines that define a struct as a message, keeping the field numbers of `former`."""
         members = {
-            member: each
+            member: inner
             for field, outer in schema.fields.items()
-            for member, each in (outer.fields if is_union(outer) else {field: outer}).items()
+            for member, inner in (outer.fields if is_union(outer) else {field: outer}).items()
         }
         written = field_names(members, self._mapping.scrubs)
-        numbers, reserved = _numbers({written[field]: each for field, each in members.items()}, former)
+        numbers, reserved = _numbers({written[field]: inner for field, inner in members.items()}, former)
         nested: dict[str, list[str]] = {}
         json_names = Counter(map(json_name, written.values()))
 
-        def declare(field: str, each: Schema, labelled: bool) -> str:
+        def declare(field: str, declared: Schema, labelled: bool) -> str:
             before = None if former is None else former.fields_by_name.get(written[field])
-            type_, options = self._field_type(field, each, before, nested, labelled)
+            type_, options = self._field_type(field, declared, before, nested, labelled)
             if json_names[json_name(written[field])] > 1:  # such as line_1 and line1
                 options = ", ".join(filter(None, (options, f'json_name = "{written[field]}"')))
             return f"{type_} {written[field]} = {numbers[written[field]]}{options and f' [{options}]'};"
@@ -147,20 +152,20 @@ class ProtobufSchemaWriter:
         yield f"message {name} {{"
         if reserved:
             yield f"reserved {', '.join(map(str, reserved))};"
-        for field, each in schema.fields.items():
-            if is_union(each):
-                yield f"oneof {scrubbed(str(each.name).removeprefix(f'{UNION}.'))} {{"
-                yield from (declare(member, inner, False) for member, inner in each.fields.items())
+        for field, field_schema in schema.fields.items():
+            if is_union(field_schema):
+                yield f"oneof {scrubbed(str(field_schema.name).removeprefix(f'{UNION}.'))} {{"
+                yield from (declare(member, inner, False) for member, inner in field_schema.fields.items())
                 yield "}"
             else:
-                yield declare(field, each, True)
+                yield declare(field, field_schema, True)
         yield from (line for lines in nested.values() for line in lines)
         yield "}"
 
     def _field_type(
         self, field: str, schema: Schema, before: Any | None, nested: dict[str, list[str]], labelled: bool
     ) -> tuple[str, str]:
-        """The type with its label, and the options."""
+        """Return the .proto text of a field's type, with any `repeated` or `optional` label, and of its options."""
         item = (schema.items or Schema("string")) if schema.type in ("array", "map") else schema
         if item.type in ("array", "map") or is_union(item):
             raise UnsupportedSchema(f"{field}: Protobuf cannot have an array, map or union directly in an array or map")
@@ -183,6 +188,7 @@ class ProtobufSchemaWriter:
         return f"optional {type_}" if is_optional else type_, options
 
     def _type(self, schema: Schema, former: Any | None, nested: dict[str, list[str]]) -> str:
+        """Return the Protobuf type name for a schema, and add any message or enum that it needs to `nested`."""
         if schema.type == "struct":
             if schema.name:
                 name = type_name(schema.name).rpartition(".")[2]
@@ -204,7 +210,7 @@ class ProtobufSchemaWriter:
         return next(name for name in iter(self._next_name, None) if name not in nested)
 
     def _options(self, schema: Schema) -> str:
-        """What the Protobuf type does not say."""
+        """Return the field option for what the Protobuf type cannot express, such as a decimal's scale, or ""."""
         parameters: dict[str, Any] = {}
         if schema.type in ("int8", "int16"):
             parameters = {"connect.type": schema.type}
@@ -212,7 +218,7 @@ class ProtobufSchemaWriter:
             parameters = {"connect.name": to_primitive(schema).name}
         elif schema.type == "decimal":
             parameters = {"precision": schema.parameters.get(PRECISION), "scale": str(schema.scale)}
-        pairs = [f"{{ key: {json.dumps(key)}, value: {json.dumps(each)} }}" for key, each in parameters.items() if each]
+        pairs = [f"{{ key: {json.dumps(key)}, value: {json.dumps(text)} }}" for key, text in parameters.items() if text]
         if not pairs:
             return ""
         self._imports.add("confluent/meta.proto")
@@ -226,26 +232,26 @@ def _define(nested: dict[str, list[str]], name: str, lines: list[str]) -> str:
 
 
 def _numbers(fields: Mapping[str, Schema], former: Any | None) -> tuple[dict[str, int], list[int]]:
-    """The number of each field, and the numbers that earlier versions used for other fields."""
+    """Return the number of each field, and the numbers to reserve because dropped fields used them."""
     known = {} if former is None else {field.name: field.number for field in former.fields}
     used = set(known.values())
     if former is not None:
-        ranges = (range(each.start, each.end) for each in _definition(former).reserved_range)
-        used.update(*(each for each in ranges if len(each) < _RESERVED_MAX))
-    known |= {name: int(each.parameters[_TAG]) for name, each in fields.items() if _TAG in each.parameters}
+        ranges = (range(span.start, span.end) for span in _definition(former).reserved_range)
+        used.update(*(span for span in ranges if len(span) < _RESERVED_MAX))
+    known |= {name: int(field.parameters[_TAG]) for name, field in fields.items() if _TAG in field.parameters}
     last = max([0, *used, *known.values()])
     numbers = {name: known.get(name) or (last := last + 1) for name in fields}
     return numbers, sorted(used - set(numbers.values()))
 
 
 def _definition(message: Any) -> Any:
-    found = pb.DescriptorProto()
-    message.CopyToProto(found)
-    return found
+    definition = pb.DescriptorProto()
+    message.CopyToProto(definition)
+    return definition
 
 
 def union_fields(message: Any, mapping: ProtobufMapping) -> dict[str, str]:
-    """For each member of a oneof, the name of the struct field that holds it."""
+    """Map each member of a oneof to the name of the struct field that holds it."""
     if mapping.flattens_unions:
         return {}
     synthetic = {field.name for field in _definition(message).field if field.proto3_optional}
@@ -273,11 +279,12 @@ class ProtobufSchemaReader:
         return self._messages[message.full_name]
 
     def fields(self, message: Any) -> dict[str, Schema]:
-        """The schema of each field, also of the members of a oneof."""
+        """Return the schema of each field of a message, including the members of oneofs."""
         options = {field.name: _parameters(field.options) for field in _definition(message).field}
         return {field.name: self._field(field, options[field.name]) for field in message.fields}
 
     def _with_unions(self, message: Any) -> dict[str, Schema]:
+        """Return the schemas of a message's fields, with the members of each oneof grouped into a struct."""
         unions, fields = union_fields(message, self._mapping), dict[str, Schema]()
         for field, schema in zip(message.fields, self.fields(message).values(), strict=True):
             schema = structs.replace(schema, parameters={**schema.parameters, _TAG: str(field.number)})
@@ -301,12 +308,12 @@ class ProtobufSchemaReader:
         message, enum = field.message_type, field.enum_type
         if enum is not None:
             name = enum.full_name if self._mapping.enhanced else enum.name
-            parameters = {ENUM: name, **{f"{ENUM}.{each.name}": str(each.number) for each in enum.values}}
+            parameters = {ENUM: name, **{f"{ENUM}.{symbol.name}": str(symbol.number) for symbol in enum.values}}
             return Schema("int32" if self._mapping.enums_as_numbers else "string", name=name, parameters=parameters)
         return _scalar(field, options) if message is None else self.message(message, options)
 
     def message(self, message: Any, options: Mapping[str, str]) -> Schema:
-        """`options` are those of the field that has this type."""
+        """Return the Connect schema of a message type. `options` come from the field that has this type."""
         if message.full_name in JSON_MESSAGES:
             return JSON_MESSAGES[message.full_name]
         if is_wrapper(message):
@@ -330,7 +337,7 @@ def _scalar(field: Any, options: Mapping[str, str]) -> Schema:
 
 
 def _parameters(options: Any) -> dict[str, str]:
-    """The params of the option confluent.field_meta, which the parser keeps as text."""
-    texts = [each.aggregate_value for each in options.uninterpreted_option if "field_meta" in str(each.name)]
-    pairs = (found for text in texts for found in _PARAMETER.findall(text))
-    return dict((one, other) if first == "key" else (other, one) for first, one, other in pairs)
+    """Return the params of the option `confluent.field_meta`, which the parser keeps as text."""
+    texts = [option.aggregate_value for option in options.uninterpreted_option if "field_meta" in str(option.name)]
+    pairs = (match for text in texts for match in _PARAMETER.findall(text))
+    return dict((left, right) if first == "key" else (right, left) for first, left, right in pairs)

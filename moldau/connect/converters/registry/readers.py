@@ -9,14 +9,15 @@ from moldau.connect.converters.registry.value_mapper import Mapper
 
 
 def chained(first: Mapper | None, second: Mapper | None) -> Mapper | None:
+    """Return a function that applies `first` and then `second`, skipping either if it is None."""
     return first or second if first is None or second is None else lambda value: second(first(value))
 
 
 def read_fields(fields: Sequence[tuple[str, Mapper]], value: dict[str, Any]) -> dict[str, Any]:
     """Convert these fields of a deserialized record in place."""
     for name, read in fields:
-        if (each := value.get(name)) is not None:
-            value[name] = read(each)
+        if (field := value.get(name)) is not None:
+            value[name] = read(field)
     return value
 
 
@@ -27,5 +28,5 @@ def read_optional(read: Mapper | None, value: Any) -> Any:
 def read_items(read: Mapper, value: Any) -> Any:
     """Convert the items of a list, or the values of a map."""
     if isinstance(value, dict):
-        return {key: read_optional(read, each) for key, each in value.items()}
-    return [read_optional(read, each) for each in value] if isinstance(value, list) else value
+        return {key: read_optional(read, item) for key, item in value.items()}
+    return [read_optional(read, item) for item in value] if isinstance(value, list) else value

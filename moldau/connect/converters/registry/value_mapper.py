@@ -1,24 +1,7 @@
-"""A value that does not fit its schema is a bad record. Nothing is rounded.
+"""Checks a value against its Connect schema, and gives it the shape that a format's serializer takes.
 
-| Connect | Avro | Protobuf | JSON Schema |
-|---|---|---|---|
-| optional | union with `null`, default null | `optional` | `oneOf` with `null` |
-| `decimal` | `decimal` | `confluent.type.Decimal` | see `decimal.format` |
-| `decimal` with `scale=None` | string | string | string |
-| `date` | `date` | `google.type.Date` | integer |
-| `time`, `timestamp` | `time-millis`, `timestamp-millis` | `TimeOfDay`, `Timestamp` | integer |
-| the times with `micros=True` | `time-micros`, `timestamp-micros` | the same messages | ISO 8601 string |
-| `map` | map; array of entries if the keys are not strings | map | object, or array of entries |
-| `struct` with a field for each branch | union | `oneof` | `oneOf`, `anyOf` |
-
-The strings in this table carry a schema name such as `moldau.connect.VariableScaleDecimal`, from which Moldau's sinks
-restore the type. `JsonConverter` writes the same strings, but without schemas and with `NUMERIC` a decimal stays a
-number. Enums and UUIDs are read as strings.
-
-Implementation:
-Checks a value against its Connect schema, and gives it the shape that a format's serializer takes.
-
-The serializers are more lenient: they would take any number for a timestamp, for example.
+A value that does not fit its schema is a bad record, and nothing is rounded. The serializers alone would be too
+lenient: for example, they take any number for a timestamp.
 """
 
 from __future__ import annotations
@@ -41,7 +24,7 @@ _CLASSES = CLASSES_OF_TYPE | {"decimal": (Decimal, int), "array": (list, tuple),
 
 
 def has_string_keys(schema: Schema) -> bool:
-    """Whether a map's keys suit an Avro map or a JSON object. Other maps are arrays of entries."""
+    """Return whether a map's keys suit an Avro map or a JSON object. Other maps are written as arrays of entries."""
     return schema.keys is None or (schema.keys.type == "string" and not schema.keys.optional)
 
 
@@ -54,14 +37,15 @@ class FieldMismatch(ValueError):
 
 
 class ValueMapper(ABC):
-    """Builds functions that raise ValueError. A subclass has what is special to its format."""
+    """Builds functions that check values and prepare them for a serializer. Each format has a subclass."""
 
     def __init__(self, *, scrubs: bool | None, replaces_nulls: bool) -> None:
-        """`scrubs` is None for a format that allows all names."""
+        """Set the options. `scrubs` replaces invalid field names, and is None for a format that allows all names."""
         self._scrubs = scrubs
         self._replaces_nulls = replaces_nulls
 
     def mapper(self, schema: Schema) -> Mapper:
+        """Return a function that prepares a value for the serializer, and raises ValueError if it does not fit."""
         convert, classes = self._converter(schema), _CLASSES[schema.type]
         if schema.scale is None:
             classes = (*classes, str)  # PostgreSQL's NaN and infinities
@@ -75,7 +59,7 @@ class ValueMapper(ABC):
                         return None
                     raise FieldMismatch("it is null, and its schema is not optional")
                 value = default
-            # A bool is an int, and a datetime a date, but neither is meant as one.
+            # bool subclasses int and datetime subclasses date, but neither may pass as its base class.
             if type(value) not in classes and (isinstance(value, bool | datetime) or not isinstance(value, classes)):
                 raise FieldMismatch(f"{excerpt(repr(value))} is not of type {schema.type}")
             return value if convert is None else convert(value)
@@ -84,18 +68,22 @@ class ValueMapper(ABC):
 
     @abstractmethod
     def union(self, schema: Schema) -> Callable[[str, Any], Any] | None:
-        """If the struct stands for a union: a function of the field that is set and its mapped value."""
+        """Return the function that writes a union, or None if the struct does not represent a union.
+
+        The function takes the name of the field that is set, and that field's mapped value.
+        """
 
     def map_of(self, schema: Schema, pairs: list[tuple[Any, Any]]) -> Any:
         del schema
         return dict(pairs)
 
     def struct(self, schema: Schema) -> Mapper | None:
-        """What to do with a struct after its fields are mapped."""
+        """Return a function to apply to a struct after its fields are mapped, or None if none is needed."""
         del schema
         return None
 
     def scalar(self, schema: Schema) -> Mapper | None:
+        """Return the function that checks and converts a scalar of this schema, or None if none is needed."""
         if schema.type in ("int8", "int16", "int32", "int64"):
             return _in_range(int(schema.type.removeprefix("int")))
         if schema.type == "decimal":
@@ -103,6 +91,7 @@ class ValueMapper(ABC):
         return _whole_milliseconds if schema.type in ("time", "timestamp") and not schema.micros else None
 
     def _converter(self, schema: Schema) -> Mapper | None:
+        """Return the function that prepares a non-null value for the serializer, or None if none is needed."""
         if schema.type == "struct":
             choose = self.union(schema)
             return self._struct(schema) if choose is None else self._union(schema, choose)
@@ -112,23 +101,27 @@ class ValueMapper(ABC):
         if schema.type == "array":
             return lambda value: list(map(item, value))
         key = self.mapper(schema.keys or Schema("string"))
-        return lambda value: self.map_of(schema, [(key(name), item(each)) for name, each in value.items()])
+        return lambda value: self.map_of(schema, [(key(name), item(entry)) for name, entry in value.items()])
 
     def _struct(self, schema: Schema) -> Mapper:
+        """Return a function that checks and maps each field of a struct, and names the field in errors."""
         written = {} if self._scrubs is None else field_names(schema.fields, self._scrubs)
-        fields = {name: (written.get(name, name), self.mapper(each)) for name, each in schema.fields.items()}
+        fields = {name: (written.get(name, name), self.mapper(field)) for name, field in schema.fields.items()}
         nulls, finish = dict.fromkeys(target for target, _ in fields.values()), self.struct(schema)
-        # Other missing fields need no call. A record of an inferred schema lacks most of them.
-        always = {name: None for name, each in schema.fields.items() if not each.optional or each.default is not None}
+        # These fields are mapped even if missing. Skipping the rest is faster for inferred schemas, whose records lack
+        # most fields.
+        always = {
+            name: None for name, field in schema.fields.items() if not field.optional or field.default is not None
+        }
 
         def mapped(value: dict[str, Any]) -> Any:
             row = nulls.copy()
-            for name, each in (always | value if always else value).items():
+            for name, item in (always | value if always else value).items():
                 if name not in fields:
                     raise FieldMismatch("its schema has no such field", str(name))
                 target, convert = fields[name]
                 try:
-                    row[target] = convert(each)
+                    row[target] = convert(item)
                 except FieldMismatch as error:
                     raise FieldMismatch(error.problem, f"{name}.{error.path}".rstrip(".")) from None
                 except ValueError as error:
@@ -138,10 +131,10 @@ class ValueMapper(ABC):
         return mapped
 
     def _union(self, schema: Schema, choose: Callable[[str, Any], Any]) -> Mapper:
-        branches = {name: self.mapper(each) for name, each in schema.fields.items()}
+        branches = {name: self.mapper(branch) for name, branch in schema.fields.items()}
 
         def mapped(value: Mapping[str, Any]) -> Any:
-            chosen = [name for name, each in value.items() if each is not None]
+            chosen = [name for name, item in value.items() if item is not None]
             if len(chosen) != 1 or chosen[0] not in branches:
                 raise FieldMismatch(f"a union has exactly one of the fields {', '.join(branches)}")
             return choose(chosen[0], branches[chosen[0]](value[chosen[0]]))

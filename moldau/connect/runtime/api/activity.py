@@ -1,14 +1,7 @@
-"""`GET /activity` gives the console's map these fields for each connector. Kafka Connect has no such route.
+"""Builds the response of `GET /activity`, which gives the console each connector's topics, counters and errors.
 
-- `topics` lists the connector's active topics.
-- `records` and `skipped` count the committed records, and the skipped ones or dead letters, since the tasks were
-  created. They restart from zero when a task moves. Counters of other workers are up to two seconds old.
-- `errors` has each task's failure and its last ten skipped records. A sink gives the `record`'s topic, partition and
-  offset. A source gives an `origin`, such as the file and the position after the batch.
-- `tasks` has what the [health](../../operate/health.md) of a connector needs besides its offsets.
-
-A failure that a record caused stays listed across the task's automatic restarts, until the task has got past it. With
-logins, a message also needs `read` on the topic, because it may quote the record.
+Kafka Connect has no such route. An error message may quote a record, so it is shown only to callers who may read the
+topic.
 """
 
 from __future__ import annotations
@@ -26,10 +19,11 @@ from moldau.worker.failures import printable, readable_errors
 
 
 def activity(connectors: Mapping[str, ConnectorView], caller: Permissions) -> dict[str, ConnectorActivity]:
-    return {name: _activity(each, caller) for name, each in visible(connectors, caller).items()}
+    return {name: _activity(connector, caller) for name, connector in visible(connectors, caller).items()}
 
 
 def _activity(connector: ConnectorView, caller: Permissions) -> ConnectorActivity:
+    """Summarize a connector's topics, counters and errors, hiding messages that the caller may not see."""
     tasks, topics = connector.tasks, sorted(connector.topics)
     errors = [error for task in tasks for error in task.errors]
     if connector.trace:

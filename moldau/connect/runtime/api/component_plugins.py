@@ -14,7 +14,7 @@ from moldau.connect.transforms.registry import PREDICATES, TRANSFORMS
 
 
 class Component(NamedTuple):
-    """`type` is transformation, predicate, converter or header_converter."""
+    """A plugin other than a connector. `type` is transformation, predicate, converter or header_converter."""
 
     name: str
     type: str
@@ -22,15 +22,15 @@ class Component(NamedTuple):
 
 
 def components() -> list[Component]:
-    """Those that can run here: a converter whose extra is missing is left out."""
-    found = [Component(each.name, "transformation", declared(each.load())) for each in TRANSFORMS]
-    found += [Component(each.name, "predicate", declared(each.load())) for each in PREDICATES]
+    """Return the available transforms, predicates and converters. Converters that lack a package are left out."""
+    plugins = [Component(entry.name, "transformation", declared(entry.load())) for entry in TRANSFORMS]
+    plugins += [Component(entry.name, "predicate", declared(entry.load())) for entry in PREDICATES]
     for name, module in converters._MODULES.items():
         with suppress(ImportError):
             kind = getattr(importlib.import_module(f"{converters.__name__}.{module}"), name.rpartition(".")[2])
-            found.append(Component(name, "converter", declared(kind)))
-    return found + [Component(name, "header_converter", {}) for name in HEADER_CONVERTERS]
+            plugins.append(Component(name, "converter", declared(kind)))
+    return plugins + [Component(name, "header_converter", {}) for name in HEADER_CONVERTERS]
 
 
 def find_component(name: str) -> Component | None:
-    return next((each for each in components() if name in (each.name, each.name.rpartition(".")[2])), None)
+    return next((plugin for plugin in components() if name in (plugin.name, plugin.name.rpartition(".")[2])), None)

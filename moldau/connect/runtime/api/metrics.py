@@ -27,12 +27,14 @@ CLUSTER_WORKERS = gauge("moldau_connect_cluster_workers", "Workers in this worke
 
 
 def worker_metrics(worker: Herder, cluster: Callable[[], ClusterHerderApi | None]) -> Gauges:
+    """Return the Prometheus gauges for the tasks that this worker runs, and for the size of its cluster."""
+
     def tasks() -> Iterator[tuple[dict[str, str], WorkerTask]]:
         for herder in filter(None, [worker, cluster()]):
             for name, task in herder.local_tasks():
                 yield {"connector": name, "task": str(task.index)}, task
 
-    def each(read: Callable[[WorkerTask], int]) -> Callable[[], Iterator[Sample]]:
+    def per_task(read: Callable[[WorkerTask], int]) -> Callable[[], Iterator[Sample]]:
         return lambda: (Sample(labels, read(task)) for labels, task in tasks())
 
     def named(label: str, read: Callable[[WorkerTask], Mapping[str, float]]) -> Iterator[Sample]:
@@ -40,10 +42,10 @@ def worker_metrics(worker: Herder, cluster: Callable[[], ClusterHerderApi | None
             yield from (Sample({**labels, label: name}, value) for name, value in dict(read(task)).items())
 
     metrics = Gauges()
-    metrics.add(RECORDS, each(lambda task: task.records))
-    metrics.add(SKIPPED_RECORDS, each(lambda task: task.skipped))
-    metrics.add(RESTARTS, each(lambda task: task.restarts))
-    metrics.add(RUNNING, each(lambda task: int(task.state is TaskState.RUNNING)))
+    metrics.add(RECORDS, per_task(lambda task: task.records))
+    metrics.add(SKIPPED_RECORDS, per_task(lambda task: task.skipped))
+    metrics.add(RESTARTS, per_task(lambda task: task.restarts))
+    metrics.add(RUNNING, per_task(lambda task: int(task.state is TaskState.RUNNING)))
     metrics.add(EVENTS, partial(named, "event", lambda task: task.counts))
     metrics.add(TASK_GAUGE, partial(named, "gauge", lambda task: task.gauges))
     metrics.add(CLUSTER_WORKERS, lambda: (Sample({}, herder.workers) for herder in filter(None, [cluster()])))

@@ -1,30 +1,7 @@
-"""The worker has the REST API of Kafka Connect, so tools that were written for it work unchanged.
+"""Serves Kafka Connect's REST API, so that tools written for Kafka Connect work unchanged.
 
-| Path | Methods | Notes |
-|---|---|---|
-| `/`, `/health` | GET | |
-| `/metrics` | GET | Prometheus metrics of this worker's tasks |
-| `/activity` | GET | Only in Moldau |
-| `/connectors` | GET, POST | `?expand=status&expand=info` |
-| `/connectors/NAME` | GET, DELETE | |
-| `/connectors/NAME/config` | GET, PUT, PATCH | |
-| `/connectors/NAME/config/compare` | POST | Only in Moldau |
-| `/connectors/NAME/status`, `/tasks/N/status`, `/topics` | GET | |
-| `/connectors/NAME/tasks` | GET | Shows the connector's settings, not each task's share |
-| `/connectors/NAME/pause`, `/resume`, `/stop`, `/topics/reset` | PUT | |
-| `/connectors/NAME/restart`, `/tasks/N/restart` | POST | `?includeTasks=true` |
-| `/connectors/NAME/offsets` | GET, PATCH, DELETE | Stop the connector before a change. |
-| `/connector-plugins` | GET | `?connectorsOnly=false` adds transforms, predicates and converters. |
-| `/connector-plugins/PLUGIN/config` | GET | |
-| `/connector-plugins/PLUGIN/config/validate` | PUT | |
-| `/admin/loggers` | GET | |
-| `/admin/loggers/LOGGER` | GET, PUT | `{"level": "DEBUG"}` lasts until the worker stops; `?scope=cluster` |
-
-`config/compare` takes settings, and lists those that equal the stored ones. `moldau apply` uses it to notice a changed
-password.
-
-Implementation:
-`rest_views` decides what a caller sees.
+Moldau adds `/metrics`, `/activity` and `/connectors/NAME/config/compare`. The module `rest_views` decides what a caller
+may see.
 """
 
 from __future__ import annotations
@@ -82,9 +59,10 @@ _PLAIN = " /:;,'"  # needs no escape in a header's quoted string
 
 
 class RestApi:
-    """`routes` are for a RestServer; `worker_id` is its address.
+    """Handles the REST requests of a worker. `worker_id` returns the address of its server.
 
-    In a cluster, set `cluster` before the server starts. It has all connectors except those of this worker's files.
+    In a cluster, set `cluster` before the server starts. It manages every connector that does not come from this
+    worker's files.
     """
 
     def __init__(self, worker: ConnectWorker, worker_id: Callable[[], str]) -> None:
@@ -93,35 +71,36 @@ class RestApi:
         self._worker_id = worker_id
 
     def routes(self) -> list[RestRoute]:
-        one = "/connectors/{name}"
+        """Return all routes of the API, each with the permission that it requires."""
+        connector = "/connectors/{name}"
         reads: list[tuple[str, RestHandler]] = [
             ("/", self._root),
             ("/connectors", self._list),
-            (one, lambda request: self._info(self._get(request), request)),
-            (f"{one}/config", lambda request: shown_config(self._get(request), request.caller)),
-            (f"{one}/status", lambda request: self._status(self._get(request), request)),
-            (f"{one}/tasks", self._tasks),
-            (f"{one}/tasks/{{task}}/status", self._task_status),
-            (f"{one}/offsets", self._offsets),
-            (f"{one}/topics", self._topics),
+            (connector, lambda request: self._info(self._get(request), request)),
+            (f"{connector}/config", lambda request: shown_config(self._get(request), request.caller)),
+            (f"{connector}/status", lambda request: self._status(self._get(request), request)),
+            (f"{connector}/tasks", self._tasks),
+            (f"{connector}/tasks/{{task}}/status", self._task_status),
+            (f"{connector}/offsets", self._offsets),
+            (f"{connector}/topics", self._topics),
             ("/connector-plugins", rest_plugins.list_plugins),
             ("/connector-plugins/{plugin}/config", rest_plugins.plugin_config),
             (ACTIVITY_PATH, lambda request: activity(self._views(), request.caller)),
         ]
         administration: list[tuple[str, str, RestHandler]] = [
             ("POST", "/connectors", self._create),
-            ("DELETE", one, self._delete),
-            ("PUT", f"{one}/config", lambda request: self._change(request, request.json_object())),
-            ("PATCH", f"{one}/config", self._patch_config),
-            ("POST", f"{one}/config/compare", self._compare),
-            ("POST", f"{one}/tasks/{{task}}/restart", self._restart_task),
-            ("POST", f"{one}/restart", self._restart),
-            ("PUT", f"{one}/pause", lambda request: self._set_state(request, TaskState.PAUSED, 202)),
-            ("PUT", f"{one}/resume", lambda request: self._set_state(request, TaskState.RUNNING, 202)),
-            ("PUT", f"{one}/stop", lambda request: self._set_state(request, TaskState.STOPPED, 204)),
-            ("PATCH", f"{one}/offsets", self._patch_offsets),
-            ("DELETE", f"{one}/offsets", lambda request: self._change_offsets(request, None)),
-            ("PUT", f"{one}/topics/reset", self._forget_topics),
+            ("DELETE", connector, self._delete),
+            ("PUT", f"{connector}/config", lambda request: self._change(request, request.json_object())),
+            ("PATCH", f"{connector}/config", self._patch_config),
+            ("POST", f"{connector}/config/compare", self._compare),
+            ("POST", f"{connector}/tasks/{{task}}/restart", self._restart_task),
+            ("POST", f"{connector}/restart", self._restart),
+            ("PUT", f"{connector}/pause", lambda request: self._set_state(request, TaskState.PAUSED, 202)),
+            ("PUT", f"{connector}/resume", lambda request: self._set_state(request, TaskState.RUNNING, 202)),
+            ("PUT", f"{connector}/stop", lambda request: self._set_state(request, TaskState.STOPPED, 204)),
+            ("PATCH", f"{connector}/offsets", self._patch_offsets),
+            ("DELETE", f"{connector}/offsets", lambda request: self._change_offsets(request, None)),
+            ("PUT", f"{connector}/topics/reset", self._forget_topics),
             ("GET", "/admin/loggers", self._levels),
             ("GET", "/admin/loggers/{logger}", self._levels),
             ("PUT", "/admin/loggers/{logger}", self._set_level),
@@ -136,6 +115,8 @@ class RestApi:
         ]
 
     def _translated(self, handler: RestHandler) -> RestHandler:
+        """Wrap a handler so that Connect's exceptions become HTTP errors, with secrets hidden."""
+
         def answer(request: RestRequest) -> Any:
             try:
                 return handler(request)
@@ -149,13 +130,14 @@ class RestApi:
             except ConfigError as error:
                 given: Mapping[str, str] = {}
                 with suppress(StorageUnavailable):
-                    given = found.given if (found := self._view(request.path.get("name", ""))) else {}
+                    given = view.given if (view := self._view(request.path.get("name", ""))) else {}
                 redactor = self._worker.settings.redactor(given, self._worker.connection.settings)
                 raise RestError(400, redactor.without_known(str(error))) from None
 
         return answer
 
     def _herder(self, name: str) -> Herder:
+        """Return the manager of the named connector: either this worker or the cluster."""
         return self._worker if self.cluster is None or name in self._worker.connectors else self.cluster
 
     def _view(self, name: str) -> ConnectorView | None:
@@ -165,22 +147,26 @@ class RestApi:
         return ({} if self.cluster is None else self.cluster.views()) | self._worker.views()
 
     def _find(self, request: RestRequest) -> ConnectorView | None:
-        """A connector that the caller may not see looks like one that does not exist."""
-        found = self._view(request.path["name"])
-        return found if found is not None and visible({found.name: found}, request.caller) else None
+        """Return the connector named in the request, or None if it does not exist or the caller may not see it."""
+        view = self._view(request.path["name"])
+        return view if view is not None and visible({view.name: view}, request.caller) else None
 
     def _get(self, request: RestRequest) -> ConnectorView:
-        found = self._find(request)
-        if found is None:
+        view = self._find(request)
+        if view is None:
             raise UnknownConnector(f"Connector {request.path['name']} not found")
-        return found
+        return view
 
     def _with_secrets(self, given: Mapping[str, str]) -> tuple[dict[str, str], dict[str, str]]:
-        """`given` with the stored secrets in place of hidden ones, and the problems of those that stay hidden."""
+        """Replace hidden values in the settings by the stored secrets.
+
+        Return the settings, and a problem for each secret that could not be restored.
+        """
         stored = self._view(given.get("name", ""))
         return restore_secrets(given, {}) if stored is None else restore_secrets(given, stored.given, stored.passwords)
 
     def _complete(self, given: Mapping[str, str]) -> dict[str, str]:
+        """Return the settings with hidden values replaced by the stored secrets, or raise BadSettings."""
         restored, problems = self._with_secrets(given)
         if problems:
             raise BadSettings(problems)
@@ -200,7 +186,7 @@ class RestApi:
         connectors = visible(self._views(), request.caller)
         if not expand:
             return list(connectors)
-        return {name: {each: shown[each](one, request) for each in expand} for name, one in connectors.items()}
+        return {name: {part: shown[part](view, request) for part in expand} for name, view in connectors.items()}
 
     def _info(self, connector: ConnectorView, request: RestRequest) -> dict[str, Any]:
         return {
@@ -212,15 +198,16 @@ class RestApi:
 
     def _status(self, connector: ConnectorView, request: RestRequest) -> dict[str, Any]:
         tasks = [{"id": index, **self._state(connector, task, request)} for index, task in enumerate(connector.tasks)]
-        own = self._state(connector, connector, request)
+        state = self._state(connector, connector, request)
         if (warning := self._worker.storage_warning(connector.name)) and may_see_details(request.caller):
-            own.setdefault("trace", warning)
-        return {"name": connector.name, "connector": own, "tasks": tasks, "type": connector.type}
+            state.setdefault("trace", warning)
+        return {"name": connector.name, "connector": state, "tasks": tasks, "type": connector.type}
 
     def _state(self, connector: ConnectorView, part: ConnectorView | TaskView, request: RestRequest) -> dict[str, Any]:
+        """Return the status JSON of `part`, which is the connector itself or one of its tasks."""
         worker_id = part.worker_id if connector.worker_id else self._worker_id()
-        found = {"state": part.state, "worker_id": worker_id, "version": connector.kind and connector.kind.version}
-        return {**found, "trace": shown_trace(part, request.caller)} if part.trace else found
+        state = {"state": part.state, "worker_id": worker_id, "version": connector.kind and connector.kind.version}
+        return {**state, "trace": shown_trace(part, request.caller)} if part.trace else state
 
     def _create(self, request: RestRequest) -> RestResponse:
         body = request.json()
@@ -235,23 +222,27 @@ class RestApi:
         return self._stored(given, request, is_new=True)
 
     def _stored(self, given: Mapping[str, str], request: RestRequest, *, is_new: bool) -> RestResponse:
+        """Return the response to a request that has created or updated a connector."""
         name = self._worker.settings.resolve({"name": given["name"]})["name"]
         info = self._info(self._get(request._replace(path={"name": name})), request)
         location = {"Location": f"/connectors/{quote(name, safe='')}"} if is_new else {}
         return RestResponse(info, 201 if is_new else 200, headers=location | self._warning(name))
 
     def _warning(self, name: str) -> dict[str, str]:
-        """A header, because Java's clients reject a body with a field that they do not know."""
+        """Return a `Warning` header if the connector's last change was not saved.
+
+        The warning cannot go in the body, because Java clients reject unknown fields.
+        """
         warning = self._worker.storage_warning(name)
         return {"Warning": f'299 - "{quote(warning, safe=_PLAIN)}"'} if warning else {}
 
     def _patch_config(self, request: RestRequest) -> RestResponse:
-        # The secrets are hidden first, so that a patch cannot send them to another address either.
+        # The secrets are hidden first, so that a patch cannot redirect a stored secret to another address.
         changed = {**shown_config(self._get(request), request.caller), **request.json_object()}
         return self._change(request, {name: value for name, value in changed.items() if value is not None})
 
     def _compare(self, request: RestRequest) -> Any:
-        """Which of the given settings the connector has with the same value: `moldau apply` cannot see its secrets."""
+        """List the submitted settings that equal the stored values, so that `moldau apply` notices changed secrets."""
         stored, given = self._get(request).given, texts(request.json_object(), "the request")
         equal = [
             name for name in given if name in stored and compare_digest(stored[name].encode(), given[name].encode())
@@ -294,6 +285,7 @@ class RestApi:
         ]
 
     def _task(self, request: RestRequest, refusal: str) -> tuple[ConnectorView, int]:
+        """Return the connector and task number in the request's path. Raise a 404 error if there is no such task."""
         connector = self._get(request)
         number = request.path["task"]
         if not number.isdecimal() or int(number) >= len(connector.tasks):
@@ -336,8 +328,8 @@ class RestApi:
         return {"message": f"The offsets for this connector have been {done} successfully"}
 
     def _topics(self, request: RestRequest) -> Any:
-        found = self._find(request)
-        return {request.path["name"]: {"topics": sorted(found.topics) if found is not None else []}}
+        view = self._find(request)
+        return {request.path["name"]: {"topics": sorted(view.topics) if view is not None else []}}
 
     def _forget_topics(self, request: RestRequest) -> RestResponse:
         name = request.path["name"]

@@ -1,4 +1,4 @@
-"""`/connector-plugins`: what can run on this worker, and the definitions of its settings."""
+"""Serves `/connector-plugins`, which lists this worker's plugins and describes and validates their settings."""
 
 from __future__ import annotations
 
@@ -20,13 +20,17 @@ from moldau.worker.rest import RestError, RestRequest
 
 
 def list_plugins(request: RestRequest) -> list[dict[str, str]]:
-    found = [
-        {"class": each.name, "type": "source" if issubclass(kind, SourceConnector) else "sink", "version": kind.version}
-        for each, kind in loadable()
+    plugins = [
+        {
+            "class": plugin.name,
+            "type": "source" if issubclass(kind, SourceConnector) else "sink",
+            "version": kind.version,
+        }
+        for plugin, kind in loadable()
     ]
     if request.query.get("connectorsOnly", "true").lower() == "false":
-        found += [{"class": each.name, "type": each.type, "version": __version__} for each in components()]
-    return found
+        plugins += [{"class": plugin.name, "type": plugin.type, "version": __version__} for plugin in components()]
+    return plugins
 
 
 def plugin_config(request: RestRequest) -> list[dict[str, Any]]:
@@ -39,7 +43,7 @@ def plugin_config(request: RestRequest) -> list[dict[str, Any]]:
 
 
 def connector_settings(plugin: str) -> Mapping[str, Setting[Any]]:
-    """Raises RestError."""
+    """Return the definitions of all settings of a connector class. Raise a 404 error if the class is unknown."""
     try:
         kind = find(plugin)
     except BadSettings:
@@ -50,7 +54,7 @@ def connector_settings(plugin: str) -> Mapping[str, Setting[Any]]:
 def validation(
     plugin: str, own: Mapping[str, Setting[Any]], given: Mapping[str, str], problems: dict[str, str]
 ) -> dict[str, Any]:
-    """The response to a request to validate `given`."""
+    """Build the response to a validation request, with each setting's definition, value and errors."""
     settings = {**own, **chain_settings(given)}
     given = hide_secrets(given, [name for name, setting in settings.items() if setting.type is Secret])
     configs: list[dict[str, Any]] = [
@@ -68,6 +72,7 @@ def validation(
 
 
 def _default(setting: Setting[Any]) -> str | None:
+    """Return a setting's default as text with secrets hidden, or None if it has no default."""
     if setting.required or setting.default is None:
         return None
     if isinstance(setting.default, list):

@@ -1,24 +1,7 @@
-"""A caller of the REST API sees only the connectors that the ACLs allow, and no secrets.
+"""Limits what the REST API shows to what the caller's ACLs allow, and hides secrets.
 
-With logins, a caller needs these rights:
-
-- `alter on cluster` to change, pause, stop, restart, delete or validate a connector, to alter offsets, to load a class
-  `MODULE:CLASS`, and for log levels.
-- `describe-configs on cluster`, or `alter`, for configurations, offsets and error messages.
-- `describe on cluster` for the state and topics of every connector.
-- `write` on all of a connector's topics for the state and topics of that connector. For a sink, `describe` on the
-  topics and on its consumer group is enough.
-
-`moldau apply --connect` and the console send the user's own login, but only over https or to the same machine. They
-trust the cluster's CA, whether that is in a file or inline in a saved login.
-
-Responses show placeholders as they were written, and `[hidden]` for literal secrets, also without logins. Secrets are
-settings of type `Secret`, settings with names such as `password`, `token`, `sasl.jaas.config` or
-`basic.auth.user.info`, and passwords inside URLs and connection strings. Traces and validation errors also hide all
-values of config providers.
-
-A PUT or PATCH that sends `[hidden]` back keeps the stored secret. If it also changes an address, a TLS setting or the
-connector's class, it must contain the secret itself.
+Configurations and error messages need `describe-configs` or `alter` on the cluster. Literal secrets are always shown as
+`[hidden]`, even without logins. Placeholders are shown as they were written.
 """
 
 from __future__ import annotations
@@ -43,11 +26,13 @@ _IDENTIFYING = frozenset(
 
 
 def visible(connectors: Mapping[str, ConnectorView], caller: Permissions) -> dict[str, ConnectorView]:
-    every = [ConnectorStatus(name, each.type, each.state, "", (), each.given) for name, each in connectors.items()]
-    return {each.name: connectors[each.name] for each in own_connectors(every, caller)}
+    """Return the connectors that the caller may see."""
+    statuses = [ConnectorStatus(name, view.type, view.state, "", (), view.given) for name, view in connectors.items()]
+    return {status.name: connectors[status.name] for status in own_connectors(statuses, caller)}
 
 
 def shown_config(connector: ConnectorView, caller: Permissions) -> dict[str, str]:
+    """Return a connector's settings, hiding secrets and any values that the caller may not see."""
     shown = hide_secrets(connector.given, connector.passwords)
     if may_see_details(caller):
         return shown
@@ -55,16 +40,19 @@ def shown_config(connector: ConnectorView, caller: Permissions) -> dict[str, str
 
 
 def shown_trace(view: TaskView | ConnectorView, caller: Permissions) -> str:
-    """The secrets are already removed."""
+    """Return the trace of a failure, or only its kind if the caller may not see details.
+
+    Secrets have already been removed from the trace.
+    """
     if may_see_details(caller) or not view.trace:
         return view.trace
     return f"{view.failure or 'Waiting'}: the message needs DESCRIBE_CONFIGS on the cluster"
 
 
 def shown_offsets(value: Any) -> Any:
-    """A source may name its partitions by URLs."""
+    """Return offsets with the passwords in URLs hidden, because a source may name its partitions by URLs."""
     if isinstance(value, Mapping):
-        return {name: shown_offsets(each) for name, each in value.items()}
+        return {name: shown_offsets(item) for name, item in value.items()}
     if isinstance(value, list | tuple):
-        return [shown_offsets(each) for each in value]
+        return [shown_offsets(item) for item in value]
     return hide_embedded(value) if isinstance(value, str) and "://" in value else value

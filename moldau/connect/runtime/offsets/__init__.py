@@ -1,1 +1,1 @@
-"""Where source offsets are stored, and how users read and change offsets."""
+"""Stores source offsets, and lets users read and change the offsets of connectors."""

@@ -39,7 +39,7 @@ class OffsetsNotAltered(MoldauError):
 def list_offsets(
     name: str, settings: WorkerSettings, connection: Connection, *, is_source: bool
 ) -> list[dict[str, Any]]:
-    """Every offset of a connector. Raises Unreachable, KafkaError, KafkaException."""
+    """Return all offsets of a connector in the REST format. May raise Unreachable, KafkaError or KafkaException."""
     if is_source:
         positions = stored_positions(connection, offsets_topic(connection, settings, name), name)
         return [{"partition": partition, "offset": position} for partition, position in positions]
@@ -50,13 +50,13 @@ def list_offsets(
 
 
 def parse_offset_changes(body: Any) -> list[ConnectorOffsetChange]:
-    """Parse a request body. Raises ConfigError."""
-    given = body.get("offsets") if isinstance(body, dict) else None
-    if not given:
+    """Parse the body of a request to alter offsets. Raise ConfigError if it is malformed."""
+    entries = body.get("offsets") if isinstance(body, dict) else None
+    if not entries:
         raise ConfigError("Partitions / offsets need to be provided for an alter offsets request")
-    if not isinstance(given, list) or not all(isinstance(each, dict) for each in given):
+    if not isinstance(entries, list) or not all(isinstance(entry, dict) for entry in entries):
         raise ConfigError('offsets must be a list of {"partition": {...}, "offset": {...}}')
-    changes = [(each.get("partition"), each.get("offset")) for each in given]
+    changes = [(entry.get("partition"), entry.get("offset")) for entry in entries]
     for partition, offset in changes:
         if not isinstance(partition, dict):
             raise ConfigError("The partition for a connector offset cannot be null or missing")
@@ -71,9 +71,9 @@ def alter_offsets(
     connection: Connection,
     changes: list[ConnectorOffsetChange] | None,
 ) -> None:
-    """Alter the offsets of a stopped connector, or with None reset them all.
+    """Alter the offsets of a stopped connector, or reset them all if `changes` is None.
 
-    Raises ConfigError, OffsetsNotAltered, Unreachable, KafkaException.
+    Raise ConfigError, OffsetsNotAltered, Unreachable or KafkaException on failure.
     """
     if config.is_source:
         _change_source(config, settings, connection, changes)
@@ -87,16 +87,17 @@ def _change_source(
     connection: Connection,
     changes: list[ConnectorOffsetChange] | None,
 ) -> None:
+    """Write new offsets for a source to the offsets topic, or delete them all if `changes` is None."""
     topic = offsets_topic(connection, settings, config.instance)
     ensure_offsets_topic(Admin(connection), topic, settings.offsets_partitions, settings.offsets_replicas)
     producer_settings: dict[str, Any] = {"partitioner": "murmur2_random", "enable.idempotence": True, "acks": "all"}
     transactional = settings.exactly_once == "enabled"
     if transactional:  # fences a task that is still running somewhere
         producer_settings["transactional.id"] = transactional_id(settings, config.instance)
-    own = connection.with_settings(config.client)
+    writer = connection.with_settings(config.client)
     if divides(config):
-        fence_tasks(config.name, settings, own, config.common.tasks_max)
-    producer = own.producer(producer_settings)
+        fence_tasks(config.name, settings, writer, config.common.tasks_max)
+    producer = writer.producer(producer_settings)
     if transactional:
         producer.init_transactions(_REQUEST_TIMEOUT_S)
         producer.begin_transaction()
@@ -124,7 +125,7 @@ def _change_source(
 
 
 def sink_offsets(changes: list[ConnectorOffsetChange]) -> dict[TopicPartition, int | None]:
-    """Parse the changes of a sink. Raises ConfigError."""
+    """Parse a sink's offset changes into offsets by partition. Raise ConfigError if one is malformed."""
     return dict(map(_sink_offset, changes))
 
 
@@ -147,7 +148,7 @@ def _sink_offset(change: ConnectorOffsetChange) -> tuple[TopicPartition, int | N
 
 
 def _number(given: object, what: str, kind: str) -> int:
-    """Numbers may come as text."""
+    """Parse an integer that may be given as text, or raise ConfigError with Kafka Connect's message."""
     try:
         return int(str(given))
     except ValueError:
@@ -160,12 +161,13 @@ def _number(given: object, what: str, kind: str) -> int:
 def _change_sink(
     config: ConnectorConfig, connection: Connection, offsets: Mapping[TopicPartition, int | None] | None
 ) -> None:
+    """Change a sink's offsets in its consumer group and in its target. None resets them all."""
     sink = config.make()
     assert isinstance(sink, SinkConnector)
     try:
         sink.start()
-        # The group comes first, because the cluster may reject the change. The offsets in the target take precedence
-        # and show whether the topic has lost records, so they must stay as they are in that case.
+        # Change the group first, because the cluster may reject the change. The offsets in the target must then stay
+        # unchanged: they take precedence, and they show whether the topic has lost records.
         _change_group(config.name, connection, offsets)
         sink.change_offsets(offsets)
     finally:
@@ -173,6 +175,7 @@ def _change_sink(
 
 
 def _change_group(name: str, connection: Connection, offsets: Mapping[TopicPartition, int | None] | None) -> None:
+    """Set or delete offsets of a sink's consumer group. If `offsets` is None, delete the whole group."""
     cluster, group = Admin(connection), group_of(name)
     try:
         if offsets is None:

@@ -1,9 +1,9 @@
-"""Source offsets (positions) in the topic `offset.storage.topic`, in Kafka Connect's record format.
+"""Stores source offsets (positions) in the topic `offset.storage.topic`, in Kafka Connect's record format.
 
     key    ["logs",{"filename":"/var/log/syslog"}]     the connector and the source partition
     value  {"position":4096}                           null deletes the offset
 
-The topic is compacted, so an existing key is rewritten byte for byte, whoever wrote it first.
+Compaction compares keys as bytes. An existing key is therefore reused exactly, even if another program wrote it.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _LONGEST_WAIT_S = 120.0  # for other connectors' open transactions to end
 
 
 def ensure_offsets_topic(cluster: Admin, name: str, partitions: int, replicas: int) -> None:
-    """Create the topic, or check that it is compacted. Raises ConfigError, KafkaException."""
+    """Create the offsets topic, or check that it is compacted. Raise ConfigError or KafkaException on failure."""
     if not cluster.has_topic(name):
         try:
             cluster.create_unless_exists(name, partitions, replicas, COMPACTED)
@@ -42,7 +42,7 @@ def ensure_offsets_topic(cluster: Admin, name: str, partitions: int, replicas: i
 
 
 class SourceOffsetStore:
-    """One connector's source offsets: loads them, and builds the records that store new ones."""
+    """Loads one connector's source offsets, and builds the records that store new offsets."""
 
     def __init__(self, connector: str) -> None:
         self._connector = connector
@@ -50,11 +50,11 @@ class SourceOffsetStore:
         self.positions = Positions()
 
     def load(self, connection: Connection, topic: str) -> None:
-        """Load all committed offsets. Raises Unreachable, KafkaError."""
+        """Load the connector's committed offsets from the topic. May raise Unreachable or KafkaError."""
         with BulkReader(connection) as reader:
             # After partitions are added, a key may move to another one. The later timestamp wins.
             last: dict[bytes | None, tuple[int, int]] = {}
-            # Also open transactions: our records may come after one of another connector.
+            # Wait for open transactions, because this connector's records may follow another connector's open one.
             for partition, record in reader.whole_topic(topic, _LONGEST_WAIT_S, with_open=True):
                 last_partition, time_ms = last.get(record.key, (partition, 0))
                 if last_partition == partition or record.timestamp >= time_ms:
@@ -79,16 +79,16 @@ class SourceOffsetStore:
             self._keys.pop(frozenset(partition.items()), None)
 
     def record(self, partition: Partition, position: Position | None) -> tuple[bytes, bytes | None]:
-        """Key and value of the record that stores a position. Raises TypeError for nested values."""
-        same = frozenset(partition.items())
-        key = self._keys.get(same)
+        """Return the key and value of the record that stores a position. Raise TypeError for nested values."""
+        identity = frozenset(partition.items())
+        key = self._keys.get(identity)
         if key is None:
-            key = self._keys[same] = msgspec.json.encode([self._connector, _scalars(partition)])
+            key = self._keys[identity] = msgspec.json.encode([self._connector, _scalars(partition)])
         return key, None if position is None else msgspec.json.encode(_scalars(position))
 
 
 def stored_positions(connection: Connection, topic: str, connector: str) -> list[tuple[Partition, Position]]:
-    """The committed offsets of a connector. Raises Unreachable, KafkaError, KafkaException."""
+    """Return a source's committed offsets. May raise Unreachable, KafkaError or KafkaException."""
     stored = SourceOffsetStore(connector)
     if Admin(connection).has_topic(topic):  # the first source that starts creates it
         stored.load(connection, topic)

@@ -1,7 +1,7 @@
-"""Which topic stores a source's offsets.
+"""Chooses the topic that stores a source's offsets.
 
-Without `offset.storage.topic`, a worker that may use `connect-offsets` does so. One that may not uses `GROUP-offsets`,
-so that a team needs no rights on a topic that other teams use.
+If `offset.storage.topic` is not set, a worker uses `connect-offsets` if it has access, and otherwise `GROUP-offsets`. A
+team therefore needs no permissions on a topic that other teams use.
 """
 
 from __future__ import annotations
@@ -20,9 +20,12 @@ SHARED_TOPIC = "connect-offsets"
 
 
 def offsets_topic(connection: Connection, worker: WorkerSettings, connector: str) -> str:
-    """Raises Unreachable, KafkaError, KafkaException."""
-    own = f"{worker.group}-offsets"
-    if worker.names_offsets_topic or own == SHARED_TOPIC or not TOPIC_NAME.fullmatch(own):
+    """Return the topic for a source's offsets, based on the worker's permissions and on where offsets exist.
+
+    May raise Unreachable, KafkaError or KafkaException.
+    """
+    group_topic = f"{worker.group}-offsets"
+    if worker.names_offsets_topic or group_topic == SHARED_TOPIC or not TOPIC_NAME.fullmatch(group_topic):
         return worker.offsets_topic
     if not has_identity(connection):
         return SHARED_TOPIC
@@ -30,19 +33,19 @@ def offsets_topic(connection: Connection, worker: WorkerSettings, connector: str
     def may(operations: str, topic: str) -> bool:
         return not missing_permissions(connection, [RequiredAcl(operations, TOPIC, topic)])
 
-    if not may("read,write,create", own):
+    if not may("read,write,create", group_topic):
         # If both are denied, the error should ask for rights on the team's own topic.
-        return SHARED_TOPIC if may("read", SHARED_TOPIC) else own
+        return SHARED_TOPIC if may("read", SHARED_TOPIC) else group_topic
     if may("read", SHARED_TOPIC) and stored_positions(connection, SHARED_TOPIC, connector):
         return SHARED_TOPIC
-    if stored_positions(connection, own, connector):
-        return own  # also if the rights have grown since
+    if stored_positions(connection, group_topic, connector):
+        return group_topic  # even if the worker has since gained access to the shared topic
     if may("read,write", SHARED_TOPIC):
         return SHARED_TOPIC
     logger.warning(
         "%s starts without stored offsets, and stores them in %s: this worker may not use %s",
         connector,
-        own,
+        group_topic,
         SHARED_TOPIC,
     )
-    return own
+    return group_topic

@@ -1,1 +1,1 @@
-"""How a task runs a sink."""
+"""Runs a sink connector in a task."""

@@ -1,7 +1,6 @@
-"""The worker reports a call of a sink that does not return, as when its database is frozen or a table is locked.
+"""Reports a call into a sink that does not return, as when its database is frozen or a table is locked.
 
-The report appears in the log, the task's `trace` and its errors after 10 to 20 seconds. A call that takes longer than
-`max.poll.interval.ms` loses the task's partitions.
+The report appears in the log, the task's `trace` and its errors after 10 to 20 seconds.
 """
 
 from __future__ import annotations
@@ -21,12 +20,15 @@ _STALL = f"waiting for the target: no response for more than {_CHECK_S:.0f} s; i
 
 
 class CallWatch:
-    """A context manager around each call of the sink. It never ends a call: a slow write may still succeed."""
+    """A context manager that wraps each call into the sink, and reports calls that hang.
+
+    It never interrupts a call, because a slow write may still succeed.
+    """
 
     def __init__(self, task: WorkerTask) -> None:
         self.error: object = None  # the last exception of a call
         self._task = task
-        self._checks: int | None = None  # that have seen the current call
+        self._checks: int | None = None  # how many checks have seen the current call
         self._lock = threading.Lock()
 
     def __enter__(self) -> None:
@@ -46,7 +48,7 @@ class CallWatch:
 
     @contextmanager
     def watching(self) -> Iterator[None]:
-        """Check from another thread, because the task's own is blocked when there is something to report."""
+        """Check for hanging calls on a background thread, because such a call blocks the task's own thread."""
         ended = threading.Event()
 
         def watch() -> None:
@@ -60,7 +62,7 @@ class CallWatch:
             ended.set()
 
     def check(self) -> None:
-        """Report a call that the previous check has also seen."""
+        """Report the current call as hanging if it was already running at the previous check."""
         with self._lock:
             if self._checks is not None:
                 self._checks += 1

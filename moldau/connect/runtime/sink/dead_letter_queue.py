@@ -61,14 +61,17 @@ class DeadLetterQueue:
     _rejected: list[KafkaError] = field(default_factory=list)
 
     def take(self, message: Message, failure: Failure) -> None:
-        """Skip a record if errors.tolerance allows it. Raises ConnectorTaskFailed otherwise."""
+        """Skip a bad record and send it to the dead letter topic, if there is one.
+
+        Raise ConnectorTaskFailed instead if `errors.tolerance` is `none`.
+        """
         redact = self.task.redactor.without_known  # a transform may have put a secret into what its error quotes
         failure = failure._replace(why=redact(failure.why))
         why = failure.why
         place = f"{message.topic()}-{message.partition()}, offset {message.offset()}"
         record = RecordPosition(message.topic() or "", message.partition() or 0, message.offset() or 0)
         if self.settings.tolerance == "none":
-            # A reason that ends with SQL statements is about the target, and they must run as printed.
+            # A reason may end with SQL for the user to run on the target. Nothing may follow that SQL.
             hint = "" if why.endswith(";") else "; errors.tolerance=all skips such records"
             raise caused_by(ConnectorTaskFailed(f"{place}: {why}{hint}"), record)
         self.task.skipped += 1
@@ -77,13 +80,13 @@ class DeadLetterQueue:
             shown = f": {message.key()!r} {message.value()!r}" if self.settings.log_records else ""
             logger.error("%s: %s: %s%s", self.config.name, place, why, redact(shown))
         elif self.task.skipped == 1:
-            # Without the reason: it may quote the record, which only errors.log.enable allows.
+            # The reason is left out, because it may quote the record. Only errors.log.enable allows that.
             logger.warning("%s skips %s; errors.log.enable=true logs each such record and why", self.config.name, place)
         if self.settings.dead_letters is not None:
             self._keep(self.settings.dead_letters, message, self._headers(message, failure))
 
     def flush(self) -> None:
-        """Wait for the dead letters to be stored. Call it before committing offsets. Raises KafkaException."""
+        """Wait until the dead letters are stored, or raise KafkaException. Call this before committing offsets."""
         if self._producer is None:
             return
         left = self._producer.flush(_REQUEST_TIMEOUT_S)
@@ -109,6 +112,7 @@ class DeadLetterQueue:
                 self._producer.poll(0.1)
 
     def _open(self, topic: str) -> Producer:
+        """Check permissions, create the dead letter topic if it is missing, and return a producer for it."""
         writer = self.connection.with_settings(self.config.dead_letter_client)
         admin = self.connection.with_settings(self.config.admin_client)
         has_own_clients = self.config.dead_letter_client or self.config.admin_client  # they may be different users
@@ -130,6 +134,7 @@ class DeadLetterQueue:
             self._rejected.append(error)
 
     def _headers(self, message: Message, failure: Failure) -> list[tuple[str, Any]]:
+        """Return the headers of a dead letter: the message's own, plus headers about the error and the origin."""
         headers: list[tuple[str, Any]] = list(headers_of(message))
         if self.settings.dead_headers:
             context = {

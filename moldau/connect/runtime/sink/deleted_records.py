@@ -16,11 +16,11 @@ from moldau.connect.records import Offsets, TopicPartition
 logger = logging.getLogger("moldau.connect")
 
 _TIMEOUT_S = 10.0
-_MARKER = 1  # the offset after a transaction's last record: an idle topic loses it although all records were read
+_MARKER = 1  # a gap of one offset may be just a transaction marker, which is not a lost record
 
 
 class DeletedRecords:
-    """Compares the offset that the sink `name` expects next with the start of the log, as the last fetch gave it."""
+    """Detects lost records by comparing a sink's next expected offset with the log start offset."""
 
     def __init__(self, name: str, counts: Counter[str]) -> None:
         self._name = name
@@ -28,17 +28,18 @@ class DeletedRecords:
         self._expected: dict[TopicPartition, int] = {}
 
     def assign(self, own_offsets: Offsets) -> None:
-        """Begin at the offsets that the sink has stored itself, and elsewhere at those of its group."""
+        """Start from the offsets that the sink has stored itself. Other partitions use the group's offsets."""
         self._expected = dict(own_offsets)
 
     def check(self, consumer: Consumer, messages: Sequence[Any], after: Mapping[TopicPartition, int]) -> None:
-        """Take note of a poll. `after` has the offset after its last message of each partition."""
+        """Warn if records were deleted before this poll. `after` holds the next offset of each polled partition."""
         for place in after:
             with suppress(KafkaException):  # a report must not fail the task
                 self._check_partition(consumer, messages, place)
         self._expected.update(after)
 
     def _check_partition(self, consumer: Consumer, messages: Sequence[Any], place: TopicPartition) -> None:
+        """Count and log the records of one partition that were deleted before the sink read them."""
         start, _ = consumer.get_watermark_offsets(KafkaPartition(*place), cached=True)
         if start <= _MARKER:
             return

@@ -11,7 +11,7 @@ from moldau.connect.records import TopicPartition
 
 
 def last_messages(messages: Sequence[Any], possible: Collection[TopicPartition] = ()) -> dict[TopicPartition, Any]:
-    """Return the last message of each partition. It is faster if it is told all their `possible` partitions."""
+    """Return the last message of each partition. Passing all `possible` partitions makes this faster."""
     messages = messages[-1:] if len(possible) == 1 else messages
     partitions = map(Message.partition, messages)
     is_one_topic = len({place.topic for place in possible}) == 1

@@ -1,7 +1,7 @@
-"""Gives captured records their types after the transforms, if these are the user's code or expressions.
+"""Restores the types of captured records after a sink's transforms, if these run user code or expressions.
 
-Those are written for the values in the topic, such as a number for a time, and so they get these. Only the fields that
-they leave as they were get a type. The schema of the result therefore lacks the other fields.
+Such transforms are written for the plain values in the topic, such as a number for a time, so they receive those
+values. Afterwards, only the unchanged fields get their types. The resulting schema lacks the other fields.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from moldau.connect.transforms.kafka.predicates import HasHeaderKey, RecordIsTom
 from moldau.connect.transforms.logs.base import LogTransform
 from moldau.connect.transforms.schemas import SchemaCache
 
-_SHARED_INTEGERS = range(-5, 257)  # CPython has one object for each, so that identity does not show a renamed field
+_SHARED_INTEGERS = range(-5, 257)  # CPython shares these objects, so identity cannot reveal a renamed field
 
 
 def reads_values(chain: Chain) -> bool:
-    """Return whether a step computes with values in a way that the user has written."""
+    """Return whether any step runs user code, a log transform or a condition on the record's data."""
     return any(
         step.is_user_code
         or isinstance(step.transform, LogTransform)
@@ -33,8 +33,8 @@ def reads_values(chain: Chain) -> bool:
 
 
 def keep_cast_of_times(chain: Chain, converter: Converter) -> None:
-    """Let Cast give the text of a time's number, as it does for plain JSON without the types header."""
-    converted: set[str] = set()  # by earlier steps, which may have made real times of them
+    """Make Cast treat times as numbers, as it does for plain JSON without the types header."""
+    converted: set[str] = set()  # fields that earlier steps may have turned into real times
     for step in chain.steps if isinstance(converter, JsonConverter) and not converter.keeps_types else ():
         if isinstance(step.transform, Cast):
             step.transform.numeric_times = {*step.transform.changed_fields} - converted
@@ -42,19 +42,22 @@ def keep_cast_of_times(chain: Chain, converter: Converter) -> None:
 
 
 class LateTypes:
-    """For one run of a task."""
+    """Hides a record's types from the transforms, and restores them afterwards. Used for one run of a task."""
 
     def __init__(self) -> None:
         self._schemas = SchemaCache(self._partial_schema)
 
     def untyped(self, plain: SinkRecord, typed: SinkRecord) -> SinkRecord:
-        """Return the record for the transforms. It has the types only where its converter gave a schema too."""
+        """Return the input for the transforms: `typed`, but with the plain key or value where that had no schema."""
         if plain.key_schema is None:
             typed = structs.replace(typed, key=plain.key, key_schema=None)
         return typed if plain.value_schema else structs.replace(typed, value=plain.value, value_schema=None)
 
     def retyped(self, result: SinkRecord, plain: SinkRecord, typed: SinkRecord) -> SinkRecord:
-        """Return what the transforms made of a record, with the types of what they did not change."""
+        """Return the transformed record `result` with types restored wherever the transforms changed nothing.
+
+        `plain` is the input record as it was decoded, and `typed` is the same record with its types.
+        """
         if result.key_schema is None and result.key == plain.key:
             result = structs.replace(result, key=typed.key, key_schema=typed.key_schema)
         elif result.key_schema is None and (key := self._fields(result.key, plain, typed)):
@@ -66,6 +69,7 @@ class LateTypes:
         return result
 
     def _fields(self, data: Any, plain: SinkRecord, typed: SinkRecord) -> tuple[Any, Schema] | None:
+        """Return a transformed key or value with its unchanged fields typed, and their schema, or None."""
         before, after, schema = plain.value, typed.value, typed.value_schema
         if type(data) is not dict or type(before) is not dict or schema is None or plain.value_schema is not None:
             return None
@@ -75,6 +79,10 @@ class LateTypes:
         return self._struct(data, before, after, schema)
 
     def _struct(self, data: dict[str, Any], plain: dict[str, Any], typed: Any, schema: Schema) -> tuple[Any, Schema]:
+        """Give the unchanged or merely renamed fields of `data` their typed values.
+
+        Return the result and its schema.
+        """
         result, sources = data.copy(), []
         names = {id(value): name for name, value in plain.items() if _is_unique(value)}
         for name, value in data.items():
@@ -96,7 +104,7 @@ class LateTypes:
 
 
 class _Same:
-    """A schema as a key, by its identity."""
+    """Wraps a schema so that it is hashed and compared by identity."""
 
     __slots__ = ("schema",)
 
@@ -111,4 +119,5 @@ class _Same:
 
 
 def _is_unique(value: Any) -> bool:
+    """Return whether a value can be traced by identity, because CPython does not share its object."""
     return len(value) > 1 if type(value) is str else type(value) is int and value not in _SHARED_INTEGERS

@@ -1,15 +1,11 @@
-"""A SQL or S3 sink stops if its stored offsets belong to records that the topic has lost, as after a restore.
+"""Stops a SQL or S3 sink whose stored offsets refer to records that the topic has lost, as after a restore.
 
-The sink stores a fingerprint of its last record. It compares that with the log when a partition is assigned, and after
-a lost connection. If they differ, the sink fails at every start until you set its offsets.
+The sink stores a fingerprint of its last record. The fingerprint is compared with the log when a partition is assigned,
+and after a lost connection. If they differ, the sink fails at every start until the user sets its offsets.
 
-There is nothing to compare if compaction or retention has removed the record, or if version 0.3 or earlier stored the
-offset, or if an S3 sink's last file ended inside a batch. The sink then continues. If its group has a lower offset, it
-warns and counts `unconfirmed_offsets`, because a crash looks the same as a restore. This also applies to a sink that
-may not add the column `last_record` to its offsets table. Such a sink logs the `ALTER TABLE` statement, and cannot
-remember that it has failed.
-
-A sink with a login that only librdkafka supports, such as Kerberos or a PKCS#12 key store, warns and checks nothing.
+No comparison is possible if compaction or retention has removed the record, or if no fingerprint was stored, as in
+version 0.3 and earlier. The sink then continues. If its group has a lower offset, it only warns, because a crash looks
+the same as a restore.
 """
 
 from __future__ import annotations
@@ -60,7 +56,7 @@ def last_records(last: Mapping[TopicPartition, Any]) -> dict[TopicPartition, Las
 
 
 class SinkHistoryCheck:
-    """Compares the offsets of one task's sink with its partitions."""
+    """Checks that the records which a sink task has already read are still in their partitions."""
 
     def __init__(self, connection: Connection, group: str, counts: Counter[str], *, read_committed: bool) -> None:
         self._counts = counts
@@ -70,10 +66,13 @@ class SinkHistoryCheck:
         self._next_offsets: dict[TopicPartition, int] = {}
         self._last_read: dict[TopicPartition, LastRecord] = {}
         self._is_supported = True
-        self.unchecked: set[TopicPartition] = set()  # since the consumer has lost a connection
+        self.unchecked: set[TopicPartition] = set()  # not checked since the consumer lost a connection
 
     def assign(self, sink: FingerprintingSink, offsets: Offsets) -> None:
-        """Check the offsets that `open` has returned. Raises SinkHistoryLost, Unreachable, KafkaError."""
+        """Raise SinkHistoryLost if the sink's stored offsets refer to records that the log has lost.
+
+        Raise Unreachable or KafkaError if the log cannot be read.
+        """
         self._next_offsets = {place: offset for place, offset in offsets.items() if offset > 0}
         stored = sink.stored_fingerprints()
         self._last_read = {place: LastRecord(offsets[place] - 1, stored[place]) for place in offsets.keys() & stored}
@@ -84,7 +83,7 @@ class SinkHistoryCheck:
                 raise SinkHistoryLost(self._explanation(sink.name, lost))
 
     def check_new_target(self, name: str, places: Sequence[TopicPartition]) -> Iterator[PipelineError]:
-        """Yield an error if the group has read these partitions, of which the target has no offsets.
+        """Yield an error if the target has no offsets for these partitions although the group has read them.
 
         The sink does not start over, because it may have taken over its group and target from Kafka Connect.
         """
@@ -94,7 +93,10 @@ class SinkHistoryCheck:
                 yield reported_error(_NEW_TARGET)
 
     def read(self, name: str, last_messages: Mapping[TopicPartition, Message]) -> None:
-        """Take note of a poll. After a lost connection, raises SinkLogWentBack if the records before it are lost."""
+        """Remember the last record of each partition in a poll.
+
+        After a lost connection, first raise SinkLogWentBack if the previously read record has changed in the log.
+        """
         last = last_records(last_messages)
         if self._is_supported and (places := self.unchecked & last.keys() & self._last_read.keys()):
             before = {place: self._last_read[place] for place in places}
@@ -111,7 +113,7 @@ class SinkHistoryCheck:
         self._last_read |= last
 
     def advance(self, first: Mapping[PartitionKey, int], after: Offsets) -> None:
-        """Take note of a poll's first offsets and those after it. Raises SinkLogWentBack."""
+        """Raise SinkLogWentBack if a poll starts before the expected offsets. Otherwise expect `after` next."""
         for (topic, partition), offset in first.items():
             if offset < self._next_offsets.get(TopicPartition(topic, partition), 0):
                 raise SinkLogWentBack(f"{topic}-{partition} went back to offset {offset}")
@@ -119,7 +121,11 @@ class SinkHistoryCheck:
 
     @contextmanager
     def _if_supported(self, name: str) -> Iterator[None]:
-        """librdkafka supports older brokers and message formats, and may trust other certificates."""
+        """Turn the check off with a warning if Moldau's own client cannot read the log.
+
+        The sink may still work, because librdkafka supports older brokers and formats, and may trust other
+        certificates.
+        """
         try:
             yield
             self._is_supported = True
@@ -129,6 +135,7 @@ class SinkHistoryCheck:
             self._is_supported = False
 
     def _lost(self, sink: FingerprintingSink) -> Offsets:
+        """Return the stored offsets that are past the end of the log, or whose record has a different fingerprint."""
         offsets, stored = dict(self._next_offsets), sink.stored_fingerprints()
         if not can_log_in(self._connection.settings):
             raise UnsupportedApi("the check does not support its login or key store")
@@ -138,7 +145,8 @@ class SinkHistoryCheck:
             ends = reader.offsets(offsets, LATEST, with_open=True)
         lost = {place for place, offset in offsets.items() if offset > ends[place] or stored.get(place) == LOST}
         if unproven := lost - stored.keys():
-            # Earlier releases stored no topic id either. A deleted topic takes its groups' offsets with it.
+            # Earlier releases stored neither a fingerprint nor a topic id. If the group has no offset, the topic was
+            # probably recreated, because deleting a topic also deletes its group offsets.
             for place in unproven - Admin(self._connection).committed(self._group).keys():
                 logger.warning(
                     "%s: %s-%d ends before the stored offset %d, and is taken for a new topic",
@@ -154,7 +162,11 @@ class SinkHistoryCheck:
         return {place: offsets[place] for place in sorted(lost)}
 
     def _compare_with_group(self, name: str, places: Sequence[TopicPartition]) -> None:
-        """A restore takes the group's offsets back too. They also lag after a crash, which must not stop the sink."""
+        """Warn about partitions where the group's offset is lower than the sink's stored offset.
+
+        This may mean that the cluster was restored from a backup. It also happens after a crash, so it must not stop
+        the sink.
+        """
         committed = Admin(self._connection).committed(self._group)
         for place in places:
             if committed.get(place, 0) < self._next_offsets[place]:
@@ -167,6 +179,7 @@ class SinkHistoryCheck:
                 )
 
     def _explanation(self, name: str, lost: Offsets) -> str:
+        """Return the error message that lists the lost records and tells the user how to reset the offsets."""
         listed = [f"{topic}-{partition} at offset {offset - 1}" for (topic, partition), offset in lost.items()]
         more = f" and {len(listed) - _LISTED_MAX} more" if len(listed) > _LISTED_MAX else ""
         committed: Mapping[PartitionKey, int] = {}
@@ -175,7 +188,8 @@ class SinkHistoryCheck:
         if any(committed.get(place, 0) >= offset for place, offset in lost.items()):
             return (
                 f"{name} has written records that its topics no longer have ({', '.join(listed[:_LISTED_MAX])}{more}), "
-                f"as after a lost disk or an unclean election, and would skip records. So would its group. Run `moldau "
+                f"as after a lost disk or an unclean election, and would skip records. "
+                "So would its group, whose offsets are also too high. Run `moldau "
                 f"connector stop {name}` and `moldau connector offsets {name} --output json > FILE`. In FILE, lower "
                 "each offset to the first lost one, which the broker has logged. Then run `moldau connector offsets "
                 f"{name} --set FILE` and `moldau connector resume {name}`. To write everything again, use --reset"

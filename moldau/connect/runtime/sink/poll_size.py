@@ -1,7 +1,7 @@
 """Chooses how many records a sink task reads at once.
 
 A transaction takes several round trips, during which the database stores nothing, so a fast SQL sink gains from larger
-batches. A slow one does not, and could exceed `max.poll.interval.ms` with them. Large records are slow too.
+batches. A slow sink gains nothing, and could exceed `max.poll.interval.ms`. Large records also slow a batch down.
 """
 
 from __future__ import annotations
@@ -11,14 +11,14 @@ from collections.abc import Iterator
 from confluent_kafka import Message
 
 _USUAL_RECORDS, _MOST_RECORDS = 5000, 20_000
-_ENOUGH_BYTES = 4 << 20  # of values: a batch that has them grows no further, unless max.poll.records is set
+_ENOUGH_BYTES = 4 << 20  # a batch stops growing when its values reach this size, unless max.poll.records is set
 _BATCHES_AFTER_REJECTION = 100  # stay small, because the search for a bad record writes its batch several times
 _FAST_RECORD_S = 20e-6
 _FAST_BATCHES = 3  # in a row: the time that the target needs for one batch shows only in the next
 
 
 class PollSize:
-    """`configured` is `max.poll.records`, which fixes the size."""
+    """Enlarges a sink's batches while it writes them fast. `configured`, from `max.poll.records`, fixes the size."""
 
     def __init__(self, configured: int | None) -> None:
         self._configured = None if configured is None else max(configured, 1)
@@ -32,7 +32,10 @@ class PollSize:
         return self._configured or (_MOST_RECORDS if may_grow else _USUAL_RECORDS)
 
     def steps(self, messages: list[Message]) -> Iterator[int]:
-        """Yield how many more to read. The caller adds them to `messages` before it takes the next step."""
+        """Yield how many more messages to read, until the batch is large enough or a read falls short.
+
+        The caller must append the messages that it reads to `messages` before the next iteration.
+        """
         step, size_bytes = self._configured or _USUAL_RECORDS, 0
         for end in range(step, self.records + 1, step):
             if len(messages) < end:
@@ -44,7 +47,11 @@ class PollSize:
                 return
 
     def note_batch(self, rows: int, seconds: float, skipped: int = 0) -> None:
-        """`rows` is 0 unless the sink got its records as `RowRecords`. `skipped` is the task's total of bad records."""
+        """Note how fast a batch was written, which decides the size of the next batches.
+
+        `rows` is the batch's size if the sink received `RowRecords`, and otherwise 0. `skipped` is the task's total of
+        bad records.
+        """
         has_rejected, self._skipped = skipped > self._skipped, skipped
         self._small_batches_left = _BATCHES_AFTER_REJECTION if has_rejected else max(self._small_batches_left - 1, 0)
         is_fast = rows >= _USUAL_RECORDS and seconds < rows * _FAST_RECORD_S

@@ -1,4 +1,4 @@
-"""Reports a sink that waits for remote records. Its consumer repeats those fetches without an error."""
+"""Reports a sink that waits for records from remote storage, because its consumer retries without an error."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ _WAITING = "waiting for remote storage"
 
 
 class RemoteWait:
-    """Looks at the partitions that have delivered nothing for `SILENCE_S`. The task's `trace` names those that wait."""
+    """Checks whether silent partitions are waiting for remote storage, and names them in the task's `trace`."""
 
     def __init__(self, connection: Connection, task: WorkerTask) -> None:
         self._connection = connection.with_timeout_at_most(_TIMEOUT_S)
@@ -40,17 +40,18 @@ class RemoteWait:
         self._due_s = time.monotonic() + SILENCE_S
 
     def assign(self, own_offsets: Offsets) -> None:
-        """Begin at the offsets that the sink has stored itself, and elsewhere at those of its group."""
+        """Start from the offsets that the sink has stored itself. Other partitions use the group's offsets."""
         self._starts = dict(own_offsets)
         self._due_s = time.monotonic() + SILENCE_S
 
     def note_activity(self, places: Iterable[TopicPartition]) -> None:
-        """These partitions have delivered records, or are paused."""
+        """Note that these partitions are not waiting, because they delivered records or are paused."""
         self._active.update(places)
         if not self._active.isdisjoint(self._waiting):
             self._report([place for place in self._waiting if place not in self._active])
 
     def check(self, consumer: Consumer, assigned: Collection[TopicPartition]) -> None:
+        """Report the partitions that wait for remote storage, checking at most once every `SILENCE_S`."""
         if self._waiting and self._task.trace.startswith(_WAITING):
             self._task.waiting(self._task.trace)  # a commit for other partitions has cleared the error
         if time.monotonic() < self._due_s:
@@ -62,7 +63,7 @@ class RemoteWait:
         self._due_s = time.monotonic() + SILENCE_S
 
     def _remote(self, consumer: Consumer, places: list[TopicPartition]) -> list[TopicPartition]:
-        """Those whose next record is only in remote storage, and does not arrive."""
+        """Return the partitions whose next record is only in remote storage and cannot be fetched."""
         with BrokerPool(self._connection) as brokers:
             topics = [describe_topic(brokers, name) for name in {place.topic for place in places}]
             # In this order, records that are deleted in between do not look remote.
@@ -72,7 +73,10 @@ class RemoteWait:
         return self._unreadable({place: offset for place, offset in positions.items() if offset < local[place]})
 
     def _unreadable(self, positions: Offsets) -> list[TopicPartition]:
-        """A slow sink's consumer may also be busy with the records of other partitions."""
+        """Return the partitions for which a test fetch delivers nothing in time.
+
+        Silence alone proves nothing, because a slow sink's consumer may be busy with other partitions.
+        """
         deadline_s = time.monotonic() + _TIMEOUT_S
         with BulkReader(self._connection, read_committed=False, partition_max_bytes=1) as reader:
             reader.seek({(topic, partition): offset for (topic, partition), offset in positions.items()})
@@ -81,7 +85,7 @@ class RemoteWait:
             return [place for place in positions if place in reader.positions]
 
     def _position(self, consumer: Consumer, place: TopicPartition) -> int:
-        """Negative if the consumer begins at the oldest record."""
+        """Return the next offset to read, or a negative number if the consumer starts at the oldest record."""
         if (offset := consumer.position([KafkaPartition(*place)])[0].offset) >= 0:
             return offset
         if place in self._starts:

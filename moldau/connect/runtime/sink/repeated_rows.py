@@ -1,4 +1,4 @@
-"""Keeps the records that a capture sends by its own decision from a sink that would store them as new ones."""
+"""Skips rows that change data capture has sent again by itself, if the sink would store them twice."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ logger = logging.getLogger("moldau.connect")
 
 
 class RepeatedRows:
-    """For one run of a task. `is_taken` says of a topic whether the sink gets its repeated rows with keys."""
+    """Finds and counts the repeated rows that a sink must skip, during one run of a task.
+
+    `is_taken` returns whether the sink accepts a topic's repeated rows, provided that they have keys.
+    """
 
     def __init__(self, connector: str, is_taken: Callable[[str], bool], counts: Counter[str]) -> None:
         self._connector = connector
@@ -25,7 +28,7 @@ class RepeatedRows:
         self._warnings = LogLimiter(logger)
 
     def skipped(self, messages: Sequence[Message], headers: Sequence[Headers]) -> dict[int, str]:
-        """Return the messages to skip by their index, with the topic of those that are rows of a whole table."""
+        """Return the messages to skip, by index. The value is the topic for a row of a re-read table, otherwise ""."""
         skipped = {}
         for index, of_message in enumerate(headers) if any(headers) else ():
             for header in of_message:
@@ -36,7 +39,7 @@ class RepeatedRows:
         return skipped
 
     def report(self, skipped: dict[int, str]) -> None:
-        """Count the skipped rows of a batch that will not come again."""
+        """Count and warn about the skipped rows of a batch. Call this once the batch will not be retried."""
         for topic, count in Counter(filter(None, skipped.values())).items():
             self._counts["skipped_repeated_rows"] += count
             self._warnings.warn(

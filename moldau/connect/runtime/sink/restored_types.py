@@ -1,16 +1,10 @@
-"""A SQL sink restores the types and values from these headers before its transforms run.
+"""Restores the types and exact values of captured records from their headers, for a SQL sink.
 
-- Python transforms, log transforms and conditions are an exception. If a sink has any, its transforms get the topic's
-  plain JSON, and the unchanged fields get their types afterwards. With `moldau.types.header=true`, the transforms get
-  typed values such as `Decimal`, and `Cast` writes a time's text instead of its number.
-- A table that stores change events gets the topic's JSON.
-- A sink ignores types that do not match the record, as after a program has changed its fields.
-- A sink gets a text key as its fields. The key stays JSON text if the sink names one key column that is not among them,
-  wraps the key with `HoistField$Key`, or finds such text in that column.
-- A text column in which an earlier release stored decimals as Base64 gets a warning. If it is a key, the sink stops.
+`type_headers.py` writes the headers. They are applied before the transforms run, except as `late_types.py` describes.
+Types that do not match the record are ignored, because a program may have changed its fields.
 
-Implementation:
-Gives captured records the schemas and values in their headers, before the transforms. See `type_headers.py`.
+A key that was read as JSON text is parsed into its fields. It stays text if the sink stores the whole key in one
+column, or wraps it with `HoistField$Key`.
 """
 
 from __future__ import annotations
@@ -54,12 +48,12 @@ def needs_restoring(headers: Iterable[Sequence[tuple[str, Any]]]) -> bool:
 
 
 class RestoredTypes:
-    """The records of one task. `key_fields` are those that the sink's settings name as the primary key."""
+    """Restores the types of one task's records from their headers. `key_fields` is the configured primary key."""
 
     def __init__(self, key_converter: Converter, value_converter: Converter, chain: Chain, key_fields: Sequence[str]):
         self._converters = {"key": key_converter, "value": value_converter}
         self._has_chain = bool(chain)
-        # These ways to store the JSON of a key or value as text are older than the header.
+        # Before the header existed, HoistField or a single key column stored JSON as text. That must keep working.
         hoists = [step.transform for step in chain.steps if isinstance(step.transform, HoistField)]
         self._hoisted = {"key" if hoist.on_key else "value" for hoist in hoists}
         is_whole_key = len(key_fields) == 1 and not any(step.transform.on_key for step in chain.steps)
@@ -68,13 +62,16 @@ class RestoredTypes:
         self._captured_topics: set[str] = set()  # a tombstone does not show where it is from
 
     def restore_all(self, records: list[SinkRecord]) -> list[SinkRecord]:
-        """Return the records with their types. Raises ConversionFailed."""
+        """Return the records with their types restored. Raise ConversionFailed if a header is damaged."""
         if self._captured_topics or any(record.headers or names_connector(record.value) for record in records):
             return list(map(self.restore, records))
         return records
 
     def restore(self, record: SinkRecord) -> SinkRecord:
-        """Return a record with its types. Raises ConversionFailed."""
+        """Return a record with the types and exact values from its headers.
+
+        Raise ConversionFailed if one is damaged.
+        """
         headers = dict(record.headers)
         if JSON_STRINGS_HEADER in headers:
             try:
@@ -105,7 +102,7 @@ class RestoredTypes:
         return record
 
     def _with_key_fields(self, record: SinkRecord) -> SinkRecord:
-        """StringConverter reads a key's fields as JSON text, which would take the place of the row's own key."""
+        """Parse a key that StringConverter has read as JSON text, so that the sink sees the row's key columns."""
         if type(record.key) is str and record.key_schema is None and record.key.startswith('{"'):
             with suppress(ValueError, RecursionError):
                 fields = _JSON.decode(record.key)
@@ -114,6 +111,7 @@ class RestoredTypes:
         return record
 
     def _stays_text(self, side: str, fields: Mapping[str, Any]) -> bool:
+        """Return whether the sink is configured to store this key or value as JSON text instead of as fields."""
         column = self._key_column if side == "key" and fields else None
         return side in self._hoisted or (column is not None and column not in fields)
 
@@ -122,6 +120,7 @@ class RestoredTypes:
         return self._restorer("key", key), self._restorer("value", value)
 
     def _restorer(self, side: str, schema: Schema | None) -> _Restore:
+        """Return a function that applies `schema` to a key or value, and leaves data that does not match unchanged."""
         converter = self._converters[side]
         is_text = isinstance(converter, StringConverter)
         if schema is None or (is_text and (schema.type == "bytes" or self._stays_text(side, schema.fields))):
@@ -143,13 +142,14 @@ class RestoredTypes:
 
 
 def _scrubbed(schema: Schema) -> Schema:
-    """The schema as a converter with scrub.invalid.names writes it."""
+    """Return the schema with the field names that a converter writes under `scrub.invalid.names`."""
     return structs.replace(schema, fields={scrubbed(name): _scrubbed(field) for name, field in schema.fields.items()})
 
 
 def _with_entries(
     record: SinkRecord, name: str, header: bytes, replace: Callable[[Schema, Any, Any], Any]
 ) -> SinkRecord:
+    """Return the record with `replace` applied at each path that the header lists."""
     try:
         entries = msgspec.json.decode(header, type=list[tuple[_Path, Any]])
     except (ValueError, RecursionError) as error:
@@ -168,7 +168,7 @@ def _with_entries(
 
 
 def _located(path: _Path, schema: Schema | None) -> tuple[_Path, Schema]:
-    """A path with the names that the format gave its fields, and the schema at its end. Raises LookupError."""
+    """Return a path with the field names that the format wrote, and the schema at its end, or raise LookupError."""
     steps: _Path = []
     for step in path if schema is not None else ():
         assert schema is not None

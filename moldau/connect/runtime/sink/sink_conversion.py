@@ -29,7 +29,10 @@ from moldau.serialization.wire_format import schema_topics
 
 
 class SinkBatch(NamedTuple):
-    """`sources` has each record's message. The records that one message became are adjacent."""
+    """The converted records for a sink, and the messages that failed.
+
+    `sources` holds the message of each record. Records that come from the same message are adjacent.
+    """
 
     records: Sequence[SinkRecord]
     sources: Sequence[Message]
@@ -51,9 +54,9 @@ def to_record(record: SinkRecord) -> Record:
 
 
 class SinkConversion:
-    """The steps between a sink task's consumer and its connector.
+    """Converts and transforms a sink task's messages into records for its connector.
 
-    Unless it `tolerates` bad records, a batch ends with its first failure.
+    If `tolerates` is false, a batch ends at its first bad record.
     """
 
     def __init__(
@@ -65,6 +68,7 @@ class SinkConversion:
         tolerates: bool,
         repeated: RepeatedRows | None = None,
     ) -> None:
+        """Set up the conversion, including the restoring of types if the sink reads the types header."""
         self._config = config
         self._chain = chain
         self._takes_rows = takes_rows and not chain
@@ -73,7 +77,7 @@ class SinkConversion:
         self._types: RestoredTypes | None = None
         self._repeated = repeated
         self._late_types: LateTypes | None = None
-        self._plain: dict[int, SinkRecord] = {}  # what the converters made of a batch, by the id() of each typed record
+        self._plain: dict[int, SinkRecord] = {}  # the untyped records of a batch, by the id() of their typed records
         if hasattr(config.kind, "reads_types_header"):
             self._repeated = None  # a SQL sink decides for each table
             sink: Any = config.make()
@@ -86,7 +90,10 @@ class SinkConversion:
             stop_unstarted(sink)
 
     def convert(self, messages: Sequence[Message], after: Offsets) -> SinkBatch:
-        """Raises RegistryUnavailable before any transform has seen the batch, which then comes again."""
+        """Convert and transform a batch of messages. `after` holds the next offset of each partition.
+
+        If this raises RegistryUnavailable, no transform has seen the batch yet, so the call can be repeated.
+        """
         headers = all_headers(messages)
         if self._repeated is None or not (skipped := self._repeated.skipped(messages, headers)):
             return self._converted(messages, headers, after)
@@ -96,11 +103,11 @@ class SinkConversion:
         return batch
 
     def _converted(self, messages: Sequence[Message], headers: Sequence[Headers], after: Offsets) -> SinkBatch:
-        """Without the offsets `after` the messages, the result has no rows."""
+        """Decode and transform messages, collecting failures. An empty `after` disables the fast path for rows."""
         self._plain.clear()
         failures: dict[int, Failure] = {}
         records: Sequence[SinkRecord]
-        places: Sequence[int] = range(len(messages))  # of each record's message
+        places: Sequence[int] = range(len(messages))  # the index of each record's message
         try:
             records = self._rows(messages, headers, after) or self._decoded(messages, headers)
         except ConversionFailed:  # retry record by record
@@ -119,6 +126,10 @@ class SinkConversion:
     def _transformed(
         self, given: Sequence[SinkRecord], places: Sequence[int], failures: dict[int, Failure]
     ) -> tuple[list[SinkRecord], list[int]]:
+        """Apply the transforms, and return the resulting records with the index of each record's message.
+
+        `places` holds the message index of each input record. Rejected records are added to `failures`.
+        """
         plain = self._plain
         late = self._late_types if plain else None
         untyped = given if late is None else [late.untyped(plain[id(typed)], typed) for typed in given]
@@ -165,7 +176,7 @@ class SinkConversion:
         return records, [places[index] for index in result.origins]
 
     def _rows(self, messages: Sequence[Message], headers: Sequence[Headers], after: Offsets) -> RowRecords | None:
-        """The records as rows, if the sink wants that and they are rows. Raises ConversionFailed."""
+        """Decode the messages as rows, or return None if that fast path does not apply. May raise ConversionFailed."""
         topics = {place.topic for place in after}
         if not self._takes_rows or len(topics) != 1:
             return None
@@ -189,7 +200,7 @@ class SinkConversion:
         return _contents(self._config.value_converter, list(map(Message.value, messages)), messages)
 
     def _decoded(self, messages: Sequence[Message], headers: Sequence[Headers]) -> list[SinkRecord]:
-        """Convert a batch without a Python loop. Raises ConversionFailed."""
+        """Decode a whole batch without a Python loop. Raise ConversionFailed if any message is bad."""
         keys, key_schemas = _decode_all(self._config.key_converter, self._keys(messages), messages, is_key=True)
         values, value_schemas = _decode_all(
             self._config.value_converter, self._values(messages), messages, is_key=False
@@ -216,6 +227,7 @@ class SinkConversion:
     def _decoded_one_by_one(
         self, messages: Sequence[Message], failures: dict[int, Failure]
     ) -> tuple[list[SinkRecord], list[int]]:
+        """Decode each message separately. Return the records and their indexes, and add bad messages to `failures`."""
         records, places = [], []
         for place, message in enumerate(messages):
             result = self.decoded_alone(message)
@@ -229,7 +241,7 @@ class SinkConversion:
         return records, places
 
     def decoded_alone(self, message: Message) -> SinkRecord | Failure:
-        """One message after the converters. Raises RegistryUnavailable."""
+        """Decode one message into a record, or return why that failed. May raise RegistryUnavailable."""
         stage, topic = FailureStage.KEY_CONVERTER, message.topic() or ""
         try:
             topics = schema_topics(topic, headers_of(message), message.key(), is_key=True)
@@ -260,7 +272,10 @@ class SinkConversion:
 
 
 def _untyped_rows(value: Any, before: SinkRecord, *, is_typed: bool) -> dict[str, Any] | None:
-    """Those of a transformed event. `is_typed`: whether the transforms got `before` with its types."""
+    """Return the plain JSON rows of a transformed change event, or None if they are no longer known.
+
+    `before` is the record before the transforms. `is_typed` says whether they received it with its types.
+    """
     sides = before.untyped_rows or {}
     if type(value) is not dict or not value.keys() >= sides.keys():
         return None
@@ -272,6 +287,7 @@ def _untyped_rows(value: Any, before: SinkRecord, *, is_typed: bool) -> dict[str
 def _decode_all(
     converter: Converter, contents: list[bytes | None], messages: Sequence[Message], *, is_key: bool
 ) -> tuple[Sequence[Any], Iterable[Schema | None]]:
+    """Decode the keys or values of messages, and return them with their schemas."""
     if not converter.reads_by_topic:
         return converter.decode_all(contents)
     topics, headers = [message.topic() or "" for message in messages], all_headers(messages)
@@ -283,4 +299,5 @@ def _decode_all(
 
 
 def _contents(converter: Converter, contents: list[bytes | None], messages: Sequence[Message]) -> list[bytes | None]:
+    """Return the keys or values, each prefixed with its schema id if the converter finds that id in a header."""
     return list(map(converter.with_schema_id, contents, all_headers(messages))) if converter.reads_headers else contents

@@ -1,4 +1,4 @@
-"""Passes a task's batches to its sink in order: again while the target is unavailable, and without rejected records."""
+"""Passes a task's batches to its sink in order, retrying during outages and leaving out rejected records."""
 
 from __future__ import annotations
 
@@ -34,13 +34,13 @@ class _Batch(NamedTuple):
 
 @dataclass
 class _Count:
-    """The records of a batch that the sink has not rejected."""
+    """The number of records in a batch that the sink has not rejected."""
 
     records: int = 0
 
 
 class SinkDelivery:
-    """The sink's `put`, for one run of a task."""
+    """Delivers batches to a sink and tracks which of them it has accepted, during one run of a task."""
 
     def __init__(
         self, sink: SinkConnector, task: WorkerTask, dead: DeadLetterQueue, target: Outage, tracer: Tracer | None
@@ -62,6 +62,7 @@ class SinkDelivery:
         return self._in_flight is not None
 
     def put(self, converted: SinkBatch, after: Offsets) -> None:
+        """Handle a batch's failed messages, then send its records, or queue them while the target is unavailable."""
         records, sources, failures = converted
         previous = self._in_flight
         self.await_in_flight()
@@ -85,7 +86,7 @@ class SinkDelivery:
             self.await_in_flight()
 
     def count_committed(self, committed: Offsets) -> int:
-        """The records of the batches that have become fully committed."""
+        """Return the number of records in the batches that have become fully committed since the last call."""
         records, batches, self._uncounted = 0, self._uncounted, []
         for after, count in batches:
             if all(committed.get(place, 0) >= offset for place, offset in after.items()):
@@ -95,22 +96,24 @@ class SinkDelivery:
         return records
 
     def forget(self) -> None:
-        """A rebalance takes all partitions, and their next owner reads what is not committed."""
+        """Drop all uncommitted batches at a rebalance. The next owner of each partition reads them again."""
         self.unsent.clear()
         self._uncounted.clear()
 
     def _write_before_failure(self, records: Sequence[SinkRecord], sources: Sequence[Message]) -> None:
         """Write the records before a bad one, so that the target does not depend on where the batch began.
 
-        A sink without offsets of its own would get them again at each restart.
+        This is done only for a sink that stores its own offsets. Other sinks would write the records again at each
+        restart.
         """
         if records and self._sink.stores_offsets and not self.unsent:
             self._send(_Batch(records, sources, {}))
             self.await_in_flight()
 
     def _send(self, batch: _Batch) -> None:
-        """Pass records to the sink. `await_in_flight` waits for the result, so that the next ones are fetched
-        meanwhile.
+        """Start writing a batch to the sink.
+
+        The result is collected later by `await_in_flight`, so that the next batch can be fetched meanwhile.
         """
         self._dead.flush()  # first: in `put` or `flush`, the sink may store offsets after the skipped records
         if not batch.records:
@@ -136,6 +139,7 @@ class SinkDelivery:
             self._send_later(error, batch)
 
     def await_in_flight(self) -> None:
+        """Wait for the batch that is being written. Resend it without bad records, or queue it during an outage."""
         while self._in_flight is not None:
             (batch, finish), self._in_flight = self._in_flight, None
             try:
@@ -154,7 +158,10 @@ class SinkDelivery:
         self._target.failed(error)
 
     def _rejecter(self, sources: Sequence[Message], count: _Count) -> Reject:
-        """The messages of a batch stay in memory for as long as the sink keeps this function."""
+        """Return the callback with which the sink rejects a record of this batch by its index.
+
+        The batch's messages stay in memory for as long as the sink keeps the callback.
+        """
         taken: set[int] = set()  # a message that became several records is one dead letter
 
         def reject(index: int, why: str) -> None:
@@ -170,7 +177,7 @@ class SinkDelivery:
         return reject
 
     def _send_without(self, bad: BadRecords, batch: _Batch) -> None:
-        """Skip the messages of the bad records, with all other records that transforms made of them."""
+        """Send a batch again without its bad records, and without other records from the same messages."""
         records, sources, after = batch
         if not bad.reasons:
             raise ConnectorTaskFailed(f"{self._sink.name} rejects records without saying which") from bad

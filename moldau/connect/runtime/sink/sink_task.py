@@ -1,7 +1,9 @@
-"""A sink task writes records to its target, and then commits their offsets in the consumer group `connect-NAME`.
+"""Runs a sink task, which writes records to its target and then commits their offsets in the group `connect-NAME`.
 
-A sink that stores offsets with its data continues from those. Other sinks get the uncommitted records again after a
-failure. While the target or the schema registry is unavailable, the task reads nothing, but stays in its group.
+A sink that stores offsets with its data continues from these offsets. Other sinks get the uncommitted records again
+after a failure. While the target or the schema registry is unavailable, the task reads nothing, but stays in its group.
+
+A topic that may have caused a failure is called a suspect, and is written alone. See `held_topics`.
 """
 
 from __future__ import annotations
@@ -79,12 +81,15 @@ _COMMIT_TRIES = 50
 
 
 def commit(consumer: Consumer, offsets: list[KafkaPartition], sleep: Callable[[float], None] = time.sleep) -> None:
-    """Commit, retrying while the coordinator moves: a restart would duplicate records. Raises KafkaException."""
+    """Commit offsets, or raise KafkaException.
+
+    The commit is retried while the coordinator moves, because restarting the task would duplicate records.
+    """
     for tries_left in reversed(range(_COMMIT_TRIES)):
         try:
-            for each in consumer.commit(offsets=offsets, asynchronous=False) or ():
-                if each.error is not None:
-                    raise KafkaException(each.error)
+            for partition in consumer.commit(offsets=offsets, asynchronous=False) or ():
+                if partition.error is not None:
+                    raise KafkaException(partition.error)
             return
         except KafkaException as error:
             if error.args[0].code() not in _COORDINATOR_MOVES or not tries_left:
@@ -113,7 +118,7 @@ class SinkTask:
         self._poll_size = PollSize(int(client.pop(MAX_POLL_RECORDS)) if MAX_POLL_RECORDS in client else None)
         self._subscription: PatternSubscription | None = None
         if self._settings.pattern is not None:
-            # librdkafka looks for new partitions at this interval, whatever metadata.max.age.ms is.
+            # librdkafka looks for new partitions at its own refresh interval, and ignores metadata.max.age.ms for that.
             refresh_ms = min(int(client.get("metadata.max.age.ms", _NEW_TOPICS_MS)), _REFRESH_MAX_MS)
             refresh_ms = int(client.setdefault("topic.metadata.refresh.interval.ms", str(refresh_ms)))
             interval_s = refresh_ms / 1000 if refresh_ms > 0 else math.inf
@@ -132,7 +137,7 @@ class SinkTask:
         self._assigned: set[TopicPartition] = set()
         self._ever_assigned: set[TopicPartition] = set()  # a poll may have messages from before a rebalance
         self._ends: dict[TopicPartition, int] = {}  # with --once: the end offsets at the assignment
-        # Only the consumer's login: an admin client warns about each of its other settings.
+        # Pass only the consumer's login settings, because an admin client warns about the rest.
         login = {name: value for name, value in client.items() if name.startswith(_LOGIN)}
         logged_in = replace(connection, settings={**connection.settings, **login})
         self._cluster = Admin(logged_in)
@@ -140,16 +145,16 @@ class SinkTask:
         self._history = SinkHistoryCheck(logged_in, group_of(config.name), task.counts, read_committed=read_committed)
         self._topic_ids = SinkTopicIds(self._cluster)
         self._remote_wait = RemoteWait(logged_in, task)
-        self._found_topics: set[str] = set()  # that it was assigned, until they are reported missing
+        self._found_topics: set[str] = set()  # assigned topics, until they are reported missing
         self._outage = RegistryOutage(task, worker)
         self._held: list[Message] = []  # read, but waiting for the schema registry, or for a suspect's commit
         self._put_offsets: dict[TopicPartition, int] = {}  # after the messages that were passed on
         self._alone: str | None = None  # the suspect that is being written; see `held_topics`
         self._alone_until_s = 0.0
         self._paused: set[TopicPartition] = set()
-        self._assignments = 0  # how many it has had
+        self._assignments = 0  # the number of assignments so far
         self._connection_failures = 0
-        self._is_joining = True  # it waits for an assignment, so having no partitions is not the end for --once
+        self._is_joining = True  # while true, --once does not take an empty assignment for the end
         self._failure: BaseException | None = None  # from a rebalance callback, which must not raise
         self._sink: SinkConnector
         self._conversion: SinkConversion
@@ -157,7 +162,7 @@ class SinkTask:
         self._consumer: Consumer
 
     def run(self) -> None:
-        """Run until a stop is requested."""
+        """Start the sink and its consumer, and write records until a stop is requested or a failure occurs."""
         sink = self._config.make()
         assert isinstance(sink, SinkConnector)
         self._task.equip(sink)
@@ -225,7 +230,7 @@ class SinkTask:
             raise failures[0].error
 
     def _blamed_for(self, error: Exception) -> set[str]:
-        """Return the topics that may have caused an error, or none if holding them back would help no other."""
+        """Return the topics that may have caused an error. The set is empty if pausing topics would not help."""
         if not self._sink.has_several_topics:
             return set()
         if (record := record_of(error)) is not None:
@@ -239,7 +244,7 @@ class SinkTask:
         return len(self._cluster.topics([topic])[0].partitions)
 
     def _start(self) -> bool:
-        """Returns False if a stop is requested before the target is available."""
+        """Start the sink, retrying while its target is unavailable. Return False if a stop is requested first."""
         while not self._task.stopping.is_requested:
             try:
                 with self._delivery.calls.watching(), self._delivery.calls:
@@ -261,6 +266,7 @@ class SinkTask:
             self._consumer.subscribe(topics, on_assign=self._assign, on_revoke=self._revoke, on_lost=self._lose)
 
     def _work(self) -> None:
+        """Subscribe, write records until the task stops, and make a final commit."""
         if self._task.once and not self._has_topics():
             return
         self._subscribe(self._settings.topics)
@@ -269,7 +275,7 @@ class SinkTask:
             self._read_and_write()
             self._chain.warn_of_missing_fields(is_last_call=True)
         finally:
-            self._delivery.await_in_flight()  # also where reading fails: the records before that are good
+            self._delivery.await_in_flight()  # even if reading failed, because the earlier records are good
         if not self._commit(draining=True):
             logger.warning(
                 "%s stops while its target is unavailable; unwritten records stay in the topic", self._task.name
@@ -279,7 +285,10 @@ class SinkTask:
                 self._sink.finish()
 
     def _has_topics(self) -> bool:
-        """Without a topic there is no assignment, and --once would wait forever. Raises NotFound, Unreachable."""
+        """Return whether any of the sink's topics exists, so that --once does not wait forever for an assignment.
+
+        Raise NotFound if all topics that are listed by name are missing. May also raise Unreachable.
+        """
         name, pattern = self._config.name, self._settings.pattern
         if pattern is not None:
             if any(map(self._settings.topic_filter(), (topic.name for topic in self._cluster.topics()))):
@@ -294,11 +303,12 @@ class SinkTask:
                 missing.append(error)
         if len(missing) == len(self._settings.topics):
             raise missing[0]  # the task is retried: a source of this worker may be about to create the topic
-        for each in missing:
-            logger.warning("%s: %s", name, each)
+        for not_found in missing:
+            logger.warning("%s: %s", name, not_found)
         return True
 
     def _read_and_write(self) -> None:
+        """Poll, write and commit in a loop, until a stop is requested or --once reaches the end."""
         self._commit_due_s = time.monotonic() + self._commit_s
         read_s = time.monotonic()
         while not self._task.stopping.is_requested:
@@ -338,7 +348,10 @@ class SinkTask:
                 break
 
     def _check_tls(self) -> None:
-        """Raises ClientsOutdated, and TlsFailed: the consumer would retry for ever while the task shows RUNNING."""
+        """Raise ClientsOutdated if the TLS files have changed, or TlsFailed if TLS connections fail.
+
+        Without this check, the consumer would retry forever while the task shows RUNNING.
+        """
         if self._certificates.is_outdated():
             self._delivery.await_in_flight()
             self._commit(draining=True)  # what cannot be written now stays in the topic
@@ -349,6 +362,7 @@ class SinkTask:
                 self._connection.check()
 
     def _is_at_end(self) -> bool:
+        """Return whether a --once run has read all partitions that are not held back to their ends."""
         if not self._task.once or self._is_joining or self._held:
             return False
         return self._at_end >= self._assigned - self._held_partitions()
@@ -358,7 +372,7 @@ class SinkTask:
         return {place for place in self._assigned if place.topic in topics} if topics else set()
 
     def _follow_suspects(self) -> None:
-        """Commit the topic that is being written alone and release it, or retry a held topic."""
+        """Commit and clear the topic that is written alone after a failure, or retry a paused topic when it is due."""
         held = self._task.held
         if self._target.is_on or self._is_joining or not held.suspects:
             return
@@ -375,7 +389,10 @@ class SinkTask:
             self._task.working()
 
     def _split_off_suspects(self, messages: list[Message]) -> tuple[list[Message], list[Message]]:
-        """Return the messages to write now, and those that wait. Suspects come last, each after a commit."""
+        """Split messages into a list to write now and a list to write later.
+
+        Topics that are suspected of causing a failure come last. Each is written alone, after a commit.
+        """
         suspects = self._task.held.suspects
         topics = {message.topic() or "" for message in messages} if suspects else set()
         if self._alone is None and topics.isdisjoint(suspects):
@@ -390,7 +407,7 @@ class SinkTask:
         return [message for message in messages if message.topic() in first], later
 
     def _do_what_is_due(self) -> None:
-        """Repeat what failed, give the sink its tick, and commit. An outage ends when all of that succeeds."""
+        """Retry failed calls, call the sink's `tick`, and commit if due. If all succeed, any outage ends."""
         failures, is_retry = self._target.failures, self._target.is_on
         if self._unopened:
             self._open()
@@ -415,7 +432,7 @@ class SinkTask:
             self._target.end()
 
     def _pause_while_waiting(self) -> None:
-        """Fetch nothing that would only pile up in memory."""
+        """Pause the partitions whose records cannot be written now and would pile up in memory. Resume the rest."""
         waits = self._task.state is TaskState.PAUSED or self._held or self._target.is_on
         paused = self._paused | self._assigned if waits else self._held_partitions()
         if added := paused - self._paused:
@@ -425,7 +442,7 @@ class SinkTask:
         self._paused = paused
 
     def _put_or_hold(self, messages: list[Message]) -> None:
-        """Hold the messages while the schema registry is unavailable, or a suspect is being written alone."""
+        """Write messages, or keep them while the registry is unavailable or another topic is being written alone."""
         if self._held:
             self._held += messages
             if self._task.state is TaskState.PAUSED or self._outage.retries.left_s:
@@ -452,7 +469,7 @@ class SinkTask:
             raise
 
     def _read(self) -> list[Message]:
-        """Wait for one message, and return it with those that are already fetched."""
+        """Wait briefly for one message, and return it together with the messages that are already fetched."""
         first = self._consumer.poll(0 if self._delivery.is_in_flight else _POLL_S)
         if self._failure is not None:
             raise self._failure
@@ -471,7 +488,7 @@ class SinkTask:
             messages += more
         is_checked = isinstance(self._sink, FingerprintingSink)
         if is_checked and self._connection_failures != connection_failures:
-            # Some may be from before a restore and others from after it, so all are read again.
+            # The cluster may have been restored from a backup in the middle of this batch, so read the batch again.
             for place, message in last_messages(messages[::-1]).items():
                 if place in self._assigned and (offset := message.offset()) is not None and offset >= 0:
                     self._consumer.seek(KafkaPartition(*place, offset))
@@ -483,12 +500,19 @@ class SinkTask:
         return messages
 
     def _connection_failed(self, error: KafkaError) -> None:
-        """The consumer calls this in order with its messages: those that it fetches later come after the call."""
+        """Note a lost connection, so that the partitions are checked for lost records.
+
+        The consumer calls this before it returns any message that it fetched after the failure.
+        """
         self._tls_errors(error)
         self._connection_failures += 1
         self._history.unchecked |= self._assigned
 
     def _is_record(self, message: Message) -> bool:
+        """Handle a message that carries an error, and return False.
+
+        The end of a partition is noted, a missing topic is logged, and any other error is raised.
+        """
         error = message.error()
         assert error is not None
         if error.code() == _EOF:
@@ -506,6 +530,7 @@ class SinkTask:
         return False
 
     def _put(self, messages: Sequence[Message]) -> None:
+        """Convert the messages of the assigned partitions, pass them to the sink, and track their offsets."""
         # A rebalance during the read may have revoked partitions: drop their records.
         last = self._last_offsets(messages)
         if not last.keys() <= self._assigned:
@@ -520,7 +545,7 @@ class SinkTask:
         began_s = time.monotonic()
         converted = self._conversion.convert(messages, after)
         if isinstance(self._sink, FingerprintingSink):
-            # Only now, because messages that could not be converted yet come again.
+            # This must follow the conversion, because a batch is repeated if the registry is unavailable.
             self._history.advance(self._last_offsets(messages[:1] if len(after) == 1 else messages[::-1]), after)
         self._put_offsets |= after
         self._delivery.put(converted, after)
@@ -537,7 +562,7 @@ class SinkTask:
         return self._settings.writes_repeated_rows or self._sink.takes_repeated_rows(topic)
 
     def _commit(self, *, draining: bool) -> bool:
-        """Flush the sink and commit the offsets that it returns. Returns False if the target is unavailable."""
+        """Flush the sink and commit the offsets that it returns. Return False if the target is unavailable."""
         self._delivery.await_in_flight()
         if self._delivery.written.items() <= self._committed.items():
             return True
@@ -565,7 +590,7 @@ class SinkTask:
         return True
 
     def _pause_or_resume(self) -> None:
-        """A paused task stays in its group."""
+        """Apply a request to pause or resume. A task commits before it pauses, and stays in its group."""
         if self._task.is_paused:
             self._commit(draining=True)
             self._task.working(TaskState.PAUSED)
@@ -574,34 +599,35 @@ class SinkTask:
 
     def _open(self) -> None:
         """Tell the sink its new partitions, and read them from the offsets that it returns."""
-        places, own = self._unopened, {}
+        places, stored = self._unopened, {}
         try:
             with self._delivery.calls:
-                own = dict(self._sink.open(places)) if places else {}
+                stored = dict(self._sink.open(places)) if places else {}
             self._unopened = []
         except TargetUnavailable as error:
             self._target.failed(error)
         if isinstance(self._sink, FingerprintingSink):
-            self._history.assign(self._sink, own)
-            if places and not (own or self._unopened or self._ever_assigned):
+            self._history.assign(self._sink, stored)
+            if places and not (stored or self._unopened or self._ever_assigned):
                 self._task.recent_errors.extend(self._history.check_new_target(self._sink.name, places))
-        self._consumer.assign([KafkaPartition(*place, own.get(place, OFFSET_INVALID)) for place in places])
+        self._consumer.assign([KafkaPartition(*place, stored.get(place, OFFSET_INVALID)) for place in places])
         self._assigned = set(places)
         self._ever_assigned |= self._assigned
-        self._deleted.assign(own)
-        self._remote_wait.assign(own)
+        self._deleted.assign(stored)
+        self._remote_wait.assign(stored)
         self._paused -= self._assigned
         self._consumer.resume([KafkaPartition(*place) for place in places])  # a pause outlasts an assignment
         self._pause_while_waiting()
         # After a crash the group's offsets may be before the sink's own, and would show lag until the next record.
-        self._delivery.written |= {place: own[place] for place in places if place in own}
+        self._delivery.written |= {place: stored[place] for place in places if place in stored}
 
     # Rebalance callbacks, which run inside poll and consume.
 
     def _assign(self, _consumer: Consumer, partitions: list[KafkaPartition]) -> None:
+        """Handle a new assignment: look up the topic ids, and open the partitions in the sink."""
         try:
             self._delivery.await_in_flight()
-            places = [TopicPartition(each.topic, each.partition) for each in partitions]
+            places = [TopicPartition(partition.topic, partition.partition) for partition in partitions]
             self._topic_ids.assign({place.topic for place in places})
             self._found_topics.update(place.topic for place in places)
             self._sink.topic_ids = self._topic_ids.ids
@@ -628,7 +654,7 @@ class SinkTask:
         consumer.unassign()
 
     def _lose(self, consumer: Consumer, partitions: list[KafkaPartition]) -> None:
-        """The partitions are already reassigned, and resume at their committed offsets."""
+        """Give up lost partitions without committing, because they may already have a new owner."""
         try:
             self._delivery.await_in_flight()
             self._leave(partitions)
@@ -637,7 +663,8 @@ class SinkTask:
         consumer.unassign()
 
     def _leave(self, partitions: Sequence[KafkaPartition]) -> None:
-        places = [TopicPartition(each.topic, each.partition) for each in partitions]
+        """Drop the state of partitions that are no longer assigned, and close them in the sink."""
+        places = [TopicPartition(partition.topic, partition.partition) for partition in partitions]
         self._assigned -= set(places)
         self._is_joining = True
         self._held = [message for message in self._held if _place(message) in self._assigned]

@@ -1,4 +1,4 @@
-"""Finds the topics of `topics.regex`. The consumer gets their names, because its own patterns are not Java's."""
+"""Finds the topics that match `topics.regex`, because librdkafka's patterns differ from Java's."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ class PatternSubscription:
         self._topics: set[str] | None = None
 
     def changed_topics(self, consumer: Consumer) -> list[str]:
-        """Return all matching topics if they have changed, and otherwise none."""
+        """Return all matching topics if they have changed, and otherwise an empty list."""
         if self._clock() < self._due_s:
             return []
         try:

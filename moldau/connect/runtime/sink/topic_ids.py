@@ -1,4 +1,4 @@
-"""The ids of a sink's topics. An offset means nothing in another topic of the same name."""
+"""Detects that a sink's topic was replaced by another of the same name, which makes its offsets meaningless."""
 
 from __future__ import annotations
 
@@ -21,19 +21,22 @@ class SinkTopicIds(TopicIdWatch):
     """Stops a task whose topic was replaced."""
 
     def check(self) -> None:
-        """Raises SinkTopicRecreated. Queries the cluster at most once a second."""
+        """Raise SinkTopicRecreated if a topic's id has changed. The cluster is asked at most once a second."""
         if replaced := self.replaced():
             raise SinkTopicRecreated(f"the topic {replaced[0]} was deleted and created again")
 
 
 def require_new_topic(cluster: Admin, name: str, place: TopicPartition, offset: int) -> None:
-    """Raise ConnectorTaskFailed if the topic was restored from remote storage, so it has what the sink has written."""
+    """Raise ConnectorTaskFailed if a topic with a new id was restored from remote storage.
+
+    A restored topic still has the records that the sink has written, so reading it from the start would repeat them.
+    """
     try:
-        is_restored = any(each.name == _RESTORE_ID and each.value for each in cluster.topic_configs(place.topic))
+        is_restored = any(config.name == _RESTORE_ID and config.value for config in cluster.topic_configs(place.topic))
     except KafkaException as error:
         if error.args[0].code() != ErrorCode.TOPIC_AUTHORIZATION_FAILED:
             raise
-        return  # sinks do not need that right; they warn of the other id
+        return  # sinks do not need this permission, and they warn about the changed id anyway
     if is_restored and offset:
         raise ConnectorTaskFailed(
             f"the topic {place.topic} was restored from remote storage, and {name} has already written partition "

@@ -1,1 +1,1 @@
-"""How a task runs a source."""
+"""Runs a source connector in a task."""

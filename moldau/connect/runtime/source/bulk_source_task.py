@@ -56,6 +56,7 @@ def run_source(
 
 
 def _run_in_bulk(config: ConnectorConfig, worker: WorkerSettings, connection: Connection, task: WorkerTask) -> None:
+    """Run a source with the bulk producer, falling back to librdkafka for a while after each error."""
     pause_s, ended = _FIRST_S, False
     while not ended:
         bulk, stored = BulkSourceTask(config, worker, connection, task), task.records
@@ -76,7 +77,7 @@ def _run_in_bulk(config: ConnectorConfig, worker: WorkerSettings, connection: Co
 def can_use_bulk_producer(
     config: ConnectorConfig, worker: WorkerSettings, connection: Connection, tracer: Tracer | None
 ) -> bool:
-    """Whether a source can use the bulk producer: it needs transactions, and no feature that only librdkafka has."""
+    """Return whether a source can use the bulk producer, which needs transactions and lacks some features."""
     return (
         worker.exactly_once == "enabled"
         and tracer is None
@@ -87,7 +88,7 @@ def can_use_bulk_producer(
 
 
 class BulkSourceTask(SourceTask):
-    """One run with the bulk producer. Also raises BulkInterrupted."""
+    """One run of a source with the bulk producer. Errors of that producer are raised as BulkInterrupted."""
 
     _bulk: BulkProducer
 
@@ -102,7 +103,7 @@ class BulkSourceTask(SourceTask):
                 self._bulk.close()
 
     def _begin(self) -> None:
-        """The first record begins the transaction."""
+        """Do nothing, because the bulk producer begins the transaction with the first record."""
 
     def _produce(self, records: Sequence[SourceRecord]) -> None:
         if not records:
@@ -114,10 +115,10 @@ class BulkSourceTask(SourceTask):
                     self._bulk.append(records.topic, records.key, values, records.headers)
                 self._count(records.topic, len(values))
                 return
-        for topic, own in _by_topic(records).items():
+        for topic, batch in _by_topic(records).items():
             with self._producing():
-                self._bulk.append_records(topic, own)
-            self._count(topic, len(own))
+                self._bulk.append_records(topic, batch)
+            self._count(topic, len(batch))
 
     def _skip(self, what: str, value: object) -> None:
         del value
@@ -137,6 +138,7 @@ class BulkSourceTask(SourceTask):
 
     @contextmanager
     def _producing(self) -> Iterator[None]:
+        """Translate errors of the bulk producer into TaskFenced or BulkInterrupted."""
         try:
             yield
         except (MoldauError, OSError) as error:
@@ -149,7 +151,7 @@ def _by_topic(records: Sequence[SourceRecord]) -> Mapping[str, Sequence[SourceRe
     topics = set(map(attrgetter("topic"), records))
     if len(topics) == 1:
         return {topics.pop(): records}
-    found: dict[str, list[SourceRecord]] = {topic: [] for topic in topics}
+    by_topic: dict[str, list[SourceRecord]] = {topic: [] for topic in topics}
     for record in records:
-        found[record.topic].append(record)
-    return found
+        by_topic[record.topic].append(record)
+    return by_topic

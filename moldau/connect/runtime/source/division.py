@@ -1,7 +1,7 @@
 """Divides a connector's work among its tasks, and fences the tasks of earlier divisions (KIP-618).
 
-A new task fences only its own transactional id. After a new division its source partitions may have been another
-task's, which could still commit them, so all earlier tasks are fenced before any new one starts.
+A new task fences only its own transactional id. After the work is divided again, an old task with another id could
+still commit the same source partitions. All old tasks are therefore fenced before any new task starts.
 """
 
 from __future__ import annotations
@@ -28,19 +28,19 @@ logger = logging.getLogger("moldau.connect")
 
 
 class Division(NamedTuple):
-    """One share per task, and how often the connector wants to divide again."""
+    """Each task's share of a connector's work, and how often the connector wants to divide the work again."""
 
     shares: list[dict[str, str]]
     interval_s: float | None = None
 
 
 def divides(config: ConnectorConfig) -> bool:
-    """Whether the connector decides how many tasks it has."""
+    """Return whether the connector is a source that divides its work among tasks itself."""
     return issubclass(config.kind, SourceConnector) and config.kind.divide is not SourceConnector.divide
 
 
 def divide(config: ConnectorConfig, worker: WorkerSettings, connection: Connection) -> Division:
-    """May query the source, and raises what the connector raises."""
+    """Return each task's share of the connector's work. This may query the source, whose errors propagate."""
     if not divides(config):
         return Division([{} for _ in range(config.tasks)])
     tasks_max = _permitted_tasks(config, worker, connection)
@@ -52,18 +52,18 @@ def divide(config: ConnectorConfig, worker: WorkerSettings, connection: Connecti
     if not 1 <= len(shares) <= tasks_max:
         raise ConnectorTaskFailed(f"{config.kind.__name__}.divide returned {len(shares)} shares, not 1 to {tasks_max}")
     for share in shares:
-        if not isinstance(share, Mapping) or not all(isinstance(each, str) for each in (*share, *share.values())):
+        if not isinstance(share, Mapping) or not all(isinstance(text, str) for text in (*share, *share.values())):
             raise ConnectorTaskFailed(f"{config.kind.__name__}.divide returned a share that does not map str to str")
     return Division([dict(share) for share in shares], source.divide_interval_s)
 
 
 def _permitted_tasks(config: ConnectorConfig, worker: WorkerSettings, connection: Connection) -> int:
-    """tasks.max is an upper bound, so a login that may use only the first transactional ids gets fewer tasks."""
+    """Return `tasks.max`, lowered to the number of tasks whose transactional ids the login may use."""
     tasks_max: int = config.common.tasks_max
     if tasks_max == 1 or worker.exactly_once != "enabled":
         return tasks_max
     ids = [transactional_id(worker, config.name, index) for index in range(1, tasks_max)]
-    rights = [RequiredAcl("write", TRANSACTIONAL_ID, each) for each in ids]
+    rights = [RequiredAcl("write", TRANSACTIONAL_ID, task_id) for task_id in ids]
     missing = missing_permissions(connection.with_settings(config.client), rights)
     if not missing:
         return tasks_max
@@ -73,27 +73,29 @@ def _permitted_tasks(config: ConnectorConfig, worker: WorkerSettings, connection
 
 
 def fence_tasks(name: str, worker: WorkerSettings, connection: Connection, count: int) -> None:
-    """Fence every task that a source ever had, and abort their open transactions. Raises Unreachable, KafkaError.
+    """Fence every task that a source ever had, and abort their open transactions.
 
-    The brokers know their ids, so this also works for a worker that was killed and restarted with fewer tasks.
-    Brokers before Kafka 3.0 cannot list them: there the first `count` tasks are fenced.
+    The ids are listed from the brokers, so this also works after a worker was killed and restarted with fewer tasks.
+    Brokers before Kafka 3.0 cannot list ids, so the first `count` tasks are fenced instead. May raise Unreachable or
+    KafkaError.
     """
     if worker.exactly_once != "enabled":
         return
-    own = re.compile(re.escape(transactional_id(worker, name).removesuffix("0")) + r"\d+")
+    pattern = re.compile(re.escape(transactional_id(worker, name).removesuffix("0")) + r"\d+")
     try:
         listed = transactions(connection)
     except UnsupportedApi:
         for index in range(count):
             _take_id(connection, transactional_id(worker, name, index))
         return
-    for each in listed:
-        if own.fullmatch(each.transactional_id):
+    for transaction in listed:
+        if pattern.fullmatch(transaction.transactional_id):
             with suppress(NotFound):  # it has just expired
-                fence(connection, each.transactional_id)
+                fence(connection, transaction.transactional_id)
 
 
 def _take_id(connection: Connection, name: str) -> None:
+    """Fence the holder of a transactional id by opening a producer with that id."""
     with closing(BulkProducer(connection, name, TRANSACTION_TIMEOUT_MS)) as producer:
         try:
             producer.open()

@@ -1,21 +1,12 @@
-"""If a source has transforms, an oversized value is split after them.
+"""Splits the oversized values of a source into pieces, after its transforms have seen them whole.
 
-- The pieces have parts of the message, even if it was renamed. If that would lose a field, they have parts of the
-  value's JSON.
+- Each piece holds a part of the message, even if that field was renamed. If this would lose a field, the pieces hold
+  parts of the value's JSON instead.
 - Each piece has the time, the severity, the source's own fields and the fields that transforms add.
 - Only the first piece has the small parsed fields. Otherwise, pieces with the same id would replace each other, and an
   amount would count several times.
-- A key that a transform copies from those fields is also only in the first piece, so a sink that needs the key rejects
-  the later pieces. With any other new key, the source warns that the pieces may replace each other.
 - If a Python transform returns oversized bytes, text or a list, it is called again with each piece of its input, so
-  that every record can be decoded. Those pieces may contain the value's JSON as text, so remove secret fields in an
-  earlier transform.
-- If that function drops or rejects a piece, a result in plain text is split. Any other result is sent whole, with a
-  warning, and may be too large.
-- Text that a Python transform puts into a dict is split like a message, even if the text is JSON.
-
-When text from a transform is split, the task warns once and counts `split_transform_results`. Raise `record.max.bytes`
-to keep such text whole.
+  that every record can be decoded. If that fails, plain text is split, and any other result is sent whole.
 """
 
 from __future__ import annotations
@@ -37,7 +28,7 @@ from moldau.connect.transforms.line_decisions import Apply, records_of
 
 logger = logging.getLogger("moldau.connect")
 
-_SMALL_FIELD_BYTES = 512  # a field that is no larger is kept although the text has it too
+_SMALL_FIELD_BYTES = 512  # fields up to this size are kept even if the text also contains them
 _NOT_JSON = (TypeError, ValueError, RecursionError)
 _NOT_SPLIT = (
     "A Python transform has serialized a value above record.max.bytes, but it drops, rejects or empties pieces of its "
@@ -53,15 +44,15 @@ _json = msgspec.json.encode
 
 
 class LongValues:
-    """The oversized values of one batch. Create it before the transforms run, because they may change the values."""
+    """Splits the oversized values of one batch. Create it before the transforms run, because they change values."""
 
     def __init__(self, split: SplitValues, chain: Chain) -> None:
         self._split = split
         self._chain = chain
         self._measure = split.measure
-        self._serialized: dict[int, Callable[[int], list[Any]]] = {}  # what splits a function's result, by its id
-        self._has_changed_struct = False  # whether a function has changed an oversized one
-        self._is_result_split = False  # in the value that is being fitted
+        self._serialized: dict[int, Callable[[int], list[Any]]] = {}  # splitters for user transforms' results, by id()
+        self._has_changed_struct = False  # whether a user's transform has changed an oversized struct
+        self._is_result_split = False  # whether the current value splits text that a transform produced
         self._envelope = COMMON.union(split.own)
         oversized = [value for value in split.whole if split.measure(value) > split.most]
         fields = [item for value in oversized if type(value) is dict for item in value.items()]
@@ -75,7 +66,7 @@ class LongValues:
         }
 
     def is_from_line(self, content: Any) -> bool:
-        """Return whether this is what a field of an oversized line had, or a struct with such a field."""
+        """Return whether `content` equals a field of an oversized line, or is a struct that contains such a value."""
         if type(content) is dict and any(map(self.is_from_line, content.values())):
             return True
         try:
@@ -84,7 +75,7 @@ class LongValues:
             return False
 
     def call_user_code(self, apply: Apply, record: Record) -> Outcome:
-        """Return what a user's transform makes of the whole record, and note how to split what it has serialized."""
+        """Apply a user's transform to the whole record, and remember how to split any oversized serialized result."""
         given, before = record.value, None
         if self._is_oversized(given):  # the transform may change the record
             before = record.replace(value=deepcopy(given), key=deepcopy(record.key))
@@ -106,7 +97,10 @@ class LongValues:
     def _results_for_pieces(
         self, apply: Apply, before: Record | None, values: list[Any], index: int, most: int
     ) -> list[Any]:
-        """Return what stands for `values[index]` if `apply` gets its input in pieces; nothing if that loses data."""
+        """Split the oversized result `values[index]` by calling the transform again on pieces of its input `before`.
+
+        Each result should have at most `most` bytes. Return an empty list if the transform fails or data would be lost.
+        """
         if before is None:  # the input is not oversized
             return [values[index]]
         try:
@@ -132,11 +126,11 @@ class LongValues:
             return False
 
     def fitted(self, value: Any) -> list[Any]:
-        """Return the value, or its pieces."""
+        """Return a list with just the value if it fits the size limit, and otherwise with its pieces."""
         self._is_result_split = False
         try:
             values = self._fitted(value, self._split.most)
-        except _NOT_JSON:  # the converter decides about it
+        except _NOT_JSON:  # left for the converter to accept or reject
             return [value]
         if self._is_result_split and values[1:]:
             self._chain.counts["split_transform_results"] += 1
@@ -145,11 +139,13 @@ class LongValues:
         return values
 
     def _pieces(self, text: str, most: int) -> list[str]:
+        """Split text into pieces of at most `most` bytes, and note whether a user's transform produced the text."""
         if self._has_changed_struct and not (text in self._texts or self.is_from_line(text)):
             self._is_result_split = True
         return list(pieces(text, most))
 
     def _fitted(self, value: Any, most: int) -> list[Any]:
+        """Split a value into pieces of at most `most` bytes, in the way that suits its type and origin."""
         if self._measure(value) <= most:
             return [value]
         if split := self._serialized.get(id(value)):
@@ -170,9 +166,13 @@ class LongValues:
         return self._struct_pieces(value, most)
 
     def _struct_pieces(self, value: dict[str, Any], most: int) -> list[Any]:
+        """Split a struct into several structs that each hold a piece of its text field.
+
+        If a field would be lost, the pieces hold the JSON of the whole struct instead.
+        """
         name = self._name_of_text(value)
         bare, text = {name: ""}, value.get(name)
-        is_complete = type(text) is str  # otherwise it is a row of data, which must not seem to occur several times
+        is_complete = type(text) is str  # otherwise it is a data row, whose fields must not be repeated
         is_line = is_complete and self._is_line(name, value[name])
         room = most // 2 - self._measure(bare)
         for field, content in value.items() if is_complete else ():
@@ -193,16 +193,17 @@ class LongValues:
         return [bare | {name: first}, *(repeated | {name: part} for part in others)]
 
     def _is_line(self, name: str, text: str) -> bool:
-        """Whether the text is the whole line, at most with masks."""
+        """Return whether the text is still the whole original line, apart from masked parts."""
         is_replaced = self._chain.parses or self._chain.may_set(name)
         return self._split.are_lines and (text in self._texts or (name == self._split.text_field and not is_replaced))
 
     def _is_as_parsed(self, field: str, content: Any) -> bool:
-        """Whether a field has what a parser took from the line, at most with masks."""
+        """Return whether a field still holds what a parser took from the line, apart from masked parts."""
         is_parsed = field in self._line_names or (self._chain.parses and not self._chain.is_constant(field))
         return self.is_from_line(content) or (is_parsed and not self._chain.may_set(field))
 
     def _is_repeated(self, field: str, content: Any) -> bool:
+        """Return whether a field belongs in every piece of a split value, instead of only in the first."""
         if field in self._envelope or self._chain.is_constant(field):
             return True
         if self._chain.parses or field in self._line_names or self.is_from_line(content):
@@ -211,7 +212,7 @@ class LongValues:
         return not any(f'"{field}"' in line or f"{field}=" in line for line in self._unparsed)
 
     def _name_of_text(self, value: dict[str, Any]) -> str:
-        """The field for the pieces. If a transform has renamed the text, that is the longest one with a new name."""
+        """Return the name of the field whose text is split. If it was renamed, choose the longest new text field."""
         if self._split.text_field in value or not self._texts:
             return self._split.text_field
         lengths = {

@@ -20,7 +20,7 @@ _QUOTED_LINES = (
 
 
 def warn_of_quoted_lines(config: ConnectorConfig, worker: WorkerSettings) -> None:
-    """Warn if the connector `gives_plain_lines`, and no setting shows that the user has thought about their format."""
+    """Warn if plain lines will be written as quoted JSON strings, and no converter or transform is configured."""
     if not hasattr(config.kind, "gives_plain_lines") or config.transform_settings:
         return
     if worker.value_converter or worker.converters["value"]:

@@ -32,32 +32,33 @@ _SAME_KEY = (
     "A long line is split into pieces, which all have the key that a transform has set. A compacted topic, or a sink "
     "that upserts by the key, may keep only the last piece. To avoid the split, raise record.max.bytes."
 )
-_FIELDS = attrgetter(*SourceRecord.__struct_fields__)  # a Record begins with the same
+_FIELDS = attrgetter(*SourceRecord.__struct_fields__)  # Record begins with the same fields
 _PARTS = attrgetter("key", "value", "headers")
 _ONLY_VALUE = attrgetter("topic", "timestamp", "headers", "value_schema", "key_schema", "partition")
 
 
 class _LogHeaders(NamedTuple):
-    """What tells sinks about the records of one batch: that they are log records, and which keys are no ids."""
+    """Builds the headers that mark a batch as log records, and mark keys that name an origin instead of an id."""
 
     is_parsed: bool = False
     origin_keys: Set[str] = frozenset()
 
     def for_key(self, key: Any) -> tuple[tuple[str, bytes], ...]:
+        """Return the log headers for a record with this key."""
         name = key if type(key) is str else wrapped_name(key) if type(key) is dict else None
         headers = (log_header(name),) if name in self.origin_keys else ()
         return (*headers, PARSED_HEADER) if self.is_parsed else headers
 
 
 class FailedRecord(NamedTuple):
-    """A record that errors.tolerance decides about."""
+    """A record that could not be transformed or converted. `errors.tolerance` decides whether it is skipped."""
 
     why: str
     value: object
 
 
 class _Transformed(NamedTuple):
-    """`origins` is the same for the records that one record of the source became."""
+    """A batch after the transforms. Records that come from the same input have the same number in `origins`."""
 
     records: Sequence[SourceRecord] | Sequence[Record]
     origins: Sequence[int]
@@ -69,7 +70,7 @@ def to_record(record: SourceRecord) -> Record:
 
 
 def before_split(records: Sequence[SourceRecord]) -> Sequence[SourceRecord]:
-    """The records with each oversized value whole. The same object if there is none."""
+    """Return the records as they were before oversized values were split, or the same object if none was."""
     if not isinstance(records, SameKeyRecords) or not isinstance(records.values, SplitValues):
         return records
     key = records.plain_key if isinstance(records, EncodedSameKeyRecords) else records.key
@@ -77,10 +78,10 @@ def before_split(records: Sequence[SourceRecord]) -> Sequence[SourceRecord]:
 
 
 class SourceConversion:
-    """The steps between a source task's connector and its producer."""
+    """Transforms and encodes a source task's records for its producer."""
 
     def __init__(self, config: ConnectorConfig, task: WorkerTask) -> None:
-        self.worker_topics: Collection[str] = ()  # a router that follows the data must not reach them
+        self.worker_topics: Collection[str] = ()  # the worker's own topics, which transforms must not route to
         self._config = config
         self._counts = task.counts
         self.chain = config.make_chain(task.counts)
@@ -105,13 +106,19 @@ class SourceConversion:
 
     @property
     def direct_converters(self) -> tuple[Converter, Converter] | None:
-        """The key and value converters, if nothing else touches the records, or the transforms can work on JSON."""
+        """The key and value converters if the source may encode its records itself, otherwise None.
+
+        It may do so if there are no transforms, or if they can work on JSON.
+        """
         if self.chain and not (self.chain.takes_json and getattr(self._config.kind, "gives_same_keys", False)):
             return None
         return self._config.key_converter, self._config.value_converter
 
     def convert(self, records: Sequence[SourceRecord]) -> tuple[Sequence[SourceRecord], list[FailedRecord]]:
-        """Raises RegistryUnavailable, after which the same records come again. Transforms see them only once."""
+        """Transform and encode a batch. Return the encoded records and the records that failed.
+
+        After RegistryUnavailable, call it again with the same records. They are not transformed a second time.
+        """
         if isinstance(records, EncodedRecords):
             assert not self.chain or not records, "a source must not encode its records while `converters` is None"
             if self._types is not None:
@@ -136,7 +143,7 @@ class SourceConversion:
         return result
 
     def _log_headers(self, records: Sequence[SourceRecord]) -> _LogHeaders:
-        """None are needed if sinks will recognize the lines by their fields."""
+        """Choose the log headers of a batch. It needs none if sinks can recognize log records by their fields."""
         if not records or not getattr(self._config.kind, "gives_log_keys", False):
             return _LogHeaders(self.chain.parses)
         first = records[0]  # a source parses all of its lines or none
@@ -150,6 +157,7 @@ class SourceConversion:
         return _LogHeaders(is_parsed, {key for key in keys if type(key) is str})
 
     def _transformed(self, given: Sequence[SourceRecord]) -> _Transformed:
+        """Apply the transforms to the whole values, then split any values that are oversized."""
         if (whole := before_split(given)) is given:
             return self._chained(given)
         assert isinstance(given, SameKeyRecords)
@@ -180,7 +188,10 @@ class SourceConversion:
         return _Transformed(pieces, origins, result.failed)
 
     def _key_of_later_pieces(self, key: Any, long_values: LongValues) -> Any:
-        """A key that a transform took from the line may be its id, with which the pieces would replace each other."""
+        """Return the key for the pieces of a split line after the first.
+
+        Return None if the key was taken from the line. It may then be an id, and the pieces would replace each other.
+        """
         if self.chain.parses or long_values.is_from_line(key):
             return None
         if not self._warnings.logged:
@@ -188,6 +199,7 @@ class SourceConversion:
         return key
 
     def _chained(self, given: Sequence[SourceRecord], long_lines: Mapping[int, Hashable] | None = None) -> _Transformed:
+        """Apply the chain of transforms, using its fast path if all records have the same key."""
         if isinstance(given, EncodedSameKeyRecords):
             given = SameKeyRecords(given.topic, given.plain_key, JsonValues(given.values))
         if isinstance(given, SameKeyRecords) and not long_lines:
@@ -195,7 +207,7 @@ class SourceConversion:
             if result is None:
                 return _Transformed(given, range(len(given)), ())
         else:
-            result = self.chain.apply([Record(*each) for each in map(_FIELDS, given)], long_lines)
+            result = self.chain.apply([Record(*fields) for fields in map(_FIELDS, given)], long_lines)
         failed = [
             FailedRecord(f"a record for topic {given[index].topic}: {rejection.why}", given[index].value)
             for index, rejection in sorted(result.rejected.items())
@@ -217,6 +229,10 @@ class SourceConversion:
     def _encoded(
         self, batch: _Transformed, log_headers: _LogHeaders
     ) -> tuple[Sequence[SourceRecord], list[FailedRecord]]:
+        """Encode a batch's keys and values, and return the encoded records and the failures.
+
+        If a record fails, all records that came from the same input are left out.
+        """
         records: Sequence[Any] = batch.records
         if isinstance(records, SameKeyRecords):
             with suppress(ConversionFailed):  # retry record by record
@@ -239,28 +255,31 @@ class SourceConversion:
 
         for topic, of_topic in groupby(records, attrgetter("topic")):
             try:
-                encode_key, encode_value = (each.encode for each in self._converters(topic))
+                encode_key, encode_value = (converter.encode for converter in self._converters(topic))
             except ConversionFailed as error:
-                for each in of_topic:
-                    fail(each, error)
+                for record in of_topic:
+                    fail(record, error)
                 continue
-            for each in of_topic:
-                key, value, headers = parts(each)
+            for record in of_topic:
+                key, value, headers = parts(record)
                 try:
-                    key, value = encode_key(key, each.key_schema), encode_value(value, each.value_schema)
+                    key, value = encode_key(key, record.key_schema), encode_value(value, record.value_schema)
                 except ConversionFailed as error:
-                    fail(each, error)
+                    fail(record, error)
                 else:
-                    if adds_headers and (added := log_headers.for_key(each.key)):
+                    if adds_headers and (added := log_headers.for_key(record.key)):
                         headers = (*headers, *added) if headers else added
                     converted.append(
-                        SourceRecord(topic, value, key, each.timestamp, headers, None, None, each.partition)
+                        SourceRecord(topic, value, key, record.timestamp, headers, None, None, record.partition)
                     )
         if failed:
-            converted = [each for each, origin in zip(converted, batch.origins, strict=True) if origin not in failed]
+            converted = [
+                record for record, origin in zip(converted, batch.origins, strict=True) if origin not in failed
+            ]
         return converted, [*batch.failed, *failed.values()]
 
     def _converters(self, topic: str) -> tuple[Converter, Converter]:
+        """Return the key and value converters for a topic. Raise ConversionFailed if transforms chose a bad topic."""
         if self.chain and not TOPIC_NAME.fullmatch(topic):
             raise ConversionFailed("the transforms gave it a topic name that is not valid")
         if self.chain and topic in self.worker_topics:
@@ -269,7 +288,7 @@ class SourceConversion:
 
 
 def _fields(value: bytes) -> Any:
-    """None for JSON that Python cannot hold."""
+    """Decode a JSON value, or return None if Python cannot read it."""
     try:
         return msgspec.json.decode(value)
     except (ValueError, RecursionError):
@@ -277,11 +296,11 @@ def _fields(value: bytes) -> Any:
 
 
 def _as_same_key(records: Sequence[Record]) -> SameKeyRecords | None:
-    """The records in the form that converters and producers take fastest, if they differ only in their values."""
+    """Return the records as the faster SameKeyRecords if they differ only in their values, otherwise None."""
     if not records:
         return None
     topic, key = records[0].topic, records[0].key
     plain = (topic, None, (), None, None, None)
-    if all(each.key is key and _ONLY_VALUE(each) == plain for each in records):
-        return SameKeyRecords(topic, key, [each.value for each in records])
+    if all(record.key is key and _ONLY_VALUE(record) == plain for record in records):
+        return SameKeyRecords(topic, key, [record.value for record in records])
     return None

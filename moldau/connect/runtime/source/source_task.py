@@ -1,15 +1,12 @@
-"""A source task commits its records and its offsets in one transaction.
-
-Consumers with `read_committed` therefore see each record once, also after a crash. If two workers run a source with the
-same name and `node`, the worker that started last fences the other, which then cannot write.
-
-Implementation:
-The source task: writes a source's records and offsets to topics in one transaction.
+"""Runs a source task, which writes its records and their source offsets in one transaction.
 
     load the stored offsets -> poll, produce, poll, produce ... -> write offsets, commit -> poll ...
 
-With exactly.once.source.support=disabled there are no transactions: offsets are written after the records before them
-are acknowledged.
+Consumers with `read_committed` therefore see each record once, even after a crash. If two workers run a source with the
+same name and `node`, the worker that started last fences the other.
+
+With exactly.once.source.support=disabled there are no transactions. Offsets are then written after the records before
+them are acknowledged.
 """
 
 from __future__ import annotations
@@ -62,7 +59,7 @@ _PURGED = frozenset({KafkaError._PURGE_QUEUE, KafkaError._PURGE_INFLIGHT})
 
 
 def transactional_id(worker: WorkerSettings, connector: str, index: int = 0) -> str:
-    """Stable across restarts, so that a new task fences the old one and aborts its open transaction."""
+    """Return a source task's transactional id. It is stable, so that a restarted task fences its predecessor."""
     return f"{worker.group}-{connector}-{index}"
 
 
@@ -107,12 +104,12 @@ class SourceTask:
         # records.
         self._wants_delivery_reports = self._transactional
         self._rejected: list[KafkaError] = []
-        self._splits_grown_records = False  # whether the source can send again in pieces what transforms made too large
+        self._splits_grown_records = False  # whether the source can split records that transforms made too large
         self._certificates = TlsWatch({**connection.settings, **config.client})
         self._producer: Producer
 
     def run(self) -> bool:
-        """Returns True at the end of the source or on a stop, False after `longest_s`."""
+        """Run the source. Return True when it ends or is stopped, and False when `longest_s` has passed."""
         source = self._config.make_source()
         self._task.equip(source)
         if self._settings.node is not None:
@@ -153,7 +150,7 @@ class SourceTask:
             source.stop()
 
     def _positions_for(self, source: SourceConnector) -> Positions:
-        """The positions to start from. Raises StoredStop if an earlier run has stored one for them."""
+        """Return the positions to start from. Raise StoredStop if an earlier run stopped permanently at them."""
         stop = stored_stop.standing_stop(source, self._stored.positions)
         if stop is None:
             return self._stored.positions
@@ -163,7 +160,7 @@ class SourceTask:
         return Positions()
 
     def _store_stop(self, source: SourceConnector, stop: StoredStop) -> None:
-        """Commit a stop, together with the records that the source gave before it."""
+        """Store that the source has stopped permanently, and commit the records that it gave before."""
         positions = Positions([*self._stored.positions, *(new[:2] for new in self._new.values())])
         self._begin()
         self._note_offset(stored_stop.PARTITION, stored_stop.stop_position(stop, source, positions))
@@ -174,7 +171,7 @@ class SourceTask:
         self._new[key] = partition, position, value
 
     def _cause_of(self, error: KafkaError) -> KafkaError:
-        """`produce` says only that the producer has a fatal error. A transactional call says which."""
+        """Return the real cause of a generic fatal error from `produce`, which aborting the transaction reveals."""
         if error.code() == KafkaError._FATAL and self._in_transaction:
             self._in_transaction = False
             try:
@@ -187,6 +184,7 @@ class SourceTask:
         return TaskFenced(f"another worker has started {self._config.name}, or a transaction took too long: {why}")
 
     def _open(self) -> None:
+        """Check permissions, prepare the offsets topic, create the producer, and load the stored offsets."""
         topic = self._offsets_topic = offsets_topic(self._connection, self._worker, self._config.instance)
         of_cluster = (self._worker.config_topic, self._worker.status_topic) if self._worker.config_topic else ()
         self._conversion.worker_topics = {topic, *of_cluster}
@@ -226,6 +224,7 @@ class SourceTask:
                 self._producer.init_transactions(_REQUEST_TIMEOUT_S)
 
     def _close(self) -> None:
+        """Abort any open transaction and discard unsent records, without raising the producer's errors."""
         producer = getattr(self, "_producer", None)
         if producer is None:
             return
@@ -242,6 +241,7 @@ class SourceTask:
             logger.debug("the producer of %s has failed: %s", self._config.name, error)
 
     def _work(self, source: SourceConnector) -> bool:
+        """Poll, produce and commit in a loop. Return True at the end or on a stop, and False at the time limit."""
         interval_s = (self._settings.interval_ms if self._transactional else self._worker.commit_ms) / 1000
         if self._settings.boundary == "poll":
             interval_s = 0.0
@@ -281,7 +281,7 @@ class SourceTask:
         self._task.working()
 
     def _take(self, source: SourceConnector, batch: SourceBatch) -> bool:
-        """Produce a batch. Returns False if a stop came first."""
+        """Convert and produce a batch. Return False if the task is stopped while it waits for the registry."""
         key, value = self._stored.record(batch.partition, batch.position)
         self._place = batch.partition, batch.position
         records = self._converted(source, batch.records)
@@ -306,16 +306,16 @@ class SourceTask:
         parents = (value for record in records for name, value in record.headers if name == HEADER)
         with tracer.start(f"send {self._config.name}", parents, messaging__operation__type="send") as span:
             header = (HEADER, span.traceparent.encode())
-            own = ([each for each in record.headers if each[0] != HEADER] for record in records)
+            others = ([pair for pair in record.headers if pair[0] != HEADER] for record in records)
             self._produce(
-                [structs.replace(one, headers=[*more, header]) for one, more in zip(records, own, strict=True)]
+                [structs.replace(record, headers=[*more, header]) for record, more in zip(records, others, strict=True)]
             )
 
     def _commit(self, source: SourceConnector) -> None:
         """Commit the produced records and their source offsets."""
         if not self._new:
             return
-        # Not earlier: until other offsets replace those that it was stored for, a stop applies to them.
+        # A stored stop is deleted only now, together with the commit that replaces the offsets it applies to.
         if self._stored.positions.get(stored_stop.PARTITION) is not None:
             self._note_offset(stored_stop.PARTITION, None)
         self._commit_offsets()
@@ -365,7 +365,7 @@ class SourceTask:
             raise KafkaException(self._rejected[0])
 
     def _converted(self, source: SourceConnector, records: Sequence[SourceRecord]) -> Sequence[SourceRecord] | None:
-        """Convert records, again while the schema registry is unavailable. None if a stop is requested meanwhile."""
+        """Convert records, retrying while the schema registry is unavailable. Return None if the task is stopped."""
         while True:
             try:
                 converted, failed = self._conversion.convert(records)
@@ -435,6 +435,7 @@ class SourceTask:
                 return
 
     def _not_sent(self, topic: str, error: KafkaError, value: bytes | None) -> None:
+        """Handle an error from `produce`. A record that is too large may be skipped; other errors are raised."""
         # Any other error is the producer's, not the record's. A source offset is never skipped.
         if error.code() != KafkaError.MSG_SIZE_TOO_LARGE or topic == self._offsets_topic:
             if error.code() == KafkaError._STATE:  # an earlier record has failed the transaction
@@ -457,7 +458,7 @@ class SourceTask:
             self._task.topics.add(topic)
 
     def _skip(self, what: str, value: object) -> None:
-        """Skip a record if errors.tolerance allows it. Raises ConnectorTaskFailed otherwise."""
+        """Skip a bad record if `errors.tolerance` allows it, and otherwise raise ConnectorTaskFailed."""
         redact = self._task.redactor.without_known  # a transform may have put a secret into what its error quotes
         what, origin = redact(what), _origin(*self._place)
         if self._settings.tolerance == "none":
@@ -470,10 +471,12 @@ class SourceTask:
 
 
 def _topics(records: Sequence[SourceRecord]) -> Iterable[str]:
-    return (each.topic for each in (records[:1] if isinstance(records, SameKeyRecords) else records))
+    return (record.topic for record in (records[:1] if isinstance(records, SameKeyRecords) else records))
 
 
 def _origin(partition: Partition, position: Position | None) -> str:
-    """Where a record was read. A source gives only the position after its whole batch."""
-    source, after = (", ".join(f"{key}={value}" for key, value in each.items()) for each in (partition, position or {}))
+    """Describe where a record was read, using its source partition and the position after its batch."""
+    source, after = (
+        ", ".join(f"{key}={value}" for key, value in pairs.items()) for pairs in (partition, position or {})
+    )
     return f"{source}, in the batch before {after}" if after else source

@@ -1,7 +1,7 @@
-"""A source's stop that no restart clears. It is kept beside the source offsets, under a partition of its own.
+"""Remembers that a source has stopped permanently, so that a restart does not make it continue.
 
-It stands while the offsets and the source's origin are those that it was stored for. So resetting or altering the
-offsets clears it, and so does naming another server.
+The stop is stored with the source offsets, under a special source partition. It applies for as long as the offsets and
+the source's origin are unchanged. Resetting or altering the offsets clears it. Naming another server also clears it.
 """
 
 from __future__ import annotations
@@ -17,12 +17,12 @@ PARTITION: Partition = {"moldau": "stop"}
 
 
 def stop_position(stop: StoredStop, source: SourceConnector, positions: Positions) -> Position:
-    """What to store under `PARTITION`, for a source that has stopped at these positions."""
+    """Return the offset value that records a permanent stop of the source at these positions."""
     return {"reason": str(stop), "checksum": _checksum(source, positions)}
 
 
 def standing_stop(source: SourceConnector, positions: Positions) -> StoredStop | None:
-    """The stop that was stored for this origin and these positions, if any."""
+    """Return the stored stop if it applies to the source's current origin and positions, otherwise None."""
     stored = positions.get(PARTITION)
     if stored is None or stored.get("checksum") != _checksum(source, positions):
         return None

@@ -1,13 +1,8 @@
-"""With `topic.creation.*` (KIP-158), a source creates each missing topic before its first record.
+"""Creates a source's missing topics as the settings `topic.creation.*` describe (KIP-158).
 
-Existing topics do not change. Without these settings, the broker creates topics with its defaults, if
-`auto.create.topics.enable` allows it.
-
-- `topic.creation.groups` names the groups. A topic uses the first group that matches, or else the group `default`.
-- `topic.creation.GROUP.include` and `.exclude` are comma-separated regular expressions for the whole topic name.
-- `topic.creation.GROUP.partitions` and `.replication.factor` default to the values of the group `default`, or else to
-  `-1`, which means the broker's default.
-- `topic.creation.GROUP.SETTING` is any topic setting, such as `cleanup.policy`. It is not inherited from `default`.
+A topic uses the first group that matches its name, or else the group `default`. A group inherits the partition count
+and replication factor from `default`, but no topic settings. Without any of these settings, topic creation is left to
+the broker.
 """
 
 from __future__ import annotations
@@ -38,8 +33,8 @@ class _Group(NamedTuple):
     configs: dict[str, str]
 
     def matches(self, topic: str) -> bool:
-        is_excluded = any(each.fullmatch(topic) for each in self.exclude)
-        return not is_excluded and any(each.fullmatch(topic) for each in self.include)
+        is_excluded = any(pattern.fullmatch(topic) for pattern in self.exclude)
+        return not is_excluded and any(pattern.fullmatch(topic) for pattern in self.include)
 
 
 class TopicCreation:
@@ -55,7 +50,7 @@ class TopicCreation:
         return Admin(self._connection)
 
     def ensure(self, topics: Iterable[str]) -> None:
-        """Raises KafkaException."""
+        """Create the missing topics, if `topic.creation.*` is set. Raise KafkaException on failure."""
         if not self._groups:
             return
         for topic in set(topics) - self._known:
@@ -72,11 +67,11 @@ class TopicCreation:
 
 
 def parse_groups(settings: Mapping[str, str]) -> list[_Group]:
-    """The groups in order, ending with the default one. There are none if no group has a setting.
+    """Parse the settings `topic.creation.*`, given without that prefix, into groups. The default group is last.
 
-    `settings` are without their prefix. Raises BadSettings.
+    Return an empty list if there are no settings. Raise BadSettings if any is invalid.
     """
-    # Connector files often repeat the worker's switch, which Kafka Connect does not read there.
+    # Connector files often repeat the worker's `topic.creation.enable`, which Kafka Connect ignores there.
     given = {name: value for name, value in settings.items() if name != "enable"}
     if not given:
         return []
@@ -94,21 +89,22 @@ def parse_groups(settings: Mapping[str, str]) -> list[_Group]:
 
 
 def _group(name: str, given: Mapping[str, str], defaults: tuple[int, int], problems: dict[str, str]) -> _Group:
-    own = under(given, f"{name}.")
+    """Parse the settings of one topic creation group, and add any errors to `problems`."""
+    configs = under(given, f"{name}.")
     numbers = []
     for key, default in zip(_NUMBERS, defaults, strict=True):
-        text = own.pop(key, str(default)).strip()
+        text = configs.pop(key, str(default)).strip()
         if not re.fullmatch(r"-1|[1-9][0-9]{0,8}", text):
             problems[f"{name}.{key}"] = f"Invalid value {text!r}: must be at least 1, or -1 for the broker's default"
             text = "-1"
         numbers.append(int(text))
     patterns: dict[str, list[re.Pattern[str]]] = {"include": [], "exclude": []}
-    for key, found in patterns.items():
+    for key, compiled in patterns.items():
         try:
-            found += map(compile_java, _items(own.pop(key, "")))
+            compiled += map(compile_java, _items(configs.pop(key, "")))
         except ValueError as error:
             problems[f"{name}.{key}"] = str(error)
-    return _Group(patterns["include"], patterns["exclude"], numbers[0], numbers[1], own)
+    return _Group(patterns["include"], patterns["exclude"], numbers[0], numbers[1], configs)
 
 
 def _items(text: str) -> list[str]:

@@ -1,4 +1,4 @@
-"""The size limit of the topic of a source that can split its records, so that one large record does not stop it."""
+"""Finds the size limit of a source's topic, so that the source can split large records instead of failing."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ _SMALLEST_BYTES = 2048
 
 
 class TopicSizeLimit:
-    """`batch_bytes` is the size of the largest record batch to send; None if the defaults fit."""
+    """Tracks the largest record batch that a source may send. `batch_bytes` is None if the defaults fit."""
 
     def __init__(self, config: ConnectorConfig, connection: Connection) -> None:
         self._topic = config.make_source().split_topic
@@ -32,7 +32,7 @@ class TopicSizeLimit:
             self.batch_bytes = known if known < DEFAULT_BYTES else None
 
     def lower(self) -> bool:
-        """Lower the limit after a batch was rejected for its size. Returns False if that cannot help."""
+        """Lower the limit after a batch was rejected for its size. Return False if that cannot help."""
         rejected = self.batch_bytes or self._producer_bytes
         if self._topic is None or rejected <= _SMALLEST_BYTES:
             return False
@@ -45,7 +45,9 @@ class TopicSizeLimit:
         return True
 
     def _described(self, topic: str) -> int:
-        """The topic may not exist yet, and a source does not need the right to describe its configs."""
+        """Return the topic's `max.message.bytes`, or the producer's limit if the topic is missing or access
+        is denied.
+        """
         try:
             configs = Admin(self._connection).topic_configs(topic)
         except KafkaException as error:
@@ -53,5 +55,5 @@ class TopicSizeLimit:
                 raise  # the task would only wait for the cluster a second time
             logger.debug("%s: max.message.bytes of topic %s is not known: %s", self._name, topic, error)
             return self._producer_bytes
-        values = (int(each.value) for each in configs if each.name == "max.message.bytes" and each.value)
+        values = (int(config.value) for config in configs if config.name == "max.message.bytes" and config.value)
         return next(values, self._producer_bytes)

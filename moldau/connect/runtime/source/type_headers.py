@@ -1,23 +1,11 @@
-"""Capture puts what a format would lose into headers, so that a SQL sink writes the same copy with every converter.
+"""Adds headers to captured records with the types and values that their format would lose.
 
-Keys and values stay in Debezium's format. The headers are added after the source's transforms.
+This lets a SQL sink write the same copy with every converter. Keys and values stay in Debezium's format. The headers
+are added after the source's transforms, and `restored_types.py` reads them.
 
-- `moldau.types` has the schemas of the key and the value. It takes about 150 bytes, and 25 to 100 for each column. Avro
-  and JSON with schemas do not need it.
-- `moldau.values` has what Protobuf cannot hold: a null list or map, or a null inside one. For JSON Schema, it has NaN
-  and the infinities of nullable columns.
+- `moldau.types` has the schemas of the key and the value. Avro and JSON with schemas do not need it.
+- `moldau.values` has the values that the format cannot hold, such as a null list in Protobuf.
 - `moldau.bits` has the length of each `varbit`.
-- `moldau.binary` has `binary.handling.mode`, unless that is `bytes`. A binary column then gets the decoded bytes.
-- `moldau.texts` has the database's text of values that Debezium's types cannot hold. From PostgreSQL, these are
-  intervals with days or months, NaN and infinite decimals, and arrays with several dimensions or other bounds. Only a
-  sink for PostgreSQL uses those. From MySQL, they are zero dates, years below 100 and large `BIGINT UNSIGNED` values. A
-  transform that may change such a field removes its text, and warns.
-
-`moldau.types.header=false` turns off all five in a capture connector, and the first three in a SQL sink. Other sinks
-and readers get the nearest value that the format has, such as null for NaN. The source warns once for each such field.
-
-Implementation:
-Adds to captured records what their format would lose, after the transforms. `restored_types.py` reads it.
 """
 
 from __future__ import annotations
@@ -44,12 +32,12 @@ from moldau.serialization.changes.headers import TYPES_HEADER, VALUES_HEADER
 
 logger = logging.getLogger("moldau.connect")
 
-_METADATA = "io.debezium.connector."  # how the schema names of heartbeats, schema changes and the like begin
+_METADATA = "io.debezium.connector."  # prefix of the schema names of heartbeats, schema changes and the like
 _Headers = Sequence[tuple[str, bytes | None]]
 
 
 class _Part(NamedTuple):
-    """What the keys or the values of one schema need."""
+    """The fields of a key or value schema whose values may need a header."""
 
     side: str
     limits: FormatLimit
@@ -63,7 +51,7 @@ class _Plan(NamedTuple):
 
 
 class TypeHeaders:
-    """The headers of one task. Unless it `is_enabled`, it only turns bit strings into plain bytes."""
+    """Adds type headers to one task's records. If `is_enabled` is false, it only turns bit strings into bytes."""
 
     def __init__(self, key_converter: Converter, value_converter: Converter, *, is_enabled: bool) -> None:
         self._converters = {"key": key_converter, "value": value_converter}
@@ -89,7 +77,7 @@ class TypeHeaders:
             set_field(record, "headers", headers)
 
     def prepared(self, record: SourceRecord) -> tuple[Any, Any, _Headers]:
-        """Return the key and the value for the converters, and all headers."""
+        """Return a record's key and value as the format can hold them, and its headers with what was lost added."""
         plan = self._plans.get(record.value_schema).get(record.key_schema)
         headers = (*record.headers, *plan.headers) if plan.headers else record.headers
         if not plan.parts:
@@ -117,6 +105,7 @@ class TypeHeaders:
         return data["key"], data["value"], (*headers, *added)
 
     def _plan(self, value_schema: Schema | None, key_schema: Schema | None) -> _Plan:
+        """Work out the types header for a pair of schemas, and which fields must be checked in each record."""
         lost: dict[str, Schema] = {}
         parts = []
         for side, schema in (("key", key_schema), ("value", value_schema)):

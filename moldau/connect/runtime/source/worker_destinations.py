@@ -20,7 +20,7 @@ _CHECK_S = 5.0
 
 
 class WorkerDestinations(TopicRoutes, Destinations):
-    """For one run of a task."""
+    """Answers a source's questions about the topics that its records reach, during one run of a task."""
 
     def __init__(self, chain: Chain, connection: Connection) -> None:
         super().__init__(chain)
@@ -50,11 +50,11 @@ class WorkerDestinations(TopicRoutes, Destinations):
         self._has_written = True
 
     def has_added_partitions(self) -> bool:
-        """Return whether a count that the source has got is outdated. The brokers are asked only now and then."""
+        """Return whether a topic has gained partitions since the source asked. The check runs every few seconds."""
         if not (self._has_written and self._counts) or time.monotonic() < self._check_due_s:
             return False
         counts = {}
-        with suppress(KafkaException):  # an outage is the producer's to report
+        with suppress(KafkaException):  # the producer reports outages
             counts, self._has_written = self._cluster.partition_counts(self._counts), False
         self._check_due_s = time.monotonic() + _CHECK_S
         return any(count > self._counts[topic] for topic, count in counts.items())
